@@ -304,7 +304,8 @@ impl Offer {
     }
 }
 
-/// Reads a ledger that an operator named, whoever signed it: what it holds is what its own head says.
+/// Reads a ledger that an operator named or that a node stored, whoever signed it: what it holds is
+/// what its own head says.
 ///
 /// # Errors
 /// It does not hold.

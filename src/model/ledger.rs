@@ -585,7 +585,8 @@ fn check_branches(branches: &[Branch], head: &Head, trust: &Trust) -> Result<(),
     if branches.len() > limits::BRANCHES || !rising || !linked || !arrives {
         return Err(Refusal::Malformed);
     }
-    let signed = branches.iter().all(|b| b.cluster == head.cluster && trust.accepts_branch(b));
+    let signed =
+        branches.iter().all(|b| b.cluster == head.cluster) && trust.accepts_branches(branches);
     if signed { Ok(()) } else { Err(Refusal::BadSignature) }
 }
 

@@ -43,6 +43,33 @@ impl Trust {
         Trust { anchors: keys, source, links: Vec::new() }
     }
 
+    /// Trusts the keys that were stored, with the rotations that were followed from them.
+    pub fn stored(anchors: Vec<PublicKey>, source: TrustSource, links: &[KeyLink]) -> Trust {
+        if anchors.is_empty() || source == TrustSource::Nobody {
+            return Trust::default();
+        }
+        let mut trust = Trust { anchors, source, links: Vec::new() };
+        for link in links {
+            trust.follow(link);
+        }
+        trust
+    }
+
+    /// The trust of a node that stored this one and starts again with these configured keys.
+    ///
+    /// A key that was removed from the configuration is no longer trusted. The stored rotations are
+    /// kept if they lead to or from a configured key: without them, a replaced key could sign again,
+    /// and what the other keys of the cluster have signed could not be verified.
+    pub fn with_configured(self, keys: Vec<PublicKey>) -> Trust {
+        if self.source != TrustSource::Configured && keys.iter().all(|key| self.knows(key)) {
+            return self;
+        }
+        let is_configured = |link: &KeyLink| keys.contains(&link.old) || keys.contains(&link.new);
+        let links = if self.links.iter().any(is_configured) { self.links } else { Vec::new() };
+        let first = links.first().map(|link| link.old).filter(|first| !keys.contains(first));
+        Trust { links, ..Trust::configured(first.into_iter().chain(keys).collect()) }
+    }
+
     /// Where the anchors came from.
     pub fn source(&self) -> TrustSource {
         self.source
@@ -141,6 +168,30 @@ impl Trust {
     /// Whether a branch point is signed by a key that counts in the epoch it opens.
     pub fn accepts_branch(&self, branch: &Branch) -> bool {
         self.allows(&branch.key, branch.epoch) && branch.holds()
+    }
+
+    /// Whether these consecutive branch points of one history, oldest first, are accepted.
+    ///
+    /// A node that began to trust the cluster after a rotation does not know the earlier keys. The
+    /// branch points before one that its first key signed are accepted with any valid signature.
+    /// They only say which earlier positions lead to this history: the rules are verified against
+    /// the head, which a trusted key has to sign.
+    pub fn accepts_branches(&self, branches: &[Branch]) -> bool {
+        let mut precedes_anchor = false;
+        for branch in branches.iter().rev() {
+            if self.accepts_branch(branch) {
+                precedes_anchor |= self.has_unknown_predecessor(&branch.key, branch.cluster);
+            } else if !precedes_anchor || self.knows(&branch.key) || !branch.holds() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether this trusted key replaced another one, in a rotation that is not known here.
+    fn has_unknown_predecessor(&self, key: &PublicKey, cluster: ClusterId) -> bool {
+        // The id of a cluster is derived from its first key.
+        key.cluster() != cluster && self.first_epoch(key).is_none()
     }
 
     /// Whether an author certificate was given by a key that counts, now or before a rotation.

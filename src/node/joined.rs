@@ -130,7 +130,13 @@ impl Joined {
             retirement_of_key(key)
                 .is_some_and(|id| ledger.is_some_and(|it| it.record(&id).is_some()))
         };
-        let mut keys = keys_since(self.key, &view.links);
+        // The keys before the one of the certificate are valid until the ledger retires them.
+        let is_on_chain = view.links.iter().any(|link| link.new == self.key);
+        let first = match view.links.first() {
+            Some(link) if is_on_chain && ledger.is_some() => link.old,
+            _ => self.key,
+        };
+        let mut keys = keys_since(first, &view.links);
         let newest = keys.pop();
         keys.retain(|key| !is_retired(key));
         keys.extend(newest);

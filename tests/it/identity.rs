@@ -40,7 +40,11 @@ impl Cluster {
         cluster
     }
 
-    fn start_orchestrator(&mut self) {
+    pub fn stop_orchestrator(&mut self) {
+        self.orchestrator.take().expect("it runs").terminate();
+    }
+
+    pub fn start_orchestrator(&mut self) {
         self.orchestrator = Some(Process::start(&self.arguments));
         eventually(Duration::from_secs(20), "the orchestrator answers", || {
             self.run(&["status"]).status.success().then_some(())
@@ -86,7 +90,7 @@ impl Cluster {
         nodes.iter().any(|node| node["node"] == name && node["connected"] == true)
     }
 
-    fn file(&self, name: &str, text: &str) -> String {
+    pub fn file(&self, name: &str, text: &str) -> String {
         let path = self.home.path().join(name);
         std::fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
@@ -97,7 +101,7 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-fn rule(id: &str) -> String {
+pub fn rule(id: &str) -> String {
     format!("{{\"id\":\"{id}\",{}", &respond_rule(id)[1..])
 }
 

@@ -18,6 +18,7 @@ mod following;
 mod harness;
 mod health;
 mod identity;
+mod key_rotation;
 mod leaving;
 mod maintenance;
 mod node_states;

@@ -88,12 +88,9 @@ pub(super) struct Applied {
 
 impl Replica {
     pub(super) fn new(keep: StoredState, trusted: Vec<PublicKey>, now: Moment) -> Replica {
-        let mut trust = keep.trust;
         // A key that replaced the stored one is no other trust.
-        let is_new_trust = !trusted.iter().all(|key| trust.knows(key));
-        if is_new_trust {
-            trust = Trust::configured(trusted);
-        }
+        let is_new_trust = !trusted.iter().all(|key| keep.trust.knows(key));
+        let trust = keep.trust.with_configured(trusted);
         let is_trusted = |ledger: &Ledger| trust.accepts_head(ledger.signed());
         let (ledger, former) = match keep.ledger {
             Some(ledger) if !is_trusted(&ledger) => (None, Some(ledger)),

@@ -1,7 +1,9 @@
 //! Claims about whose signature counts.
 
 use super::*;
+use crate::model::head::Head;
 use crate::model::key::PrivateKey;
+use crate::model::ledger::Ledger;
 
 fn key(seed: u8) -> PrivateKey {
     PrivateKey::from_seed([seed; 32])
@@ -65,4 +67,66 @@ fn a_stronger_source_replaces_a_weaker_one_and_never_the_reverse() {
     assert!(!trust.learn(key(4).public(), TrustSource::Pinned));
     assert!(!trust.learn(key(4).public(), TrustSource::Provisional));
     assert_eq!(trust.anchors(), [key(2).public()]);
+}
+
+/// What a node stored that began with key 1 and followed two rotations.
+fn after_two_rotations() -> Trust {
+    let links = [link(1, 2, 1, 3), link(2, 3, 2, 5)];
+    Trust::stored(vec![key(1).public(), key(8).public()], TrustSource::Configured, &links)
+}
+
+#[test]
+fn a_restart_keeps_the_rotations_whichever_of_their_keys_is_configured() {
+    for configured in 1..=3 {
+        let trust = after_two_rotations().with_configured(vec![key(configured).public()]);
+        assert_eq!(trust.newest(), Some(key(3).public()), "with key {configured}");
+        assert!((1..=3).all(|seed| trust.knows(&key(seed).public())));
+        for replaced in [1, 2] {
+            assert!(!trust.allows(&key(replaced).public(), Epoch(5)), "key {replaced} signs again");
+        }
+        assert!(!trust.knows(&key(8).public()), "key 8 was removed from the configuration");
+    }
+}
+
+#[test]
+fn a_restart_with_other_configured_keys_forgets_the_stored_ones() {
+    let other = after_two_rotations().with_configured(vec![key(8).public()]);
+    assert_eq!(other.keys(), [key(8).public()]);
+    let nobody = after_two_rotations().with_configured(Vec::new());
+    assert_eq!((nobody.source(), nobody.keys()), (TrustSource::Nobody, Vec::new()));
+
+    let pinned = Trust::stored(vec![key(1).public()], TrustSource::Pinned, &[link(1, 2, 1, 3)]);
+    assert_eq!(pinned.clone().with_configured(Vec::new()).keys(), pinned.keys());
+    assert_eq!(pinned.with_configured(vec![key(8).public()]).keys(), [key(8).public()]);
+}
+
+/// The branch points of a history in which these keys opened the epochs 2, 3, 4 and so on.
+fn branches(signers: &[u8]) -> Vec<Branch> {
+    let genesis = Ledger::genesis(key(1).public().cluster(), |head| head.sign(&key(1)));
+    let ledger = signers.iter().zip(2..).fold(genesis, |ledger, (signer, epoch)| {
+        let (signer, epoch) = (key(*signer), Epoch(epoch));
+        let branch = |parent: &Head| Branch::sign(parent, epoch, &signer);
+        ledger.open_epoch(epoch, branch, |head| head.sign(&signer))
+    });
+    ledger.branches().to_vec()
+}
+
+#[test]
+fn a_node_that_begins_with_a_later_key_accepts_the_history_before_it() {
+    let late = Trust::configured(vec![key(3).public()]);
+    assert!(late.accepts_branches(&branches(&[1, 2, 2, 3, 3])));
+    assert!(!late.accepts_branches(&branches(&[1, 2])), "its own key signed none");
+    assert!(!late.accepts_branches(&branches(&[2, 3, 9])), "a stranger signed after its key");
+    let mut altered = branches(&[2, 3]);
+    altered[0].key = key(1).public();
+    assert!(!late.accepts_branches(&altered));
+}
+
+#[test]
+fn a_node_that_knows_all_keys_accepts_no_branch_point_of_a_stranger() {
+    assert!(!trust().accepts_branches(&branches(&[9, 1])));
+    let all = after_two_rotations().with_configured(vec![key(3).public()]);
+    assert!(all.accepts_branches(&branches(&[1, 2, 2, 3])));
+    assert!(!all.accepts_branches(&branches(&[1, 9, 2, 3])));
+    assert!(!all.accepts_branches(&branches(&[1, 1, 2, 3])), "a key beyond its epochs");
 }

@@ -1,7 +1,7 @@
 //! Encodes the state of a node for its database, and decodes it.
 //!
-//! Decoding verifies the ledger against its signed head, as if a peer had sent it. The engine
-//! verifies the signatures of overrides. No IO here.
+//! Decoding verifies the ledger against its signed head. The engine decides whether the key that
+//! signed it is trusted, and verifies the signatures of overrides. No IO here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::engine::config::{NamedOrchestrators, StoredState};
+use crate::engine::recovery::named_ledger;
 use crate::model::delta::{Basis, Delta, Refusal};
 use crate::model::head::Position;
 use crate::model::ids::{Epoch, NodeId, PeerAddr, Revision, RuleId, Version};
@@ -80,9 +81,8 @@ type Entries = BTreeMap<String, Vec<u8>>;
 
 /// Decodes and verifies the content of the tables.
 pub(super) fn assemble(meta: &Meta, tables: &Tables) -> Result<StoredState, DecodeError> {
-    let trust = trust_from(meta)?;
-    let ledger = ledger_from(meta, ["head", "branches"], &tables.records, &trust)?;
-    let set_aside = ledger_from(meta, SET_ASIDE, &tables.set_aside, &trust)?;
+    let ledger = ledger_from(meta, ["head", "branches"], &tables.records)?;
+    let set_aside = ledger_from(meta, SET_ASIDE, &tables.set_aside)?;
     let mut set = OverrideSet::default();
     for bytes in tables.overrides.values() {
         let held = proto::decode_override(bytes).map_err(|_| DecodeError::Field("overrides"))?;
@@ -107,7 +107,7 @@ pub(super) fn assemble(meta: &Meta, tables: &Tables) -> Result<StoredState, Deco
         overrides: set,
         authored: own,
         certificate: meta.one("certificate", proto::decode_certificate)?,
-        trust,
+        trust: trust_from(meta)?,
         pins: pins_from(meta)?,
         beacon: meta.one("beacon", proto::decode_beacon)?,
         orchestrators: orchestrators_from(meta)?,
@@ -120,7 +120,6 @@ fn ledger_from(
     meta: &Meta,
     [head, branches]: [&'static str; 2],
     records: &Entries,
-    trust: &Trust,
 ) -> Result<Option<Ledger>, DecodeError> {
     let Some(to) = meta.one(head, proto::decode_signed_head)? else { return Ok(None) };
     let branches = meta.list(branches, proto::decode_branch)?;
@@ -131,13 +130,8 @@ fn ledger_from(
         .map_err(|_| DecodeError::Field("records"))?;
     list.sort_by(|a, b| (a.revision, &a.id).cmp(&(b.revision, &b.id)));
     let delta = Delta { basis: Basis::Nothing, to, branches, records: list };
-    // The trusted keys may come from configuration alone, which is applied later. So accept the
-    // head's own key here, and check only that the content matches the head.
-    let mut reader = trust.clone();
-    if !reader.accepts_head(&to) {
-        reader = Trust::configured(vec![to.key]);
-    }
-    Ledger::from_replace(&delta, &reader).map(Some).map_err(DecodeError::Ledger)
+    // A ledger that no trusted key signed is not damaged: the configuration may name other keys now.
+    named_ledger(&delta).map(Some).map_err(DecodeError::Ledger)
 }
 
 fn trust_from(meta: &Meta) -> Result<Trust, DecodeError> {
@@ -145,17 +139,11 @@ fn trust_from(meta: &Meta) -> Result<Trust, DecodeError> {
     let source = match source {
         Some(1) => TrustSource::Provisional,
         Some(2) => TrustSource::Pinned,
-        // Configured keys are read from the configuration at each start, never from the disk.
-        _ => return Ok(Trust::default()),
+        Some(3) => TrustSource::Configured,
+        _ => TrustSource::Nobody,
     };
-    let mut trust = Trust::default();
-    for key in meta.list("trust", read_key)?.into_iter().take(1) {
-        trust.learn(key, source);
-    }
-    for link in meta.list("links", proto::decode_key_link)? {
-        trust.follow(&link);
-    }
-    Ok(trust)
+    let links = meta.list("links", proto::decode_key_link)?;
+    Ok(Trust::stored(meta.list("trust", read_key)?, source, &links))
 }
 
 fn pins_from(meta: &Meta) -> Result<BTreeMap<NodeId, PublicKey>, DecodeError> {
