@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use http::header::{
     AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, ORIGIN, VIA, WWW_AUTHENTICATE,
 };
-use http::{Method, Request, StatusCode};
+use http::{Method, Request, StatusCode, Version};
 use http_body::Body;
 
 use super::caller::{Caller, Right, required};
@@ -67,6 +67,10 @@ impl Access {
                 return bad("the Host and the URL name different hosts");
             }
             (_, _, Some(in_uri)) => in_uri,
+            // HTTP/1.0 needs none (RFC 9112, section 3.2), and HAProxy and gdnsd check health so.
+            (None, _, None) if request.version() == Version::HTTP_10 && is_health(request) => {
+                return Ok(());
+            }
             (None, _, None) => return bad("there is no Host"),
         };
         match &self.names {
@@ -286,6 +290,10 @@ fn has_own_origin<B>(request: &Request<B>) -> Option<bool> {
     Some(origin.zip(host).is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host)))
 }
 
+fn is_health<B>(request: &Request<B>) -> bool {
+    matches!(request.uri().path(), "/livez" | "/readyz" | "/healthz")
+}
+
 fn is_exposed<B>(request: &Request<B>) -> bool {
     request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_exposed)
 }
@@ -458,5 +466,18 @@ mod tests {
         assert_eq!(status(&local, "/", &["localhost", "localhost"]), 400);
         assert_eq!(status(&local, "http://localhost/", &["127.0.0.1"]), 400);
         assert_eq!(status(&local, "http://localhost/", &["localhost"]), 200);
+    }
+
+    #[test]
+    fn only_health_checks_over_http_1_0_need_no_host() {
+        let is_served = |version, path: &str| {
+            let request = Request::get(path).version(version).body(()).unwrap();
+            access([127, 0, 0, 1]).check_host(&request).is_ok()
+        };
+        for path in ["/livez", "/readyz", "/healthz", "/readyz?verbose"] {
+            assert!(is_served(Version::HTTP_10, path), "{path}");
+            assert!(!is_served(Version::HTTP_11, path), "{path}");
+        }
+        assert!(!is_served(Version::HTTP_10, "/v1/configuration"));
     }
 }

@@ -39,6 +39,15 @@ pub(crate) enum Right {
     Renew,
 }
 
+/// A control port that speaks HTTP.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Port {
+    /// The HTTP port of an orchestrator.
+    Orchestrator,
+    /// The peer port of a node.
+    Peer,
+}
+
 impl Caller {
     /// Whether this caller has a right. Whether a writer may write a certain rule is for `may_write`.
     pub(crate) fn has(&self, right: Right) -> bool {
@@ -116,6 +125,17 @@ impl std::fmt::Display for Caller {
     }
 }
 
+impl Port {
+    /// Its endpoints, such as `GET /v1/configuration/{}`.
+    pub(crate) fn endpoints(self) -> Vec<String> {
+        let own = match self {
+            Port::Orchestrator => ORCHESTRATOR,
+            Port::Peer => PEER,
+        };
+        own.iter().chain(BOTH).map(|(method, path, _)| format!("{method} {path}")).collect()
+    }
+}
+
 /// What a request requires. `{}` in the table stands for one part of a path.
 pub(crate) fn required(method: &Method, path: &str) -> Right {
     let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
@@ -130,13 +150,20 @@ pub(crate) fn required(method: &Method, path: &str) -> Right {
             }
         }
     };
-    let entry = RIGHTS.iter().find(|(known, pattern, _)| *known == method && fits(pattern));
+    let entry = rights().find(|(known, pattern, _)| *known == method && fits(pattern));
     entry.map_or(Right::Operate, |(_, _, right)| *right)
 }
 
-/// Method, path and what it requires: orchestrators over HTTP, nodes, and gRPC.
-pub(crate) const RIGHTS: [(&str, &str, Right); 77] = [
-    // Both HTTP ports.
+/// The whole table.
+fn rights() -> impl Iterator<Item = &'static Endpoint> {
+    [BOTH, ORCHESTRATOR, PEER, GRPC].into_iter().flatten()
+}
+
+/// A method, a path, and the right that they require.
+type Endpoint = (&'static str, &'static str, Right);
+
+/// The endpoints that both HTTP ports have.
+const BOTH: &[Endpoint] = &[
     ("GET", "/", Right::Open),
     ("GET", "/page/{}", Right::Open),
     ("GET", "/login", Right::Open),
@@ -149,7 +176,9 @@ pub(crate) const RIGHTS: [(&str, &str, Right); 77] = [
     ("GET", "/v1/fleet", Right::Read),
     ("GET", "/v1/fleet/events", Right::Read),
     ("GET", "/v1/explain", Right::Read),
-    // Orchestrators.
+];
+
+const ORCHESTRATOR: &[Endpoint] = &[
     ("GET", "/v1/rules", Right::Read),
     ("GET", "/v1/nodes", Right::Read),
     ("GET", "/v1/propagation", Right::Read),
@@ -157,7 +186,9 @@ pub(crate) const RIGHTS: [(&str, &str, Right); 77] = [
     ("POST", "/v1/nodes/{}/drain", Right::Operate),
     ("POST", "/v1/nodes/{}/undrain", Right::Operate),
     ("POST", "/v1/rules/{}/rollback", Right::Write),
-    // Nodes.
+];
+
+const PEER: &[Endpoint] = &[
     ("GET", "/v1/configuration", Right::Read),
     ("POST", "/v1/configuration", Right::Write),
     ("GET", "/v1/configuration/{}", Right::Read),
@@ -174,7 +205,9 @@ pub(crate) const RIGHTS: [(&str, &str, Right); 77] = [
     ("GET", "/v1/sealing-keys", Right::Node),
     ("POST", "/v1/drain", Right::Operate),
     ("POST", "/v1/undrain", Right::Operate),
-    // gRPC.
+];
+
+const GRPC: &[Endpoint] = &[
     ("POST", "/grpc.health.v1.Health/Check", Right::Open),
     ("POST", "/grpc.health.v1.Health/List", Right::Open),
     ("POST", "/grpc.health.v1.Health/Watch", Right::Open),
@@ -263,7 +296,7 @@ mod tests {
                 served.insert(parts.collect::<Vec<_>>().join("/"));
             }
         }
-        let listed = RIGHTS.iter().map(|(_, path, _)| (*path).to_owned());
+        let listed = rights().map(|(_, path, _)| (*path).to_owned());
         let listed: BTreeSet<String> = listed.filter(|path| !path.starts_with("/grpc.")).collect();
         assert_eq!(listed, served);
     }
@@ -281,8 +314,8 @@ mod tests {
         let mut table = String::from(
             "| request | no credentials | reader | writer | operator | node |\n|---|---|---|---|---|---|\n",
         );
-        for (method, path, right) in RIGHTS {
-            let yes = |caller: &Caller| if caller.has(right) { "yes" } else { "" };
+        for (method, path, right) in rights() {
+            let yes = |caller: &Caller| if caller.has(*right) { "yes" } else { "" };
             let cells: Vec<&str> = callers.iter().map(yes).collect();
             table.push_str(&format!("| `{method} {path}` | {} |\n", cells.join(" | ")));
         }

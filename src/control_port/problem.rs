@@ -2,8 +2,9 @@
 
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, HeaderValue};
-use http::{Method, StatusCode, Uri};
+use http::{Method, StatusCode};
 
+use super::caller::Port;
 use crate::wire::problem_document::{PROBLEM_JSON, ProblemDocument};
 
 /// A problem with a status, a stable word and what happened.
@@ -48,9 +49,10 @@ pub(crate) fn json(status: StatusCode, value: &serde_json::Value) -> Response {
     response
 }
 
-pub(crate) async fn not_found(uri: Uri) -> Response {
-    let detail = format!("there is no endpoint {}", uri.path());
-    response(StatusCode::NOT_FOUND, "no_such_path", &detail)
+/// The response to an unknown path, with the endpoints that the port has.
+pub(crate) fn no_endpoint(port: Port, code: &str, detail: &str) -> Response {
+    let problem = of(StatusCode::NOT_FOUND, code, detail);
+    answer(&problem.with("endpoints", port.endpoints()))
 }
 
 pub(crate) async fn method_not_allowed(method: Method) -> Response {

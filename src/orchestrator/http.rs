@@ -20,7 +20,7 @@ use super::service::fleet;
 use super::shared::Shared;
 use super::{metrics, page_actions};
 use crate::control_port::access::{Access, refused};
-use crate::control_port::caller::Caller;
+use crate::control_port::caller::{Caller, Port};
 use crate::control_port::{exposition, page, problem};
 use crate::model::marks::is_mark;
 use crate::wire::fleet_proto::NodePage;
@@ -50,13 +50,14 @@ pub(super) fn router(shared: Arc<Shared>, access: Access) -> Router {
         .merge(actions)
         .route_layer(middleware::from_fn_with_state(site.clone(), require_token));
     Router::new()
-        .route("/livez", get(|| async { "ok\n" }))
-        .route("/readyz", get(ready))
-        .route("/healthz", get(ready))
+        // HAProxy checks with OPTIONS unless its configuration names a method.
+        .route("/livez", get(live).options(live))
+        .route("/readyz", get(ready).options(ready))
+        .route("/healthz", get(ready).options(ready))
         .route("/version", get(version))
         .merge(guarded)
         .fallback(|| async {
-            problem::response(StatusCode::NOT_FOUND, "not_found", "there is no such endpoint")
+            problem::no_endpoint(Port::Orchestrator, "not_found", "there is no such endpoint")
         })
         .layer(middleware::from_fn_with_state(site.clone(), check))
         .with_state(site)
@@ -89,6 +90,10 @@ async fn check(State(site): State<Site>, request: Request, next: Next) -> Respon
         return refused;
     }
     next.run(request).await
+}
+
+async fn live() -> &'static str {
+    "ok\n"
 }
 
 async fn ready(State(site): State<Site>) -> Response {

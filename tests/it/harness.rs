@@ -201,7 +201,7 @@ pub fn http_with(
     read_answer(stream)
 }
 
-fn read_answer(stream: TcpStream) -> Option<Answer> {
+pub fn read_answer(stream: TcpStream) -> Option<Answer> {
     let mut reader = BufReader::new(stream);
     let mut head = String::new();
     loop {

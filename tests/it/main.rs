@@ -11,6 +11,7 @@ mod certificates;
 mod cli;
 mod clusters;
 mod conditions;
+mod control_ports;
 mod control_targets;
 mod documents;
 mod fleet;

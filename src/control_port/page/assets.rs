@@ -46,7 +46,8 @@ const FILES: [(&str, &str, &str); 23] = [
 /// the same address.
 pub(super) async fn file(Path(name): Path<String>, uri: Uri, headers: HeaderMap) -> Response {
     let Some((_, kind, content)) = FILES.iter().find(|file| file.0 == name) else {
-        return problem::not_found(uri).await;
+        let detail = format!("there is no file {}", uri.path());
+        return problem::response(StatusCode::NOT_FOUND, "no_such_path", &detail);
     };
     let tag = format!("\"{}\"", &blake3::hash(content.as_bytes()).to_hex()[..16]);
     let cached = [(ETAG, tag.clone()), (CACHE_CONTROL, "no-cache".to_owned())];

@@ -22,10 +22,10 @@ pub(super) async fn update(State(server): State<Arc<PeerState>>, body: Bytes) ->
     let digest = match peer_json::digest_from_json(&body) {
         Ok(digest) => digest,
         Err(error) => {
-            let mut document =
-                problem::of(StatusCode::BAD_REQUEST, "bad_digest", "the digest cannot be read");
-            document =
-                document.error(format!("/{}", error.field()), error.reason(), error.to_string());
+            let field = Some(error.field()).filter(|field| *field != "digest");
+            let pointer = field.map_or_else(String::new, |field| format!("/{field}"));
+            let document = problem::of(StatusCode::BAD_REQUEST, "bad_digest", EXPECTED_DIGEST);
+            let document = document.error(pointer, error.reason(), error.to_string());
             return problem::answer(&document);
         }
     };
@@ -97,3 +97,7 @@ fn json_bytes(bytes: Vec<u8>) -> Response {
     response.headers_mut().insert(CONTENT_TYPE, kind);
     response
 }
+
+const EXPECTED_DIGEST: &str = "the digest cannot be read: it is a JSON object with `from`, the URL \
+    of the sender's peer port, and `versions`, a version from 1 for each rule id, such as \
+    {\"from\": \"http://10.0.0.2:7500\", \"versions\": {\"shop\": 3}}";

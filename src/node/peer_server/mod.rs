@@ -26,7 +26,7 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::{get, post};
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, HeaderValue};
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -34,7 +34,7 @@ use super::peer_bytes::Direction;
 use super::peer_client::{NODE_HEADER, REGION_HEADER};
 use crate::control_port::access::{Access, head_of, refused};
 use crate::control_port::bodies::{BodyError, HeldBody};
-use crate::control_port::caller::Caller;
+use crate::control_port::caller::{Caller, Port};
 use crate::control_port::connections::{self, PortBounds};
 use crate::control_port::signature::ContentDigest;
 use crate::control_port::{page, problem};
@@ -65,18 +65,24 @@ fn router(server: Arc<PeerState>) -> Router {
         .route("/v1/sealing-keys", get(sealing_keys::all))
         .route("/v1/drain", post(|server| look::set_draining(server, true)))
         .route("/v1/undrain", post(|server| look::set_draining(server, false)))
-        .route("/livez", get(look::livez))
-        .route("/readyz", get(look::readyz))
-        .route("/healthz", get(look::readyz))
+        // HAProxy checks with OPTIONS unless its configuration names a method.
+        .route("/livez", get(look::livez).options(look::livez))
+        .route("/readyz", get(look::readyz).options(look::readyz))
+        .route("/healthz", get(look::readyz).options(look::readyz))
         .route("/metrics", get(look::metrics))
         .route("/version", get(look::version))
-        .fallback(problem::not_found)
+        .fallback(not_found)
         .method_not_allowed_fallback(problem::method_not_allowed)
         // `read_body` applies the limits.
         .layer(DefaultBodyLimit::disable())
         .layer(middleware::from_fn_with_state(server.clone(), guard))
         .with_state(server)
         .merge(page)
+}
+
+async fn not_found(uri: Uri) -> Response {
+    let detail = format!("there is no endpoint {}", uri.path());
+    problem::no_endpoint(Port::Peer, "no_such_path", &detail)
 }
 
 /// Serves the peer port until `ended` says so.

@@ -56,11 +56,6 @@ pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, liste
             report_writes(&shared, &health).await;
         }
     };
-    let described = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
     let (Ok(reflection), Ok(reflection_alpha)) =
         (described().build_v1(), described().build_v1alpha())
     else {
@@ -98,6 +93,15 @@ pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, liste
     if let Err(error) = served {
         tracing::error!(%error, "the gRPC server failed; gRPC is no longer served");
     }
+}
+
+/// The descriptors that reflection offers.
+fn described() -> tonic_reflection::server::Builder<'static> {
+    tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        // Clients such as grpcurl look up the types of error details, too.
+        .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
 }
 
 /// Says over the health service what is always served.

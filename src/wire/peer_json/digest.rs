@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use super::parts::{BeaconJson, Binary, MarkJson, SignedHeadJson, SummaryJson, read, write};
 use crate::model::digest::{Digest, DigestReply};
@@ -40,6 +42,15 @@ struct DigestJson {
     orchestrator: String,
 }
 
+/// The required fields of a digest, with any values.
+#[derive(Deserialize)]
+struct RequiredJson<'a> {
+    #[serde(borrow)]
+    from: Option<&'a RawValue>,
+    #[serde(borrow)]
+    versions: Option<&'a RawValue>,
+}
+
 #[derive(Serialize, Deserialize)]
 struct ReplyJson {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -71,7 +82,21 @@ pub(crate) fn digest_to_json(digest: &Digest) -> Vec<u8> {
 
 /// A digest from JSON.
 pub(crate) fn digest_from_json(bytes: &[u8]) -> Result<Digest, WireError> {
-    Digest::try_from(&read::<DigestJson>(bytes, "digest")?)
+    let json = read::<DigestJson>(bytes, "digest");
+    Digest::try_from(&json.map_err(|error| wrong_required_field(bytes).unwrap_or(error))?)
+}
+
+/// The first required field that is missing from a JSON object, or that has the wrong type.
+fn wrong_required_field(bytes: &[u8]) -> Option<WireError> {
+    fn check<T: DeserializeOwned>(
+        name: &'static str,
+        value: Option<&RawValue>,
+    ) -> Option<WireError> {
+        let Some(value) = value else { return Some(WireError::Missing(name)) };
+        serde_json::from_str::<T>(value.get()).err().map(|_| WireError::Invalid(name))
+    }
+    let RequiredJson { from, versions } = serde_json::from_slice(bytes).ok()?;
+    check::<String>("from", from).or_else(|| check::<BTreeMap<String, u64>>("versions", versions))
 }
 
 /// A reply as JSON.

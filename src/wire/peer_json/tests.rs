@@ -181,7 +181,10 @@ fn wrong_fields_are_named() {
         ("/overrides/hash", json!(""), WireError::Invalid("hash")),
         ("/marks/0/id", json!("/"), WireError::Invalid("id")),
         ("/versions", json!({"A": 1}), WireError::Invalid("id")),
-        ("/versions", json!([]), WireError::Undecodable("digest")),
+        ("/versions", json!([]), WireError::Invalid("versions")),
+        ("/versions", json!(null), WireError::Missing("versions")),
+        ("/from", json!(7500), WireError::Invalid("from")),
+        ("/head", json!([]), WireError::Undecodable("digest")),
     ];
     for (pointer, value, error) in cases {
         let mut bad = good.clone();

@@ -1,0 +1,67 @@
+//! What control ports answer to load balancers, and to people who try them with curl.
+
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use crate::harness::{Fleet, eventually, http, read_answer};
+
+fn status(at: SocketAddr, line: &str) -> u16 {
+    let mut stream = TcpStream::connect(at).unwrap();
+    write!(stream, "{line}\r\nconnection: close\r\n\r\n").unwrap();
+    read_answer(stream).unwrap().status
+}
+
+#[test]
+fn health_checks_of_load_balancers_need_no_host() {
+    let fleet = Fleet::start(1);
+    for port in [fleet.http, fleet.nodes[0].peer] {
+        for method in ["GET", "HEAD", "OPTIONS"] {
+            for path in ["/livez", "/readyz", "/healthz"] {
+                assert_eq!(status(port, &format!("{method} {path} HTTP/1.0")), 200, "{path}");
+            }
+        }
+        assert_eq!(status(port, "GET /readyz HTTP/1.1"), 400);
+        assert_eq!(status(port, "GET /metrics HTTP/1.0"), 400);
+    }
+    let peer = fleet.nodes[0].peer;
+    assert_eq!(http(peer, "POST", "/v1/drain", None).unwrap().status, 200);
+    eventually(Duration::from_secs(10), "it is not ready", || {
+        (status(peer, "OPTIONS /readyz HTTP/1.0") == 503).then_some(())
+    });
+}
+
+#[test]
+fn an_unknown_path_lists_the_endpoints_of_that_port() {
+    let fleet = Fleet::start(1);
+    let (rules, configuration) = ("GET /v1/rules", "GET /v1/configuration");
+    for (port, own, other) in
+        [(fleet.http, rules, configuration), (fleet.nodes[0].peer, configuration, rules)]
+    {
+        let answer = http(port, "GET", "/configuration", None).unwrap();
+        assert_eq!(answer.status, 404);
+        let endpoints = answer.json()["endpoints"].as_array().unwrap().clone();
+        assert!(endpoints.contains(&own.into()) && endpoints.contains(&"GET /readyz".into()));
+        assert!(!endpoints.contains(&other.into()), "{endpoints:?}");
+    }
+}
+
+#[test]
+fn a_malformed_digest_is_answered_with_the_expected_fields() {
+    let fleet = Fleet::start(1);
+    let post = |body: &str| {
+        http(fleet.nodes[0].peer, "POST", "/v1/configuration-update", Some(body)).unwrap()
+    };
+    for (body, pointer, code) in [
+        (r#"{"shop": 3}"#, "/from", "missing"),
+        (r#"{"from": "http://127.0.0.1:1"}"#, "/versions", "missing"),
+        (r#"{"from": "http://127.0.0.1:1", "versions": {"shop": "3"}}"#, "/versions", "invalid"),
+        ("shop=3", "", "undecodable"),
+    ] {
+        let problem = post(body).json();
+        let detail = problem["detail"].as_str().unwrap();
+        assert!(detail.contains("`from`") && detail.contains("`versions`"), "{detail}");
+        let error = &problem["errors"][0];
+        assert_eq!((&error["pointer"], &error["code"]), (&pointer.into(), &code.into()), "{body}");
+    }
+}
