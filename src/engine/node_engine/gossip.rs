@@ -114,6 +114,8 @@ impl Engine {
         match self.replica.offer_beacon(beacon, now) {
             Ok(true) => self.replica.note_beacon_head(beacon, now),
             Ok(false) => {}
+            // A new node that trusts no key yet cannot verify it. That is no fault of the peer.
+            Err(()) if self.replica.open_mode() => {}
             Err(()) => self.refused("bad_beacon", Some(from)),
         }
     }
