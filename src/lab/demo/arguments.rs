@@ -79,6 +79,9 @@ pub(crate) enum DemoCommand {
         listen: SocketAddr,
         #[arg(long, default_value = "")]
         region: String,
+        /// The name in its responses [default: its address]
+        #[arg(long)]
+        name: Option<String>,
     },
     #[serde(skip)]
     /// Send the demo's requests, for containers

@@ -24,7 +24,7 @@ pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {
     let Some(command) = arguments.command else { return stage(&arguments) };
     let no_demo = |it: Failure| it.next("is a demo running? start one with `tradewind demo`");
     match command {
-        DemoCommand::Target { listen, region } => target::alone(listen, &region),
+        DemoCommand::Target { listen, region, name } => target::alone(listen, &region, name),
         DemoCommand::Load { nodes, host, rate } => load::alone(&nodes, &host, rate),
         DemoCommand::Status { output } => wait_for(async move {
             let status = control.get("/status").await.map_err(no_demo)?;

@@ -57,6 +57,8 @@ struct Member {
     tally: Arc<Tally>,
 }
 
+/// The site with compression, a password and a rate limit, which the containers have, too.
+const SITE: &str = include_str!("../../../docs/examples/demo-site.yaml");
 /// Regions, and the round trips between them.
 const REGIONS: [&str; 3] = ["fra", "iad", "sin"];
 const RTT: [(&str, &str, u64); 3] = [("fra", "iad", 88), ("fra", "sin", 160), ("iad", "sin", 220)];
@@ -118,7 +120,7 @@ impl Places {
             let region = REGIONS[index / TARGETS_PER_REGION];
             text.push_str(&format!("      - {{ url: \"http://{at}\", region: {region} }}\n"));
         }
-        text
+        text + SITE
     }
 }
 
@@ -131,7 +133,7 @@ impl Fleet {
     ) -> Result<Fleet, Failure> {
         let mut targets = Vec::new();
         for (index, at) in places.targets.iter().enumerate() {
-            targets.push(Target::start(*at, REGIONS[index / TARGETS_PER_REGION]).await?);
+            targets.push(Target::start(*at, REGIONS[index / TARGETS_PER_REGION], None).await?);
         }
         let orchestrator = start_orchestrator(directory, &places).await?;
         let client = Client::connect(&format!("http://{}", places.grpc), None).await?;

@@ -27,6 +27,8 @@ use crate::telemetry::logs;
 pub(super) struct Target {
     pub(super) address: SocketAddr,
     pub(super) region: String,
+    /// What its responses call it.
+    name: String,
     /// Milliseconds added to every answer.
     slowness: Arc<AtomicU64>,
     /// Whether it refuses connections, as if its process had ended.
@@ -34,14 +36,20 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) async fn start(listen: SocketAddr, region: &str) -> Result<Target, Failure> {
+    /// Without a name it is called by its address.
+    pub(super) async fn start(
+        listen: SocketAddr,
+        region: &str,
+        name: Option<String>,
+    ) -> Result<Target, Failure> {
         let fail = |error: std::io::Error| {
             Failure::failed(format!("a target cannot listen on {listen}: {error}"))
         };
         let listener = TcpListener::bind(listen).await.map_err(fail)?;
         let address = listener.local_addr().map_err(fail)?;
         let (slowness, is_cut) = (Arc::new(AtomicU64::new(0)), Arc::new(watch::Sender::new(false)));
-        let target = Target { address, region: region.to_string(), slowness, is_cut };
+        let name = name.unwrap_or_else(|| address.to_string());
+        let target = Target { address, region: region.to_string(), name, slowness, is_cut };
         background::spawn(serve(listener, target.clone()));
         Ok(target)
     }
@@ -106,34 +114,47 @@ async fn answer(
     }
     let added = target.slowness();
     tokio::time::sleep(Duration::from_millis(2 + added)).await;
+    if request.uri().path() == "/catalog" {
+        return Ok(json_response(&target, &catalog()));
+    }
     let header = |name: &str| {
         let value = request.headers().get(name).and_then(|value| value.to_str().ok());
         value.unwrap_or("-").to_string()
     };
     let body = serde_json::json!({
-        "target": target.address.to_string(),
+        "target": target.name,
         "region": target.region,
         "via": header("via"),
         "path": request.uri().path(),
     });
+    Ok(json_response(&target, &body))
+}
+
+/// A document that is large enough to be compressed.
+fn catalog() -> serde_json::Value {
+    let item = |id: u32| serde_json::json!({ "id": id, "name": format!("item {id}"), "stock": 7 });
+    (1..=200).map(item).collect()
+}
+
+fn json_response(target: &Target, body: &serde_json::Value) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(format!("{body}\n"))));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    if let Ok(name) = HeaderValue::from_str(&target.address.to_string()) {
+    if let Ok(name) = HeaderValue::from_str(&target.name) {
         headers.insert(TARGET_HEADER, name);
     }
-    Ok(response)
+    response
 }
 
-/// The response header with the address of the target.
+/// The response header with the name of the target.
 pub(super) const TARGET_HEADER: &str = "x-demo-target";
 
 /// `tradewind demo target`.
-pub(super) fn alone(listen: SocketAddr, region: &str) -> Result<(), Failure> {
+pub(super) fn alone(listen: SocketAddr, region: &str, name: Option<String>) -> Result<(), Failure> {
     logs::begin("info");
     run_control(async move {
         let mut signals = Signals::new()?;
-        let target = Target::start(listen, region).await?;
+        let target = Target::start(listen, region, name).await?;
         tracing::info!(address = %target.address, region, "the target is up");
         signals.ended().await;
         Ok(())
