@@ -12,8 +12,8 @@ use crate::orchestrator::AcmeSettings;
 #[derive(Debug, Args)]
 pub(crate) struct AcmeArguments {
     /// Order certificates for the fleet at this authority: letsencrypt, letsencrypt-staging, zerossl, or the
-    /// URL of a directory (RFC 8555). You agree to its terms of service. Needs --advertise; see
-    /// `tradewind certificate`
+    /// URL of a directory (RFC 8555). You agree to its terms of service. An orchestrator needs
+    /// --advertise for it; see `tradewind certificate`
     #[arg(long, env = "TRADEWIND_ACME", value_name = "AUTHORITY")]
     acme: Option<String>,
     /// A mail address for the authority (repeatable)

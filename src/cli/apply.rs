@@ -8,21 +8,19 @@ use super::arguments::ApplyArguments;
 use super::commit::{Options, Wait, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
 use super::never_matching;
-use super::rule_files::read;
+use super::rule_files::{RulePaths, read, warn};
 use super::sites;
 use crate::console::client::Write;
 use crate::console::confirm::confirm;
-use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 use crate::schema::quantity::parse_duration;
 use crate::wire::rule_document::{ParsedRule, rule_data_to_json};
-use crate::wire::rule_warnings::warnings;
 
-/// `tradewind validate FILE`.
-pub(crate) fn validate(file: &str) -> Result<(), Failure> {
-    let rules = read(file)?;
+/// `tradewind validate PATH…`.
+pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
+    let rules = read(&paths.all()?)?;
     warn(&rules);
     match rules.len() {
         1 => say!("1 rule is valid"),
@@ -31,18 +29,9 @@ pub(crate) fn validate(file: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints warnings about settings without effect to standard error.
-fn warn(rules: &[ParsedRule]) {
-    for rule in rules {
-        for warning in warnings(&rule.data) {
-            eprintln!("warning: {}: {}", rule.id, one_line(&warning.to_string()));
-        }
-    }
-}
-
-/// `tradewind apply -f FILE`.
+/// `tradewind apply PATH…`.
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
-    let rules = read(&arguments.what.file)?;
+    let rules = read(&arguments.what.paths.all()?)?;
     if rules.is_empty() {
         return Err(Failure::usage("the input contains no rule"));
     }

@@ -16,18 +16,19 @@ use super::identity::{JoinTokenArguments, RevokeArguments, TokenArguments};
 use super::import::ImportArguments;
 use super::keys::KeysArguments;
 use super::maintenance::MaintenanceCommand;
+use super::node_arguments::NodeArguments;
 use super::rollback::RollbackArguments;
 use super::rollout::RolloutCommand;
+use super::rule_files::RulePaths;
+use super::serve::ServeArguments;
 use super::shared_store::{EtcdArguments, MoveArguments};
 use super::staging::StagingArguments;
 use super::sync::SyncCommand;
 use super::tap::TapArguments;
 use super::traces::TraceArguments;
-use super::traffic::TrafficArguments;
 use super::values::{advertised, listener};
 use crate::lab::bench::command::BenchCommand;
 use crate::lab::demo::arguments::DemoArguments;
-use crate::node::PeerAuth;
 use crate::orchestrator::RolloutSetting;
 
 /// A global, distributed HTTP proxy that keeps working when its control plane is gone.
@@ -42,6 +43,8 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Run a whole fleet on this machine, to try things on
     Demo(DemoArguments),
+    /// Run an orchestrator and a node in one process: one machine with automatic HTTPS
+    Serve(Box<ServeArguments>),
     /// Run an orchestrator
     Orchestrator(Box<OrchestratorArguments>),
     /// Run a node
@@ -51,20 +54,7 @@ pub(crate) enum Command {
     /// Show what `apply` would change; exit code 3 if there is a difference
     Diff(DiffArguments),
     /// Check rules without an orchestrator or a node
-    Validate {
-        /// A file, a directory, or - for standard input
-        #[arg(required_unless_present = "same")]
-        file: Option<String>,
-        /// The same, as for `apply`
-        #[arg(
-            id = "same",
-            short = 'f',
-            long = "file",
-            env = "TRADEWIND_FILE",
-            value_name = "FILE"
-        )]
-        same: Option<String>,
-    },
+    Validate(RulePaths),
     /// Print rules that do what files of Traefik, Compose or Kubernetes say
     Import(ImportArguments),
     /// Keep rules equal to running containers, or to the routes of a Kubernetes cluster
@@ -124,7 +114,7 @@ pub(crate) enum Command {
     /// Measure this machine, the proxy and other proxies
     #[command(subcommand)]
     Bench(BenchCommand),
-    /// Make a token for a person or a program; with --out, the cluster token
+    /// Make a token for a person or a program, or the cluster token; --show prints yours
     Token(TokenArguments),
     /// Make a token with which a node joins the cluster: `tradewind node --join TOKEN`
     JoinToken(JoinTokenArguments),
@@ -176,9 +166,8 @@ pub(crate) struct NodeNameArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArguments {
-    /// A file, a directory, or - for standard input
-    #[arg(short, long, env = "TRADEWIND_FILE")]
-    pub(crate) file: String,
+    #[command(flatten)]
+    pub(crate) paths: RulePaths,
     #[command(flatten)]
     pub(crate) client: ClientArguments,
 }
@@ -435,15 +424,15 @@ pub(crate) enum OrchestratorCommand {
     Backup {
         /// The file to create
         to: PathBuf,
-        /// The orchestrator's directory
-        #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-orchestrator")]
-        data: PathBuf,
+        /// The orchestrator's directory [default: that of the orchestrator on this machine]
+        #[arg(long, env = "TRADEWIND_DATA")]
+        data: Option<PathBuf>,
     },
     /// Print the public cluster key, for --trust at nodes
     Keys {
-        /// The orchestrator's directory
-        #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-orchestrator")]
-        data: PathBuf,
+        /// The orchestrator's directory [default: that of the orchestrator on this machine]
+        #[arg(long, env = "TRADEWIND_DATA")]
+        data: Option<PathBuf>,
     },
 }
 
@@ -466,127 +455,4 @@ pub(crate) struct RecoverArguments {
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) client: FleetArguments,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct NodeArguments {
-    /// A TOML file whose keys are flags of this command; flags and variables take precedence
-    #[arg(long, env = "TRADEWIND_CONFIG", value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// The node's name: [a-z0-9-]{1,63}; required unless the node has joined with a token
-    #[arg(long, env = "TRADEWIND_ID", default_value = "", hide_default_value = true)]
-    pub(crate) id: String,
-    /// A token of `tradewind join-token`, a file with it, or - for standard input: gives the node its
-    /// name, its region, a certificate and its orchestrator, and opens the peer port on all interfaces.
-    /// Ignored once the node has joined
-    #[arg(long, env = "TRADEWIND_JOIN", value_name = "TOKEN", hide_env_values = true)]
-    pub(crate) join: Option<String>,
-    /// The region of the node
-    #[arg(long, env = "TRADEWIND_REGION", default_value = "")]
-    pub(crate) region: String,
-    /// A label, by which rules select nodes (repeatable)
-    #[arg(long = "label", env = "TRADEWIND_LABEL", value_name = "K=V", value_delimiter = ',')]
-    pub(crate) labels: Vec<String>,
-    /// An address for HTTP from clients; :8080 stands for all interfaces (repeatable)
-    #[arg(
-        long,
-        env = "TRADEWIND_LISTEN",
-        value_name = "ADDRESS",
-        default_value = "127.0.0.1:8080",
-        value_delimiter = ',',
-        value_parser = listener
-    )]
-    pub(crate) listen: Vec<SocketAddr>,
-    #[command(flatten)]
-    pub(crate) traffic: TrafficArguments,
-    /// The peer port: other nodes, this command line, metrics [default: 127.0.0.1:7500; :7500 for a
-    /// node that joined with a token]
-    #[arg(
-        long,
-        env = "TRADEWIND_PEER_LISTEN",
-        value_name = "ADDRESS",
-        value_parser = listener
-    )]
-    pub(crate) peer_listen: Option<SocketAddr>,
-    /// The URL at which other nodes reach the peer port, for a node behind NAT: http://ADDRESS:PORT
-    /// [default: the address of its connections to them]
-    #[arg(long, env = "TRADEWIND_PEER_ADVERTISE")]
-    pub(crate) peer_advertise: Option<String>,
-    /// An orchestrator's gRPC port (repeatable)
-    #[arg(
-        long = "orchestrator",
-        env = "TRADEWIND_ORCHESTRATOR",
-        value_name = "URL",
-        value_delimiter = ','
-    )]
-    pub(crate) orchestrators: Vec<String>,
-    /// The peer port of another node, to join the fleet (repeatable)
-    #[arg(long = "seed", env = "TRADEWIND_SEED", value_name = "URL", value_delimiter = ',')]
-    pub(crate) seeds: Vec<String>,
-    /// The --relay-listen port of a node in another region, besides those that an orchestrator names
-    /// (repeatable)
-    #[arg(
-        long = "relay",
-        env = "TRADEWIND_RELAY",
-        value_name = "REGION=ADDRESS",
-        value_delimiter = ','
-    )]
-    pub(crate) relays: Vec<String>,
-    /// A fixed topology: exactly these neighbours
-    #[arg(long, env = "TRADEWIND_NEIGHBOURS", value_name = "URL,…", value_delimiter = ',')]
-    pub(crate) neighbours: Vec<String>,
-    /// Closest neighbours to keep
-    #[arg(long, env = "TRADEWIND_NEAR", default_value_t = 5)]
-    pub(crate) near: usize,
-    /// Random neighbours to keep
-    #[arg(long, env = "TRADEWIND_FAR", default_value_t = 2)]
-    pub(crate) far: usize,
-    /// The directory of the rules and the key of the node
-    #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-node")]
-    pub(crate) data: PathBuf,
-    /// A rules file, reloaded when it changes; rules from elsewhere take precedence
-    #[arg(long, env = "TRADEWIND_RULES")]
-    pub(crate) rules: Option<PathBuf>,
-    /// A trusted cluster key, 64 hexadecimal digits (repeatable); default: the first one seen
-    #[arg(long = "trust", env = "TRADEWIND_TRUST", value_delimiter = ',')]
-    pub(crate) trust: Vec<String>,
-    /// A network on this machine in which targets are allowed, such as 127.0.0.0/8 (repeatable)
-    #[arg(
-        long = "allow-target",
-        env = "TRADEWIND_ALLOW_TARGET",
-        value_name = "CIDR",
-        value_delimiter = ','
-    )]
-    pub(crate) allow_target: Vec<String>,
-    /// A JSON line for each request: a file, - for standard output, or off
-    #[arg(long, env = "TRADEWIND_ACCESS_LOG", value_name = "FILE", default_value = "-")]
-    pub(crate) access_log: PathBuf,
-    /// A Unix socket over which a new process takes over the sockets of the running one
-    #[arg(long, env = "TRADEWIND_HAND_OVER", value_name = "PATH")]
-    pub(crate) hand_over: Option<PathBuf>,
-    /// On shutdown: how long the node is unready before it refuses connections
-    #[arg(long, env = "TRADEWIND_DRAIN_DELAY", default_value = "500ms")]
-    pub(crate) drain_delay: String,
-    /// On shutdown: how long running requests may take to finish
-    #[arg(long, env = "TRADEWIND_DRAIN_TIMEOUT", default_value = "15s")]
-    pub(crate) drain_timeout: String,
-    /// Simulated distances between regions; for demonstrations only
-    #[arg(long, env = "TRADEWIND_SIMULATE")]
-    pub(crate) simulate: Option<PathBuf>,
-    /// Threads that serve clients; 0: one per core
-    #[arg(long, env = "TRADEWIND_TRAFFIC_THREADS", default_value_t = 0)]
-    pub(crate) traffic_threads: usize,
-    /// A file with one token for the whole cluster: in place of certificates (--join), without
-    /// encryption, for a network that you trust
-    #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
-    pub(crate) token_file: Option<PathBuf>,
-    /// How nodes prove to each other that they have the token. compatible: by signatures, and by
-    /// the token itself with nodes that take no signatures. signed: by signatures only
-    #[arg(
-        long,
-        env = "TRADEWIND_PEER_AUTH",
-        value_name = "compatible|signed",
-        default_value_t = PeerAuth::Compatible
-    )]
-    pub(crate) peer_auth: PeerAuth,
 }

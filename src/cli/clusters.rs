@@ -5,11 +5,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::connection::{FleetArguments, HERE};
+use super::connection::{FleetArguments, HERE, ORCHESTRATOR};
+use super::values::entries;
+use crate::console::client::Client;
 use crate::console::clusters::{Cluster, Clusters};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
-use crate::identity::grant::{BadToken, Grant};
+use crate::console::token;
+use crate::identity::grant::{self, BadToken, Grant};
 
 #[derive(Debug, Args)]
 pub(crate) struct LoginArguments {
@@ -18,6 +21,10 @@ pub(crate) struct LoginArguments {
     /// What to call the cluster [default: the host of its orchestrator]
     #[arg(long)]
     name: Option<String>,
+    /// For the token that a whole cluster shares: its orchestrator (repeatable); a personal token names
+    /// its own [default: http://127.0.0.1:7400]
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    orchestrator: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -33,7 +40,7 @@ pub(crate) enum ClusterCommand {
         /// Its name
         name: String,
     },
-    /// Add a cluster without logins: --orchestrator URL, and --token-file if it has a token
+    /// Add a cluster without logging in: --orchestrator URL, and --token-file if it has a token
     Add {
         /// What to call it
         name: String,
@@ -43,29 +50,58 @@ pub(crate) enum ClusterCommand {
 }
 
 /// `tradewind login TOKEN`.
-pub(super) fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
+pub(super) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
     let token = match arguments.token {
         Some(token) => token,
         None => std::io::read_to_string(std::io::stdin())
             .map_err(|error| Failure::usage(format!("standard input cannot be read: {error}")))?,
     };
-    let grant = Grant::parse(&token).ok_or_else(|| {
-        Failure::usage("this is no token of `tradewind token NAME`: copy it as a whole")
-    })?;
+    let (token, mut urls) = (token.trim(), entries(&arguments.orchestrator));
+    let name = arguments.name.map(check_name).transpose()?;
+    let mut saved = Clusters::read()?;
+    let (name, place) = match Grant::parse(token) {
+        Some(grant) => {
+            check_personal(&grant, &urls)?;
+            (saved.log_in(name, &grant, token), format!("{} as {}", grant.address, grant.identity))
+        }
+        None => {
+            if urls.is_empty() {
+                urls.push(ORCHESTRATOR.to_owned());
+            }
+            check_shared(token, &urls).await?;
+            let place = format!("{} with the cluster's token", urls.join(", "));
+            (saved.log_in_shared(name, urls, token), place)
+        }
+    };
+    say!("logged in at {place}; the token is in {}", saved.save()?.display());
+    say!("commands now use this cluster, {name}; for another one: tradewind cluster use NAME");
+    Ok(())
+}
+
+fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), Failure> {
     if grant.is_for_joining() {
         return Err(Failure::usage("this is a join token, for `tradewind node --join`"));
+    }
+    if !urls.is_empty() {
+        let cause = format!("this token names its orchestrator itself: {}", grant.address);
+        return Err(Failure::usage(cause).next("leave out --orchestrator"));
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     if u128::from(grant.expires.0) <= now.as_millis() {
         return Err(Failure::usage(BadToken::Expired.as_str()));
     }
-    let name = arguments.name.map(check_name).transpose()?;
-    let mut saved = Clusters::read()?;
-    let name = saved.log_in(name, &grant, token.trim());
-    let (path, identity) = (saved.save()?, &grant.identity);
-    say!("logged in at {} as {identity}; the token is in {}", grant.address, path.display());
-    say!("commands now use this cluster, {name}; for another one: tradewind cluster use NAME");
     Ok(())
+}
+
+/// Any text can be the token of a cluster, so only its orchestrator can tell whether this one is.
+async fn check_shared(token: &str, urls: &[String]) -> Result<(), Failure> {
+    // A personal token that was cut off must not be sent without encryption.
+    let is_damaged = token.contains(grant::PREFIX) || token.contains(['\r', '\n']);
+    if is_damaged || token.len() < token::SHORTEST {
+        let cause = "this is no token of `tradewind token`: copy it as a whole";
+        return Err(Failure::usage(cause));
+    }
+    Client::connect_any(urls, Some(token)).await?.propagation(0, "").await.map(drop)
 }
 
 /// `tradewind logout [NAME]`.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
+use tokio::net::TcpStream;
 
 use super::completion;
 use super::values::entries;
@@ -173,6 +174,14 @@ impl FleetArguments {
         })
     }
 
+    /// The token that commands with these arguments send to the orchestrator. Connects to nothing.
+    pub(super) fn token(&self) -> Result<Option<String>, Failure> {
+        match self.destination()?.credential {
+            Credential::Named(token) => Ok(token),
+            Credential::Logins { .. } => local_operator(),
+        }
+    }
+
     /// The URLs that flag or variable name, for a cluster that is added.
     pub(super) fn urls(&self) -> Result<Vec<String>, Failure> {
         let urls = entries(&self.orchestrator);
@@ -235,14 +244,18 @@ impl ClientArguments {
         })
     }
 
-    /// The node given by `--node`; else a connected one of the orchestrator that was named; else the
-    /// one on this machine.
+    /// The node given by `--node`; else the one on this machine, if no other orchestrator was named;
+    /// else a connected one of the orchestrator.
     pub(crate) async fn any_node(&self) -> Result<Http, Failure> {
         if let Some(node) = self.node().await? {
             return Ok(node);
         }
         if self.fleet.is_default()? {
-            return self.fleet.node_at("http://127.0.0.1:7500").await;
+            // An orchestrator may be alone on its machine, or in its container.
+            let has_node = TcpStream::connect(NODE).await.is_ok();
+            if has_node || self.connect().await.is_err() {
+                return self.fleet.node_at(&format!("http://{NODE}")).await;
+            }
         }
         let (_, node) = self.nodes(1).await?.remove(0);
         Ok(node)
@@ -310,6 +323,8 @@ impl Args for ClientArguments {
 }
 
 /// The orchestrator of commands that name none, and are not logged in elsewhere.
-const ORCHESTRATOR: &str = "http://127.0.0.1:7400";
-/// Its name among the clusters.
+pub(super) const ORCHESTRATOR: &str = "http://127.0.0.1:7400";
+/// The peer port of the node on this machine.
+const NODE: &str = "127.0.0.1:7500";
+/// The name of that orchestrator among the clusters.
 pub(super) const HERE: &str = "local";

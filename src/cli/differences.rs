@@ -40,10 +40,10 @@ struct HeldRule {
     created: Option<WallTime>,
 }
 
-/// `tradewind diff -f FILE`.
+/// `tradewind diff PATH…`.
 pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
-    let file = &arguments.what.file;
-    let rules = rule_files::read(file)?;
+    let paths = arguments.what.paths.all()?;
+    let rules = rule_files::read(&paths)?;
     let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
     let gone = held.surplus(&rules, &arguments.prune);
     let left = held.0.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));
@@ -66,7 +66,7 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     let prune = if gone.is_empty() { "" } else { " --prune" };
     let all = rules.len() + gone.len();
     Err(Failure::not_met(format!("{} of {all} rules differ", differences.len()))
-        .next(format!("tradewind apply -f {file}{prune}")))
+        .next(format!("tradewind apply -f {}{prune}", paths.join(" -f "))))
 }
 
 impl HeldRules {

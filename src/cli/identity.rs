@@ -1,5 +1,7 @@
 //! `join-token`, `token NAME`, `revoke`: who may do what in a cluster with an authority.
 
+use std::io::IsTerminal;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -7,9 +9,11 @@ use serde_json::json;
 
 use super::connection::FleetArguments;
 use crate::console::client::TokenRequest;
+use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::Failure;
 use crate::console::output::{self, say};
 use crate::console::token;
+use crate::identity::grant::Grant;
 use crate::schema::quantity::parse_duration;
 use crate::storage::private_file;
 
@@ -55,6 +59,9 @@ pub(crate) struct TokenArguments {
     /// unless it has one
     #[arg(long)]
     out: Option<PathBuf>,
+    /// Make no token, but print the one that commands use here, for curl, grpcurl or the dashboard
+    #[arg(long, conflicts_with_all = ["name", "out", "role", "prefix", "host", "valid"])]
+    show: bool,
     #[command(flatten)]
     client: FleetArguments,
 }
@@ -78,7 +85,12 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
 
 /// `tradewind token`.
 pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
-    let TokenArguments { name, role, prefix, host, valid, out, client } = arguments;
+    let TokenArguments { name, role, prefix, host, valid, out, show, client } = arguments;
+    if show {
+        let missing = || Failure::failed("commands use no token here").next(GET_A_TOKEN);
+        let token = client.token()?.ok_or_else(missing)?;
+        return output::print(client.output, &json!({ "token": token }), || token);
+    }
     match (name, out) {
         (None, Some(out)) => token::create(&out),
         (Some(_), _) if role == "node" => {
@@ -92,7 +104,7 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
             create(request, &client, out.as_deref()).await
         }
         (None, None) => Err(Failure::usage(
-            "give a name for a token of one's own, or --out FILE for the cluster token",
+            "give a name for a personal token, --out FILE for a new cluster token, or --show",
         )),
     }
 }
@@ -103,6 +115,7 @@ async fn create(
     out: Option<&Path>,
 ) -> Result<(), Failure> {
     let (token, expires) = client.connect_to_write().await?.create_token(request).await?;
+    warn_of_loopback(&token);
     if let Some(out) = out {
         return private_file::replace(out, token.as_bytes()).map_err(|error| {
             Failure::failed(format!("{} cannot be written", out.display()))
@@ -111,6 +124,20 @@ async fn create(
     }
     let value = json!({ "token": token, "expires": output::time(expires) });
     output::print(client.output, &value, || token)
+}
+
+/// Tells a person that a new token is of no use on another machine.
+fn warn_of_loopback(token: &str) {
+    let address = Grant::parse(token).and_then(|grant| grant.address.parse::<SocketAddr>().ok());
+    if let Some(address) = address
+        && address.ip().is_loopback()
+        && std::io::stderr().is_terminal()
+    {
+        eprintln!(
+            "warning: this token leads to {address}, which only this machine reaches; for other \
+             machines, restart the orchestrator or `tradewind serve` with --advertise HOST first"
+        );
+    }
 }
 
 /// `tradewind revoke`.

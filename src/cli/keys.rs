@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::connection::FleetArguments;
 use crate::console::failure::Failure;
+use crate::console::local_data;
 use crate::console::output::{self, say};
 use crate::orchestrator::keeping;
 
@@ -24,8 +25,9 @@ enum KeysCommand {
     /// Replace the cluster key and the certificate authority, where an orchestrator has its keys
     Rotate {
         /// Directory of cluster.key and authority.key: --keys, or else --data, of the orchestrator
-        #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-orchestrator")]
-        data: PathBuf,
+        /// [default: that of the orchestrator on this machine]
+        #[arg(long, env = "TRADEWIND_DATA")]
+        data: Option<PathBuf>,
     },
     /// Refuse everything that former keys have certified
     Retire {
@@ -41,7 +43,7 @@ enum KeysCommand {
 pub(crate) async fn run(arguments: KeysArguments) -> Result<(), Failure> {
     match arguments.command {
         None => list(&arguments.client).await,
-        Some(KeysCommand::Rotate { data }) => rotate(&data),
+        Some(KeysCommand::Rotate { data }) => rotate(&local_data::or_found(data)),
         Some(KeysCommand::Retire { yes, client }) => retire(&client, yes).await,
     }
 }
@@ -69,7 +71,10 @@ fn rotate(data: &std::path::Path) -> Result<(), Failure> {
             "run this where an orchestrator has its keys, or name their directory with --data",
         )
     })?;
-    say!("made a new cluster key ({key}); it is used once the orchestrator was started again");
+    let data = data.display();
+    say!(
+        "made a new cluster key ({key}) in {data}; it is used once the orchestrator was started again"
+    );
     say!(
         "next: restart this orchestrator; copy cluster.key and authority.key to each other one, and \
          restart it; back both files up; make new tokens for people and programs; when `tradewind keys` \

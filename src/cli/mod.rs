@@ -9,6 +9,8 @@ mod clusters;
 mod commit;
 mod completion;
 mod connection;
+mod help;
+mod node_arguments;
 mod settings_file;
 mod shared_store;
 mod top;
@@ -20,6 +22,7 @@ mod node;
 mod orchestrator;
 mod password;
 mod recovery;
+mod serve;
 
 mod apply;
 mod certificate;
@@ -73,7 +76,7 @@ fn parse(
     words: Vec<OsString>,
     variable: &dyn Fn(&str) -> Option<OsString>,
 ) -> Result<Arguments, Failure> {
-    let command = values::ignore_empty_variables(Arguments::command(), variable);
+    let command = values::ignore_empty_variables(help::grouped(Arguments::command()), variable);
     let words = settings_file::expand(words, &command, variable)?;
     let mut matches = command.get_matches_from(words);
     Ok(Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit()))
@@ -82,11 +85,12 @@ fn parse(
 fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.command {
         Command::Demo(arguments) => demo::command::run(arguments),
+        Command::Serve(arguments) => serve::run(*arguments),
         Command::Orchestrator(arguments) => orchestrator::run(*arguments),
         Command::Node(arguments) => node::run(*arguments),
         Command::Apply(arguments) => wait_for(apply::apply(&arguments)),
         Command::Diff(arguments) => wait_for(differences::diff(&arguments)),
-        Command::Validate { file, same } => apply::validate(&file.or(same).unwrap_or_default()),
+        Command::Validate(paths) => apply::validate(&paths),
         Command::Explain(arguments) => wait_for(inspect::explain(&arguments)),
         Command::Rule(command) => wait_for(rules::run(&command)),
         Command::Rollback(arguments) => wait_for(rollback::run(&arguments)),
@@ -113,7 +117,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Bench(command) => bench::command::run(command),
         Command::Token(arguments) => wait_for(identity::token(arguments)),
         Command::JoinToken(arguments) => wait_for(identity::join_token(arguments)),
-        Command::Login(arguments) => clusters::log_in(arguments),
+        Command::Login(arguments) => wait_for(clusters::log_in(arguments)),
         Command::Logout { name } => clusters::log_out(name),
         Command::Cluster(command) => clusters::run(command),
         Command::Keys(arguments) => wait_for(keys::run(arguments)),

@@ -9,7 +9,7 @@ use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use super::arguments::NodeArguments;
+use super::node_arguments::NodeArguments;
 use super::traffic::{each, networks};
 use super::values::entries;
 use crate::console::failure::Failure;
@@ -55,11 +55,9 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
         }
         TakeError::Io(error) => failed("the running process does not hand over its sockets", error),
     })?;
-    let log = options.access_log.clone();
-    let done = run_to_end(async move {
+    // One thread: see `node/blocking.rs`.
+    run_to_end(1, options, async move |options| {
         let mut signals = Signals::new()?;
-        let certificates = options.traffic.certificates.clone();
-        background::spawn(reread_on_hangup(options.access_log.clone(), certificates));
         // A wrong path is reported before the node serves anything.
         let handover = path.as_deref().map(HandoverSocket::make).transpose().map_err(|error| {
             Failure::configuration(format!("cannot listen on the socket of --hand-over: {error}"))
@@ -92,16 +90,11 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
         service::notify(&service::ready());
         serve(running, handover, signals, pace).await;
         Ok(())
-    });
-    // Also after a failure: requests may have been served before it.
-    if let Some(log) = log {
-        log.flush();
-    }
-    done
+    })
 }
 
 /// Serves until a signal arrives or a new process takes over through `handover`; then drains.
-async fn serve(
+pub(super) async fn serve(
     running: Node,
     handover: Option<UnixListener>,
     mut signals: Signals,
@@ -124,13 +117,26 @@ async fn serve(
     }
 }
 
-/// Runs the control tasks of a node. Tasks that are left when it ends are dropped, such as a name
-/// lookup or a hand-over that another process began and did not continue.
-fn run_to_end(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    // One thread: see `node/blocking.rs`.
-    let runtime = control_runtime(1)?;
+/// Runs a process with a node of these options, with so many threads for control tasks. Tasks that
+/// are left when it ends are dropped, such as a name lookup or a hand-over that another process began
+/// and did not continue.
+pub(super) fn run_to_end(
+    threads: usize,
+    options: NodeOptions,
+    work: impl AsyncFnOnce(NodeOptions) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (runtime, log) = (control_runtime(threads)?, options.access_log.clone());
+    let work = async {
+        let certificates = options.traffic.certificates.clone();
+        background::spawn(reread_on_hangup(options.access_log.clone(), certificates));
+        work(options).await
+    };
     let done = runtime.block_on(Box::pin(work) as Command<'_>);
     runtime.shutdown_background();
+    // Also after a failure: requests may have been served before it.
+    if let Some(log) = log {
+        log.flush();
+    }
     done
 }
 
@@ -154,15 +160,15 @@ async fn reread_on_hangup(log: Option<Arc<AccessLog>>, certificates: Option<Arc<
 
 /// How long the node is unready before it refuses connections, and how long requests and
 /// connections may then take to finish.
-fn drain_pace(arguments: &NodeArguments) -> Result<(Duration, Duration), Failure> {
+pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<(Duration, Duration), Failure> {
     let parse = |flag: &str, text: &str| {
         parse_duration(text).map_err(|_| {
             Failure::configuration(format!("{flag} {text:?} is not a duration such as 500ms"))
         })
     };
     Ok((
-        parse("--drain-delay", &arguments.drain_delay)?,
-        parse("--drain-timeout", &arguments.drain_timeout)?,
+        parse("--drain-delay", &arguments.common.drain_delay)?,
+        parse("--drain-timeout", &arguments.common.drain_timeout)?,
     ))
 }
 
@@ -177,26 +183,29 @@ fn read_relay(text: &str) -> Option<(String, SocketAddr)> {
 }
 
 /// Typed settings, or all problems of the given ones.
-fn node_options(arguments: &NodeArguments, joined: Option<Joined>) -> Result<NodeOptions, Failure> {
+pub(super) fn node_options(
+    arguments: &NodeArguments,
+    joined: Option<Joined>,
+) -> Result<NodeOptions, Failure> {
     let mut wrong = Vec::new();
     let own = joined.as_ref().map(|joined| joined.identity.clone());
     let mut note = |what: String| wrong.push(what);
     let id = node_id(&arguments.id, own.as_ref().map(|own| own.name.as_str()), &mut note)?;
-    let labels = each(&arguments.labels, read_label, &mut note, |label| {
+    let labels = each(&arguments.common.labels, read_label, &mut note, |label| {
         format!("--label {label:?} is not NAME=VALUE")
     });
-    let advertise = arguments.peer_advertise.as_deref().map(PeerAddr::parse);
+    let advertise = arguments.common.peer_advertise.as_deref().map(PeerAddr::parse);
     if advertise == Some(None) {
         note("--peer-advertise is not http://ADDRESS:PORT with an address literal".to_string());
     }
     let trusted = each(&arguments.trust, PublicKey::parse, &mut note, |key| {
         format!("--trust {key:?} is not 64 hexadecimal digits")
     });
-    let allow_targets = networks("--allow-target", &arguments.allow_target, &mut note);
+    let allow_targets = networks("--allow-target", &arguments.common.allow_target, &mut note);
     let relays = each(&arguments.relays, read_relay, &mut note, |relay| {
         format!("--relay {relay:?} is not REGION=ADDRESS:PORT, such as sin=10.2.0.5:7600")
     });
-    let traffic = arguments.traffic.options(&mut note);
+    let traffic = arguments.common.traffic.options(&mut note);
     let distances = match arguments.simulate.as_deref().map(read_distances) {
         None => None,
         Some(Ok(distances)) => Some(distances),
@@ -209,8 +218,8 @@ fn node_options(arguments: &NodeArguments, joined: Option<Joined>) -> Result<Nod
         return Err(Failure::configuration(wrong.join("\n")));
     };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = arguments.traffic_threads;
-    let region = own.map_or_else(|| arguments.region.trim().to_string(), |own| own.region);
+    let threads = arguments.common.traffic_threads;
+    let region = own.map_or_else(|| arguments.common.region.trim().to_string(), |own| own.region);
     if !region.is_empty() && !can_name_region(&region) {
         tracing::warn!(
             %region,
@@ -238,9 +247,10 @@ fn node_options(arguments: &NodeArguments, joined: Option<Joined>) -> Result<Nod
         trusted: trusted.into_iter().chain(joined.as_ref().map(|joined| joined.key)).collect(),
         token: token::read(arguments.token_file.as_deref())?,
         peer_auth: arguments.peer_auth,
-        access_log: access_log(&arguments.access_log)?,
+        access_log: access_log(&arguments.common.access_log)?,
         joined,
         allow_targets,
+        local_targets: Arc::default(),
         relays,
         simulated_delay,
         pace: Pace::default(),
@@ -323,7 +333,7 @@ fn warn_of_ignored(arguments: &NodeArguments, token: Option<&str>, own: &Identit
              start a new node with another --data"
         );
     }
-    let region = arguments.region.trim();
+    let region = arguments.common.region.trim();
     if !region.is_empty() && region != own.region {
         tracing::warn!(region, certified = %own.region, "--region is ignored: the certificate has another");
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::arguments::{OrchestratorArguments, OrchestratorCommand};
 use super::recovery;
 use crate::console::failure::Failure;
+use crate::console::local_data;
 use crate::console::output::say;
 use crate::console::runtime::{Signals, run_control, wait_for};
 use crate::console::token;
@@ -81,13 +82,13 @@ fn run_command(command: OrchestratorCommand) -> Result<(), Failure> {
         OrchestratorCommand::Move(arguments) => wait_for(arguments.run()),
         OrchestratorCommand::Recover(arguments) => wait_for(recovery::run(arguments)),
         OrchestratorCommand::Backup { to, data } => {
-            keeping::back_up(&data, &to)
+            keeping::back_up(&local_data::or_found(data), &to)
                 .map_err(|error| Failure::failed(format!("the backup failed: {error}")))?;
             say!("wrote the store to {}; back up cluster.key, too", to.display());
             Ok(())
         }
         OrchestratorCommand::Keys { data } => {
-            let key = keeping::show_key(&data)
+            let key = keeping::show_key(&local_data::or_found(data))
                 .map_err(|error| Failure::failed(format!("the key cannot be shown: {error}")))?;
             say!("{key}");
             Ok(())

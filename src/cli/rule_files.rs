@@ -1,18 +1,49 @@
-//! Rules from a file, from the files of a directory, or from standard input.
+//! Rules from files, from the files of directories, or from standard input.
 //!
 //! Every problem of every file is reported at once. What a directory holds besides rules is passed
 //! over, and said where it could be meant.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use clap::Args;
+
+use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::model::ids::RuleId;
 use crate::wire::file_text;
 use crate::wire::other_proxies::OtherProxy;
 use crate::wire::rule_document::{ParsedRule, rules_from_file};
 use crate::wire::rule_lines::problems_of_file;
+use crate::wire::rule_warnings::warnings;
+
+#[derive(Debug, Args)]
+pub(crate) struct RulePaths {
+    /// Files with rules, directories of such files, or - for standard input [env: TRADEWIND_FILE]
+    #[arg(value_name = "PATH")]
+    paths: Vec<String>,
+    /// The same as PATH (repeatable)
+    #[arg(short, long = "file", value_name = "PATH")]
+    files: Vec<String>,
+}
+
+impl RulePaths {
+    /// The paths on the command line, each once; without any, that of the variable.
+    pub(super) fn all(&self) -> Result<Vec<String>, Failure> {
+        let mut seen = BTreeSet::new();
+        let given = self.files.iter().chain(&self.paths).filter(|path| seen.insert(*path));
+        let given: Vec<String> = given.cloned().collect();
+        if !given.is_empty() {
+            return Ok(given);
+        }
+        match std::env::var("TRADEWIND_FILE") {
+            Ok(path) if !path.is_empty() => Ok(vec![path]),
+            _ => Err(Failure::usage("no rules are named")
+                .next("give a file, a directory, or - for standard input")),
+        }
+    }
+}
 
 /// A text with rules, and where it comes from.
 struct Source {
@@ -22,20 +53,46 @@ struct Source {
     folder: PathBuf,
 }
 
-/// All rules of a file, a directory or standard input (`-`).
-pub(super) fn read(file: &str) -> Result<Vec<ParsedRule>, Failure> {
+/// All rules of these files, directories or standard input (`-`).
+pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, Failure> {
+    let mut all = Vec::new();
+    for path in paths {
+        all.extend(sources(path)?);
+    }
+    // Among several files, as in a directory, one may have nothing but comments.
+    if paths.len() > 1 {
+        all.retain(|source| !source.is_blank());
+    }
+    parse(&all)
+}
+
+/// The rules of a file whose content was read already.
+pub(super) fn read_content(
+    path: &Path,
+    content: std::io::Result<Vec<u8>>,
+) -> Result<Vec<ParsedRule>, Failure> {
+    parse(&[Source::of_file(path, content)?])
+}
+
+/// Prints warnings about settings without effect to standard error.
+pub(super) fn warn(rules: &[ParsedRule]) {
+    for rule in rules {
+        for warning in warnings(&rule.data) {
+            eprintln!("warning: {}: {}", rule.id, one_line(&warning.to_string()));
+        }
+    }
+}
+
+fn sources(file: &str) -> Result<Vec<Source>, Failure> {
     if file == "-" {
         let mut bytes = Vec::new();
         let read = std::io::stdin().read_to_end(&mut bytes).map(|_| bytes);
-        return parse(&[Source::new("standard input".to_string(), Path::new(""), read)?]);
+        return Ok(vec![Source::new("standard input".to_string(), Path::new(""), read)?]);
     }
     let path = Path::new(file);
-    let open = |path: &Path| {
-        let folder = path.parent().unwrap_or(Path::new(""));
-        Source::new(path.display().to_string(), folder, std::fs::read(path))
-    };
+    let open = |path: &Path| Source::of_file(path, std::fs::read(path));
     if !path.is_dir() {
-        return parse(&[open(path)?]);
+        return Ok(vec![open(path)?]);
     }
     let content = Directory::read(path)
         .map_err(|error| Failure::failed(format!("{} cannot be read: {error}", path.display())))?;
@@ -44,8 +101,7 @@ pub(super) fn read(file: &str) -> Result<Vec<ParsedRule>, Failure> {
         eprintln!("warning: skipped the rules in {skipped}; to use them, name that directory");
     }
     let sources = content.files.iter().map(|path| open(path)).collect::<Result<Vec<_>, _>>()?;
-    let sources: Vec<Source> = sources.into_iter().filter(|source| !source.is_blank()).collect();
-    parse(&sources)
+    Ok(sources.into_iter().filter(|source| !source.is_blank()).collect())
 }
 
 fn parse(sources: &[Source]) -> Result<Vec<ParsedRule>, Failure> {
@@ -97,6 +153,10 @@ pub(super) fn of_other_proxy(name: &str, proxy: OtherProxy) -> Failure {
 }
 
 impl Source {
+    fn of_file(path: &Path, read: std::io::Result<Vec<u8>>) -> Result<Source, Failure> {
+        Source::new(path.display().to_string(), path.parent().unwrap_or(Path::new("")), read)
+    }
+
     fn new(name: String, folder: &Path, read: std::io::Result<Vec<u8>>) -> Result<Source, Failure> {
         match read.map_err(|error| error.to_string()).and_then(file_text::decode) {
             Ok(text) => Ok(Source { name, text, folder: folder.to_owned() }),
@@ -166,7 +226,7 @@ mod tests {
     }
 
     fn ids(path: &Path) -> Result<Vec<String>, String> {
-        let rules = read(&path.display().to_string()).map_err(|failure| failure.to_string())?;
+        let rules = read(&[path.display().to_string()]).map_err(|failure| failure.to_string())?;
         Ok(rules.iter().map(|rule| rule.id.to_string()).collect())
     }
 

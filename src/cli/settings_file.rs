@@ -1,4 +1,4 @@
-//! Settings of a node or an orchestrator from a TOML file, whose keys are names of flags.
+//! Settings of `serve`, a node or an orchestrator from a TOML file, whose keys are names of flags.
 //!
 //! A flag takes precedence over its variable, the variable over the file, and the file over the
 //! default. The file is converted to arguments before the command line is parsed, so that a setting
@@ -84,7 +84,17 @@ impl Reader<'_> {
             return;
         }
         let before = self.wrong.len();
-        let words: Vec<String> = values.iter().map(|value| format!("--{name}={value}")).collect();
+        let words: Vec<String> = match &values[..] {
+            _ if argument.get_action().takes_values() => {
+                values.iter().map(|value| format!("--{name}={value}")).collect()
+            }
+            [switch] if switch == "true" => vec![format!("--{name}")],
+            [switch] if switch == "false" => Vec::new(),
+            _ => {
+                self.wrong.push(format!("{name}: true or false is expected"));
+                return;
+            }
+        };
         for word in &words {
             if let Some(why) = refused(argument, word) {
                 self.wrong.push(format!("{name}: {why}"));
@@ -165,12 +175,23 @@ const FLAG: &str = "config";
 mod tests {
     use std::collections::BTreeMap;
 
+    use clap::parser::ValueSource;
     use clap::{CommandFactory, Parser};
 
     use super::*;
-    use crate::cli::arguments::{self, Arguments, NodeArguments};
+    use crate::cli::arguments::{self, Arguments};
+    use crate::cli::node_arguments::NodeArguments;
 
     fn expanded(
+        text: &str,
+        words: &[&str],
+        variables: &[(&str, &str)],
+    ) -> Result<Vec<OsString>, String> {
+        expanded_for("node", text, words, variables)
+    }
+
+    fn expanded_for(
+        role: &str,
         text: &str,
         words: &[&str],
         variables: &[(&str, &str)],
@@ -178,7 +199,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("node.toml");
         std::fs::write(&path, text).unwrap();
-        let mut all: Vec<OsString> = ["tradewind", "node"].map(OsString::from).to_vec();
+        let mut all: Vec<OsString> = ["tradewind", role].map(OsString::from).to_vec();
         all.extend(words.iter().map(OsString::from));
         all.extend([OsString::from("--config"), path.into()]);
         let variables: BTreeMap<&str, &str> = variables.iter().copied().collect();
@@ -203,8 +224,8 @@ mod tests {
         let node = node(words);
         assert_eq!((node.id.as_str(), node.near, node.far), ("from-file", 4, 1));
         assert_eq!(node.listen.len(), 2);
-        assert_eq!(node.drain_delay, "2s");
-        assert_eq!(node.labels, ["disk=fast", "rack=7"]);
+        assert_eq!(node.common.drain_delay, "2s");
+        assert_eq!(node.common.labels, ["disk=fast", "rack=7"]);
         let said = expanded(text, &["--id", "said"], &[]).unwrap();
         assert_eq!(self::node(said).id, "said");
     }
@@ -231,9 +252,39 @@ mod tests {
     }
 
     #[test]
+    fn every_flag_can_be_set_in_a_file() {
+        let mut command = Arguments::command();
+        command.build();
+        let roles = command.get_subcommands().filter(|role| argument(role, FLAG).is_some());
+        let roles: Vec<&Command> = roles.collect();
+        assert_eq!(roles.len(), 3, "serve, orchestrator and node");
+        for role in roles {
+            let flags = role.get_arguments().map(|flag| (flag, flag.get_long().unwrap()));
+            for (flag, name) in flags.filter(|(_, name)| ![FLAG, "help", "version"].contains(name))
+            {
+                let source = |value: &str| {
+                    let text = format!("{name} = {value}");
+                    let words = expanded_for(role.get_name(), &text, &[], &[]).ok()?;
+                    let matches = command.clone().try_get_matches_from(words).unwrap();
+                    matches.subcommand().unwrap().1.value_source(flag.get_id().as_str())
+                };
+                let values = ["true", "7", "'127.0.0.1:7000'", "'signed'"];
+                let is_set = |value: &&str| source(value) == Some(ValueSource::CommandLine);
+                assert!(values.iter().any(is_set), "{name} of {}", role.get_name());
+                if !flag.get_action().takes_values() {
+                    assert_eq!(source("false"), Some(ValueSource::DefaultValue), "{name}");
+                }
+                assert!(flag.get_env().is_some(), "{name} has no variable");
+            }
+        }
+        let wrong = expanded("http3 = 'yes'", &[], &[]).unwrap_err();
+        assert!(wrong.contains("http3: true or false is expected"), "{wrong}");
+    }
+
+    #[test]
     fn the_example_of_the_documentation_is_valid() {
         let node = node(expanded(include_str!("../../docs/examples/node.toml"), &[], &[]).unwrap());
-        assert_eq!((node.id.as_str(), node.drain_timeout.as_str()), ("fra1", "30s"));
+        assert_eq!((node.id.as_str(), node.common.drain_timeout.as_str()), ("fra1", "30s"));
     }
 
     #[test]

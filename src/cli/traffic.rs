@@ -1,5 +1,6 @@
 //! The flags of a node's traffic ports, and their conversion to typed settings.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use clap::Args;
 use super::traces::TraceArguments;
 use super::values::{entries, listener, paths};
 use crate::model::network::Network;
-use crate::node::{NodeLimits, TrafficOptions};
+use crate::node::{HttpsRedirect, NodeLimits, TrafficOptions};
 use crate::proxy::request::shedding;
 use crate::proxy::transport::certificates::Certificates;
 use crate::schema::quantity::{parse_duration, parse_size};
@@ -29,6 +30,17 @@ pub(crate) struct TrafficArguments {
     /// Serve HTTP/3 at the addresses of --listen-tls, too, over UDP; clients learn of it over HTTPS
     #[arg(long, env = "TRADEWIND_HTTP3")]
     http3: bool,
+    /// Redirect all requests over plain HTTP to HTTPS, before any rule; with a port where clients reach
+    /// --listen-tls at another one [default: off; on for `serve` with HTTPS]
+    #[arg(
+        long,
+        env = "TRADEWIND_REDIRECT_HTTPS",
+        value_name = "on|off|PORT",
+        num_args = 0..=1,
+        default_missing_value = "on",
+        value_parser = https_redirect
+    )]
+    redirect_https: Option<HttpsRedirect>,
     /// An address for other nodes, which send requests here for targets that only this region reaches
     /// (`via: region` in rules); may be one of --listen-tls (repeatable)
     #[arg(
@@ -106,6 +118,30 @@ pub(crate) struct TrafficArguments {
 }
 
 impl TrafficArguments {
+    /// Whether there are files with certificates.
+    pub(super) fn has_certificates(&self) -> bool {
+        !self.certificates.is_empty()
+    }
+
+    /// The first flag that is given and that has no effect without HTTPS.
+    pub(super) fn flag_for_https(&self) -> Option<&'static str> {
+        let redirects = self.redirect_https.is_some_and(|how| how != HttpsRedirect::Off);
+        let flags = [
+            (!self.listen_tls.is_empty(), "--listen-tls"),
+            (self.http3, "--http3"),
+            (redirects, "--redirect-https"),
+        ];
+        flags.into_iter().find(|(is_given, _)| *is_given).map(|(_, flag)| flag)
+    }
+
+    /// Serves HTTPS at these addresses and redirects to it, unless flags say otherwise.
+    pub(super) fn default_to_https(&mut self, addresses: BTreeSet<SocketAddr>) {
+        if self.listen_tls.is_empty() {
+            self.listen_tls.extend(addresses);
+        }
+        self.redirect_https.get_or_insert(HttpsRedirect::On);
+    }
+
     /// Typed settings; `note` gets every problem.
     pub(crate) fn options(&self, note: &mut impl FnMut(String)) -> TrafficOptions {
         // Without files, the orchestrator orders them.
@@ -152,11 +188,22 @@ impl TrafficArguments {
             believed,
             listen_tls: self.listen_tls.clone(),
             http3: self.http3,
+            redirect_https: self.redirect_https.unwrap_or_default(),
             listen_relay: self.listen_relay.clone(),
             certificates,
             target_authorities: paths(&self.target_ca),
             target_identity: self.target_certificate.clone(),
             traces: self.traces.options(note),
+        }
+    }
+}
+
+fn https_redirect(text: &str) -> Result<HttpsRedirect, &'static str> {
+    match text.trim() {
+        "on" | "true" => Ok(HttpsRedirect::On),
+        "off" | "false" => Ok(HttpsRedirect::Off),
+        port => {
+            port.parse().map(HttpsRedirect::To).map_err(|_| "write on, off or a port such as 443")
         }
     }
 }

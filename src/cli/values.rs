@@ -50,6 +50,9 @@ pub(super) fn advertised(text: &str) -> Result<String, String> {
     if ip.is_some_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
         return Err(format!("no other machine can connect to it: {example}"));
     }
+    if text.parse::<SocketAddr>().is_ok_and(|at| at.port() == 0) {
+        return Err(format!("no other machine can connect to port 0: {example}"));
+    }
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "1"));
     if ip.is_none() && !(is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0)) {
         return Err(format!("it is not HOST or HOST:PORT: {example}"));
@@ -109,6 +112,9 @@ mod tests {
         }
         for bad in ["", ":7400", "a:0", "a:b", "a b", "0.0.0.0", "[::]:7400", "a/b", "a,b"] {
             assert!(advertised(bad).is_err(), "{bad}");
+        }
+        for bad in ["10.0.0.1:0", "[fd00::1]:0"] {
+            assert!(advertised(bad).unwrap_err().contains("port 0"), "{bad}");
         }
         let url = advertised("https://orch.example.com:7400/").unwrap_err();
         assert!(url.ends_with("its host, orch.example.com:7400"), "{url}");

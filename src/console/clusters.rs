@@ -26,7 +26,7 @@ pub(crate) struct Clusters {
 pub(crate) struct Cluster {
     /// URLs of gRPC ports.
     pub(crate) orchestrator: Vec<String>,
-    /// A token of one's own.
+    /// The token of a login: a personal one, or that of the whole cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
     /// A file with the cluster's token.
@@ -87,7 +87,27 @@ impl Clusters {
             let name = Some(host).filter(is_free).unwrap_or(&grant.address);
             name.to_owned()
         });
-        let orchestrator = vec![format!("https://{}", grant.address)];
+        self.make_current(name, vec![format!("https://{}", grant.address)], token)
+    }
+
+    /// The same with the token that a cluster without certificates shares, and the URLs of its
+    /// orchestrators.
+    pub(crate) fn log_in_shared(
+        &mut self,
+        name: Option<String>,
+        urls: Vec<String>,
+        token: &str,
+    ) -> String {
+        let known = self.clusters.iter().find(|(_, cluster)| cluster.orchestrator == urls);
+        let known = name.or_else(|| known.map(|(name, _)| name.clone()));
+        let name = known.unwrap_or_else(|| {
+            let url = urls.first().map_or("", String::as_str);
+            url.split('/').nth(2).unwrap_or(url).to_owned()
+        });
+        self.make_current(name, urls, token)
+    }
+
+    fn make_current(&mut self, name: String, orchestrator: Vec<String>, token: &str) -> String {
         let cluster = Cluster { orchestrator, token: Some(token.to_owned()), token_file: None };
         self.clusters.insert(name.clone(), cluster);
         self.current = Some(name.clone());
@@ -105,10 +125,15 @@ fn unusable(path: &Path, done: &str, error: &dyn std::fmt::Display) -> Failure {
         .evidence(error.to_string())
 }
 
-fn directory() -> Option<PathBuf> {
-    let set = |name| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
-    let config = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
+/// The user's configuration.
+pub(super) fn directory() -> Option<PathBuf> {
+    let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?;
     Some(config.join("tradewind"))
+}
+
+/// The path in an environment variable, unless it is empty.
+pub(super) fn variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
 const FILE: &str = "clusters.toml";

@@ -1,7 +1,10 @@
-//! The token that a command sends to a server. One that a flag names is sent there; that of a login
-//! only to its own cluster, which the server proves first.
+//! The token that a command sends to a server.
+//!
+//! One that a flag names is sent there. A personal token of a login is only sent to its own cluster,
+//! which the server proves first. A cluster token cannot be proved so: that of the current cluster is
+//! only sent to the hosts of its orchestrators.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use tokio::net::TcpStream;
 
 use super::clusters::Clusters;
 use super::failure::Failure;
-use super::token;
+use super::{local_data, token};
 use crate::identity::grant::Grant;
 use crate::identity::stream;
 use crate::identity::tls::ControlTls;
@@ -22,7 +25,14 @@ pub(crate) enum Credential {
     /// For the servers that the command names.
     Named(Option<String>),
     /// Those of logins, each for its own cluster.
-    Logins(Vec<String>),
+    Logins { personal: Vec<String>, shared: Option<ClusterToken> },
+}
+
+/// The token that a whole cluster shares, and the hosts that may get it.
+#[derive(Clone, Debug)]
+pub(crate) struct ClusterToken {
+    token: String,
+    hosts: Vec<String>,
 }
 
 impl Credential {
@@ -31,59 +41,82 @@ impl Credential {
         token::read(Some(file)).map(Credential::Named)
     }
 
-    /// All logins of this user, and the operator of an orchestrator in this directory.
+    /// All logins of this user, and the operator of an orchestrator on this machine.
     pub(crate) fn logins(clusters: &Clusters) -> Result<Credential, Failure> {
-        let mut tokens = clusters.tokens();
-        tokens.extend(local_operator()?);
-        Ok(Credential::Logins(tokens))
+        let mut personal = clusters.tokens();
+        personal.extend(local_operator()?);
+        Ok(Credential::Logins { personal, shared: ClusterToken::of_current(clusters) })
     }
 
     /// The token for the server at a URL; of the logins the one whose cluster the server belongs to.
     pub(crate) async fn at(&self, url: &str) -> Result<Option<String>, Failure> {
-        let tokens = match self {
-            Credential::Named(token) => return Ok(token.clone()),
-            Credential::Logins(tokens) => tokens,
-        };
-        let known = tokens.iter().filter_map(|token| Some((token, Grant::parse(token)?)));
-        let known: Vec<(&String, Grant)> = known.collect();
-        let uri = url.parse::<Uri>().unwrap_or_default();
-        let host = uri.host().filter(|_| uri.scheme().is_some() && !known.is_empty());
-        let Some(host) = host else { return Ok(None) };
-        let port = uri.port_u16().unwrap_or(80);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let Ok(tls) = ControlTls::new(known.iter().map(|(_, grant)| grant.key).collect(), None)
-        else {
-            return Ok(None);
-        };
-        let connecting = tokio::time::timeout(CONNECT, TcpStream::connect((host, port)));
-        let stream = connecting.await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
-        let stream = stream.map_err(|error| {
-            Failure::failed(format!("no server can be reached at {url}"))
-                .evidence(error.to_string())
-        })?;
-        let is_here = stream.peer_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
-        if let Ok((_, peer)) = stream::connect(stream, &tls).await {
-            let is_its = |grant: &Grant| grant.identity.cluster == peer.identity.cluster;
-            return Ok(known.iter().find(|(_, grant)| is_its(grant)).map(|(it, _)| (*it).clone()));
+        match self {
+            Credential::Named(token) => Ok(token.clone()),
+            Credential::Logins { personal, shared } => {
+                let proved = personal_token(personal, url).await?;
+                Ok(proved.or_else(|| shared.as_ref()?.for_server(url)))
+            }
         }
-        // On this machine it may be another cluster; elsewhere somebody may pretend to be this one.
-        let address = uri.authority().map_or("", |authority| authority.as_str());
-        if !is_here && known.iter().any(|(_, grant)| grant.address == address) {
-            let cause =
-                format!("{url} does not prove that it belongs to the cluster of your login");
-            return Err(Failure::failed(cause)
-                .next("if another cluster runs there now, leave the old one: tradewind logout"));
-        }
-        Ok(None)
     }
+}
+
+impl ClusterToken {
+    fn of_current(clusters: &Clusters) -> Option<ClusterToken> {
+        let cluster = clusters.clusters.get(clusters.current.as_ref()?)?;
+        // The command may be for another cluster, so a file that cannot be read is no failure.
+        let in_file = || token::read(cluster.token_file.as_deref()).ok().flatten();
+        let token = cluster.token.clone().or_else(in_file)?;
+        let hosts = cluster.orchestrator.iter().filter_map(|url| host(url)).collect();
+        Grant::parse(&token).is_none().then_some(ClusterToken { token, hosts })
+    }
+
+    fn for_server(&self, url: &str) -> Option<String> {
+        self.hosts.contains(&host(url)?).then(|| self.token.clone())
+    }
+}
+
+/// The host of a URL, in one spelling.
+fn host(url: &str) -> Option<String> {
+    let host = url.parse::<Uri>().ok()?.host()?.to_ascii_lowercase();
+    Some(if host == "localhost" { "127.0.0.1".to_owned() } else { host })
+}
+
+/// The one of these tokens whose cluster the server at a URL proves to belong to.
+async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, Failure> {
+    let known = tokens.iter().filter_map(|token| Some((token, Grant::parse(token)?)));
+    let known: Vec<(&String, Grant)> = known.collect();
+    let uri = url.parse::<Uri>().unwrap_or_default();
+    let host = uri.host().filter(|_| uri.scheme().is_some() && !known.is_empty());
+    let Some(host) = host else { return Ok(None) };
+    let port = uri.port_u16().unwrap_or(80);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let Ok(tls) = ControlTls::new(known.iter().map(|(_, grant)| grant.key).collect(), None) else {
+        return Ok(None);
+    };
+    let connecting = tokio::time::timeout(CONNECT, TcpStream::connect((host, port)));
+    let stream = connecting.await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+    let stream = stream.map_err(|error| {
+        Failure::failed(format!("no server can be reached at {url}")).evidence(error.to_string())
+    })?;
+    let is_here = stream.peer_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
+    if let Ok((_, peer)) = stream::connect(stream, &tls).await {
+        let is_its = |grant: &Grant| grant.identity.cluster == peer.identity.cluster;
+        return Ok(known.iter().find(|(_, grant)| is_its(grant)).map(|(it, _)| (*it).clone()));
+    }
+    // On this machine it may be another cluster; elsewhere somebody may pretend to be this one.
+    let address = uri.authority().map_or("", |authority| authority.as_str());
+    if !is_here && known.iter().any(|(_, grant)| grant.address == address) {
+        let cause = format!("{url} does not prove that it belongs to the cluster of your login");
+        return Err(Failure::failed(cause)
+            .next("if another cluster runs there now, leave the old one: tradewind logout"));
+    }
+    Ok(None)
 }
 
 /// The token of the operator that an orchestrator makes in its data directory.
 pub(crate) fn local_operator() -> Result<Option<String>, Failure> {
-    let set = std::env::var_os("TRADEWIND_DATA").map(PathBuf::from);
-    let data = set.into_iter().chain(DATA.iter().map(PathBuf::from));
-    let found = data.map(|data| data.join("operator.token")).find(|file| file.exists());
-    token::read(found.as_deref())
+    let file = local_data::find(OPERATOR_TOKEN).map(|data| data.join(OPERATOR_TOKEN));
+    token::read(file.as_deref())
 }
 
 /// Connections for a command: a token of a cluster with an authority is only sent over TLS, to a
@@ -95,7 +128,41 @@ pub(crate) fn connector(token: Option<&str>) -> Connector {
     Connector::new(None).with_tls(tls, false)
 }
 
-/// Where an orchestrator on this machine keeps its data, as a rule.
-const DATA: [&str; 2] = ["tradewind-orchestrator", "orchestrator"];
+/// What to do after a server has refused a command with this token, or without one.
+pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
+    if token.and_then(Grant::parse).is_some() {
+        "give another token: --token-file FILE; operators make one with `tradewind token NAME`"
+    } else {
+        GET_A_TOKEN
+    }
+}
+
+/// The file of the operator's token.
+pub(crate) const OPERATOR_TOKEN: &str = "operator.token";
+/// Where to get a first token.
+pub(crate) const GET_A_TOKEN: &str = "give a token: `tradewind login TOKEN`, or --token-file FILE. \
+    The orchestrator has one in its --token-file, or in operator.token of its --data; for the fleet \
+    of docker-compose.yml: docker-compose exec orchestrator tradewind token --show";
 /// How long connecting may take.
 const CONNECT: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_token_of_the_current_cluster_goes_to_the_hosts_of_its_orchestrators_only() {
+        let mut clusters = Clusters::default();
+        clusters.log_in_shared(None, vec!["http://10.0.0.1:7400".to_owned()], "the other token");
+        clusters.log_in_shared(None, vec!["http://127.0.0.1:7400".to_owned()], "the token");
+        let shared = ClusterToken::of_current(&clusters).unwrap();
+        for url in ["http://127.0.0.1:7501", "http://LOCALHOST:7400/"] {
+            assert_eq!(shared.for_server(url).as_deref(), Some("the token"), "{url}");
+        }
+        for url in ["http://10.0.0.1:7500", "http://127.0.0.1.example:7500", "http://127.0.0.1@a"] {
+            assert_eq!(shared.for_server(url), None, "{url}");
+        }
+        clusters.current = None;
+        assert!(ClusterToken::of_current(&clusters).is_none());
+    }
+}

@@ -10,7 +10,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 
-use super::credential::connector;
+use super::credential::{after_refusal, connector};
 use super::failure::{Failure, root};
 use super::output;
 use crate::identity::grant::Grant;
@@ -82,7 +82,8 @@ impl Http {
         let response = response.map_err(|error| self.unreachable(&root(&error)))?;
         if !response.status().is_success() {
             let (base, status) = (&self.base, response.status());
-            return Err(Failure::failed(format!("{base}{path} answered {status}")));
+            let failure = Failure::failed(format!("{base}{path} answered {status}"));
+            return Err(self.with_next_step(failure, status));
         }
         let (mut body, mut text) = (response.into_body(), Vec::new());
         while let Some(frame) = body.frame().await {
@@ -100,6 +101,14 @@ impl Http {
             }
         }
         Ok(())
+    }
+
+    fn with_next_step(&self, failure: Failure, status: StatusCode) -> Failure {
+        if status == StatusCode::UNAUTHORIZED {
+            failure.next(after_refusal(self.token.as_deref()))
+        } else {
+            failure
+        }
     }
 
     fn unreachable(&self, why: &str) -> Failure {
@@ -194,6 +203,7 @@ impl Http {
         let failure = Failure::failed(format!("{base}{path} answered {status} {code}: {detail}"));
         let is_other_port = answer.status == 404 && detail.ends_with("endpoint");
         let failure = if is_other_port { failure.next(PEER_PORT) } else { failure };
+        let failure = self.with_next_step(failure, status);
         Err(if lines.is_empty() { failure } else { failure.evidence(output::lines(lines)) })
     }
 }

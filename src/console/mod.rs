@@ -5,6 +5,7 @@
 pub(crate) mod confirm;
 pub(crate) mod escape;
 pub(crate) mod failure;
+pub(crate) mod local_data;
 pub(crate) mod output;
 pub(crate) mod runtime;
 pub(crate) mod token;

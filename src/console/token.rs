@@ -85,7 +85,7 @@ pub(crate) fn create(out: &Path) -> Result<(), Failure> {
 /// The permission of users who are neither the owner nor in the group of a file.
 const READABLE_BY_ALL: u32 = 0o004;
 /// In characters.
-const SHORTEST: usize = 16;
+pub(crate) const SHORTEST: usize = 16;
 
 #[cfg(test)]
 mod tests {

@@ -200,7 +200,7 @@ impl std::fmt::Debug for Grant {
     }
 }
 
-const PREFIX: &str = "tw1-";
+pub(crate) const PREFIX: &str = "tw1-";
 
 #[cfg(test)]
 mod tests {

@@ -75,14 +75,14 @@ impl Joined {
             Ok(text) => {
                 let stored: Stored = serde_json::from_slice(&text)
                     .map_err(|error| format!("{} is damaged: {error}", path.display()))?;
-                let joined = Joined::of(stored, path.clone())?;
+                let joined = Joined::of(stored, path)?;
                 match token.filter(|token| joined.is_older_than(token)) {
-                    Some(token) => Joined::join(path, token).await.map(Some),
+                    Some(token) => Joined::join(data, token, None).await.map(Some),
                     None => Ok(Some(joined)),
                 }
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => match token {
-                Some(token) => Joined::join(path, token).await.map(Some),
+                Some(token) => Joined::join(data, token, None).await.map(Some),
                 None => Ok(None),
             },
             Err(error) => Err(format!("{}: {error}", path.display())),
@@ -98,7 +98,8 @@ impl Joined {
         })
     }
 
-    async fn join(path: PathBuf, token: &str) -> Result<Joined, String> {
+    /// Joins at this address, or else at the one in the token. Replaces an earlier membership.
+    pub(crate) async fn join(data: &Path, token: &str, at: Option<&str>) -> Result<Joined, String> {
         let grant = Grant::parse(token).ok_or(NO_TOKEN)?;
         if !grant.is_for_joining() {
             return Err(format!("this is the token of {}, and no join token", grant.identity));
@@ -106,8 +107,10 @@ impl Joined {
         let pair = KeyPair::generate().map_err(|error| error.to_string())?;
         // The token goes only to a server that this cluster key has certified.
         let tls = ControlTls::new(vec![grant.key], None).map_err(|error| error.to_string())?;
-        let chain = joining::join(&grant.address, tls, token, pair.der_bytes()).await?;
-        let stored = Stored::new(grant.address, grant.key, &pair, &chain);
+        let address = at.map_or(grant.address, str::to_owned);
+        let chain = joining::join(&address, tls, token, pair.der_bytes()).await?;
+        let stored = Stored::new(address, grant.key, &pair, &chain);
+        let path = data.join(MEMBERSHIP);
         store(&path, &stored)?;
         Joined::of(stored, path)
     }

@@ -62,7 +62,7 @@ pub(crate) use limits::NodeLimits;
 use message::Message;
 pub(crate) use options::{NodeOptions, PeerAuth};
 use peer_server::PeerState;
-pub(crate) use traffic::TrafficOptions;
+pub(crate) use traffic::{HttpsRedirect, TrafficOptions};
 
 /// A running node.
 pub(crate) struct Node {

@@ -25,6 +25,7 @@ use crate::model::moment::WallTime;
 use crate::model::network::Network;
 use crate::model::rule::TargetAddress;
 use crate::proxy::upstream::dial::Distance;
+use crate::proxy::upstream::resolve::LocalTargets;
 use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::clock::Clock;
 use crate::wire::orchestrator_url;
@@ -66,6 +67,8 @@ pub(crate) struct NodeOptions {
     pub(crate) joined: Option<Joined>,
     /// Loopback networks in which targets are allowed.
     pub(crate) allow_targets: Vec<Network>,
+    /// Single targets on the loopback that are allowed besides.
+    pub(crate) local_targets: LocalTargets,
     /// Relays of other regions, besides those that the orchestrator names.
     pub(crate) relays: Vec<NamedRelay>,
     /// Adds a delay to connections, by the `HOST:PORT` that they go to; for demonstrations.

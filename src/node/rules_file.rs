@@ -57,48 +57,68 @@ pub(crate) async fn watch_file(
     state: Arc<ArcSwap<String>>,
     mut ended: watch::Receiver<bool>,
 ) {
-    let (mut last, mut first, mut changes) = (None, Some(first), Changes::default());
+    let (mut file, mut first) = (WatchedFile::new(path.clone()), Some(first));
     loop {
-        let is_due = changes.is_due(tokio::fs::metadata(&path).await.ok());
-        let content = if first.is_some() {
-            // There are no rules yet that a half-written file could replace.
-            Some(tokio::fs::read(&path).await)
-        } else if is_due {
-            let content = tokio::fs::read(&path).await;
-            let after = tokio::fs::metadata(&path).await.ok();
-            Some(content).filter(|_| changes.is_same(after))
-        } else {
-            None
+        let content = tokio::select! {
+            content = file.next_content() => content,
+            _ = ended.wait_for(|ended| *ended) => return,
         };
-        let hash = |content: &std::io::Result<Vec<u8>>| content.as_deref().ok().map(blake3::hash);
-        if let Some(content) = content.filter(|content| last != Some(hash(content))) {
-            last = Some(hash(&content));
-            match run_blocking(|| load(content, &path)) {
-                Ok(rules) => {
-                    tracing::info!(rules = rules.len(), "loaded the rules file");
-                    state.store(Arc::new("ok".to_string()));
-                    let input = Input::FileRead { rules, wall: clock.wall() };
-                    if messages.send(Message::input(input)).await.is_err() {
-                        return;
-                    }
-                }
-                Err(why) => {
-                    tracing::error!(%why, "cannot load the rules file: its last valid rules stay");
-                    let failed = Message::RulesFileFailed(why.as_str().into());
-                    state.store(Arc::new(why));
-                    if messages.send(failed).await.is_err() {
-                        return;
-                    }
-                }
+        let message = match run_blocking(|| load(content, &path)) {
+            Ok(rules) => {
+                tracing::info!(rules = rules.len(), "loaded the rules file");
+                state.store(Arc::new("ok".to_string()));
+                Message::input(Input::FileRead { rules, wall: clock.wall() })
             }
+            Err(why) => {
+                tracing::error!(%why, "cannot load the rules file: its last valid rules stay");
+                let failed = Message::RulesFileFailed(why.as_str().into());
+                state.store(Arc::new(why));
+                failed
+            }
+        };
+        if messages.send(message).await.is_err() {
+            return;
         }
         if let Some(first) = first.take() {
             // The receiver may have given up waiting.
             let _ = first.send(());
         }
-        tokio::select! {
-            () = tokio::time::sleep(EVERY) => {}
-            _ = ended.wait_for(|ended| *ended) => return,
+    }
+}
+
+/// A file that is read again when it has changed.
+pub(crate) struct WatchedFile {
+    path: PathBuf,
+    changes: Changes,
+    /// The hash of the content that was returned last, or none inside if that was an error.
+    last: Option<Option<blake3::Hash>>,
+}
+
+impl WatchedFile {
+    pub(crate) fn new(path: PathBuf) -> WatchedFile {
+        WatchedFile { path, changes: Changes::default(), last: None }
+    }
+
+    /// Returns the content: at once the first time, and later when it differs from the last one and
+    /// the file is no longer being written.
+    pub(crate) async fn next_content(&mut self) -> std::io::Result<Vec<u8>> {
+        loop {
+            // At first there are no rules that a half-written file could replace.
+            let is_first = self.last.is_none();
+            if !is_first {
+                tokio::time::sleep(EVERY).await;
+            }
+            let is_due = self.changes.is_due(tokio::fs::metadata(&self.path).await.ok());
+            if !is_first && !is_due {
+                continue;
+            }
+            let content = tokio::fs::read(&self.path).await;
+            let is_whole = self.changes.is_same(tokio::fs::metadata(&self.path).await.ok());
+            let hash = Some(content.as_deref().ok().map(blake3::hash));
+            if is_first || is_whole && hash != self.last {
+                self.last = hash;
+                return content;
+            }
         }
     }
 }

@@ -187,7 +187,7 @@ fn read_logins(
     over: &watch::Receiver<bool>,
 ) {
     let reader = LoginReader {
-        directory: options.data.join("logins"),
+        directory: options.data.join(disk::LOGINS),
         logins: proxy.logins.clone(),
         routes: server.published.clone(),
         policy: proxy.policy.clone(),
@@ -365,7 +365,8 @@ impl Serving {
         let routes = Arc::new(Mutex::new(state));
         let loopback = options.loopback_targets();
         let fleet = Arc::new(ArcSwap::from_pointee(fleet_addresses::configured(options)));
-        let policy = Arc::new(AddressPolicy { loopback, own: vec![peer], fleet });
+        let local_targets = options.local_targets.clone();
+        let policy = Arc::new(AddressPolicy { loopback, local_targets, own: vec![peer], fleet });
         let node = LocalNode {
             id: options.id.clone(),
             region: options.region.clone(),

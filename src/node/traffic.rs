@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -32,6 +33,8 @@ pub(crate) struct TrafficOptions {
     pub(crate) certificates: Option<Arc<Certificates>>,
     /// Whether HTTP/3 is served at the addresses for TLS.
     pub(crate) http3: bool,
+    /// Whether requests over plain HTTP are redirected to HTTPS.
+    pub(crate) redirect_https: HttpsRedirect,
     /// Load balancers that send the PROXY protocol.
     pub(crate) announcers: Vec<Network>,
     /// Proxies whose `Forwarded` headers are trusted.
@@ -46,6 +49,17 @@ pub(crate) struct TrafficOptions {
     pub(crate) traces: Option<TraceOptions>,
 }
 
+/// Whether a node redirects requests over plain HTTP to HTTPS, before it looks at its rules.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum HttpsRedirect {
+    #[default]
+    Off,
+    /// To the port of the first address for TLS.
+    On,
+    /// To this port, which leads to an address for TLS.
+    To(NonZeroU16),
+}
+
 impl TrafficOptions {
     /// Adds a message for each conflict between options.
     pub(super) fn check(&self, has_joined: bool, wrong: &mut Vec<String>) {
@@ -54,6 +68,9 @@ impl TrafficOptions {
         }
         if self.listen_tls.is_empty() && self.http3 {
             wrong.push("--http3 needs --listen-tls, a port for HTTPS".to_string());
+        }
+        if self.listen_tls.is_empty() && self.redirect_https != HttpsRedirect::Off {
+            wrong.push("--redirect-https needs --listen-tls, a port for HTTPS".to_string());
         }
         if !self.listen_relay.is_empty() && !has_joined {
             wrong.push(format!("--relay-listen {NEEDS_CERTIFICATE}"));
@@ -95,7 +112,13 @@ impl TrafficOptions {
         let certificates = self.certificates.clone()?;
         let addresses = self.of_clients(addresses);
         let plain = addresses.len().saturating_sub(self.listen_tls.len());
-        Some(Tls { addresses: addresses[plain..].to_vec(), certificates })
+        let addresses = addresses[plain..].to_vec();
+        let redirect_port = match self.redirect_https {
+            HttpsRedirect::Off => None,
+            HttpsRedirect::On => addresses.first().map(SocketAddr::port),
+            HttpsRedirect::To(port) => Some(port.get()),
+        };
+        Some(Tls { addresses, certificates, redirect_port })
     }
 
     /// The listeners besides plain HTTP, in the order of the sockets.

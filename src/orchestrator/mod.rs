@@ -56,6 +56,7 @@ pub mod server;
 pub mod store_error;
 
 pub(crate) use acme_settings::AcmeSettings;
+pub(crate) use certificates::names::certifiable_name;
 pub use rollout_settings::RolloutSetting;
 pub use server::{Orchestrator, OrchestratorError, OrchestratorOptions};
 

@@ -3,7 +3,7 @@
 
 #[path = "../../src/orchestrator/certificates/tests/authority.rs"]
 #[allow(dead_code, clippy::unwrap_used, reason = "the orchestrator's own tests use the rest")]
-mod authority;
+pub mod authority;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -138,7 +138,7 @@ impl Node {
 }
 
 /// A connection whose certificate is valid for the name.
-fn connect(
+pub fn connect(
     at: SocketAddr,
     name: &str,
     root: &Path,
@@ -264,7 +264,7 @@ fn what_cannot_be_ordered_is_refused_with_the_next_step() {
 }
 
 /// Debian's `pebble` with its DNS mock.
-struct Pebble {
+pub struct Pebble {
     _processes: Vec<Running>,
     home: tempfile::TempDir,
     port: SocketAddr,
@@ -274,7 +274,7 @@ struct Pebble {
 
 impl Pebble {
     /// None where it is not installed. `challenges` is the port of all nodes for HTTP.
-    fn start(challenges: u16) -> Option<Pebble> {
+    pub fn start(challenges: u16) -> Option<Pebble> {
         let runs = |program: &str| {
             let mut command = Command::new(program);
             command.arg("-help").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
@@ -313,8 +313,15 @@ impl Pebble {
         Some(pebble)
     }
 
+    /// The flags with which an orchestrator orders certificates here.
+    pub fn flags(&self) -> [String; 4] {
+        let url = format!("https://localhost:{}/dir", self.port.port());
+        let ca = self.home.path().join("cert.pem").display().to_string();
+        ["--acme".to_owned(), url, "--acme-ca".to_owned(), ca]
+    }
+
     /// The authority's root, with which it signs certificates.
-    fn root(&self) -> PathBuf {
+    pub fn root(&self) -> PathBuf {
         let ca = self.home.path().join("cert.pem");
         let mut stream = connect(self.management, "localhost", &ca).unwrap();
         let request = "GET /roots/0 HTTP/1.0\r\nhost: localhost\r\n\r\n";
@@ -356,10 +363,8 @@ fn pebble_certifies_names_at_every_node_and_wildcards() {
     );
     std::fs::write(&hook, script).unwrap();
     Command::new("chmod").arg("+x").arg(&hook).status().unwrap();
-    let (url, ca) = (format!("https://localhost:{}/dir", pebble.port.port()), "cert.pem");
-    let (ca, hook) = (pebble.home.path().join(ca), hook.display().to_string());
-    let ca = ca.display().to_string();
-    let acme = ["--acme", &url, "--acme-ca", &ca, "--acme-dns-hook", &hook];
+    let (flags, hook) = (pebble.flags(), hook.display().to_string());
+    let acme = [&flags[0], &flags[1], &flags[2], &flags[3], "--acme-dns-hook", &hook];
     let fleet = Fleet::start(&acme, &nodes);
     fleet.apply("hello");
     let names = ["a.example.com", "b.example.com", "c.example.com"];

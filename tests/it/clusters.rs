@@ -8,44 +8,39 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::{
-    Fleet, RulesNode, binary, eventually, http, http_with, ok, respond_rule, run,
-};
-use crate::identity::Cluster;
+use crate::harness::{Fleet, Process, RulesNode, binary, eventually, http, http_with, ok, run};
+use crate::identity::{Cluster, rule};
 
 /// A person with a home of their own.
-struct Person(tempfile::TempDir);
+pub struct Person(pub tempfile::TempDir);
 
 impl Person {
-    fn new() -> Person {
+    pub fn new() -> Person {
         Person(tempfile::tempdir().unwrap())
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    pub fn command(&self, words: &[&str]) -> Command {
         let mut command = binary();
         command.args(words).stdin(Stdio::null()).current_dir(self.0.path());
         command.env("HOME", self.0.path()).env_remove("XDG_CONFIG_HOME");
+        command.env_remove("XDG_DATA_HOME");
         command
     }
 
-    fn run(&self, words: &[&str]) -> Output {
+    pub fn run(&self, words: &[&str]) -> Output {
         self.command(words).output().unwrap()
     }
 
     /// What it printed, errors included.
-    fn ok(&self, words: &[&str]) -> String {
+    pub fn ok(&self, words: &[&str]) -> String {
         let output = self.run(words);
         assert!(output.status.success(), "{words:?}: {}", all(&output));
         all(&output)
     }
 }
 
-fn all(output: &Output) -> String {
+pub fn all(output: &Output) -> String {
     [&output.stdout[..], &output.stderr].map(String::from_utf8_lossy).concat()
-}
-
-fn rule(id: &str) -> String {
-    format!("{{\"id\":\"{id}\",{}", &respond_rule(id)[1..])
 }
 
 #[test]
@@ -229,4 +224,59 @@ fn files_are_validated_as_they_are_applied() {
     }
     let by_variable = anna.command(&["validate"]).env("TRADEWIND_FILE", "one.yaml").output();
     assert!(by_variable.unwrap().status.success());
+}
+
+#[test]
+fn the_token_of_a_whole_cluster_is_a_login_for_its_orchestrator_and_its_nodes() {
+    let (anna, mut fleet) = (Person::new(), Fleet::prepare(1, None));
+    let token = "0123456789abcdef0123456789abcdef";
+    let file = anna.0.path().join("token").display().to_string();
+    std::fs::write(&file, token).unwrap();
+    let (url, node) = (fleet.url(), format!("http://{}", fleet.nodes[0].peer));
+    let [grpc, http_listen] = [fleet.grpc, fleet.http].map(|address| address.to_string());
+    let mut orchestrator = anna.command(&["orchestrator", "--token-file", &file]);
+    orchestrator.args(["--grpc-listen", &grpc, "--http-listen", &http_listen]);
+    let _orchestrator = Process::of(orchestrator);
+    fleet.nodes[0].arguments.extend(["--token-file".to_owned(), file.clone()]);
+    fleet.nodes[0].start();
+    eventually(Duration::from_secs(20), "the node follows", || {
+        let status = anna.run(&["status", "--orchestrator", &url, "--token-file", &file]);
+        all(&status).contains("live").then_some(())
+    });
+
+    for words in [["status", "--orchestrator", &url], ["latency", "--node", &node]] {
+        let refused = all(&anna.run(&words));
+        assert!(refused.contains("next: give a token: `tradewind login TOKEN`"), "{refused}");
+    }
+    for wrong in ["another token of enough length", "tw1-cut-off-but-long-enough", "short"] {
+        assert!(!anna.run(&["login", wrong, "--orchestrator", &url]).status.success());
+    }
+    assert!(!anna.run(&["token", "--show"]).status.success(), "nothing was saved");
+
+    anna.ok(&["login", token, "--orchestrator", &url]);
+    assert_eq!(anna.ok(&["token", "--show"]).trim(), token);
+    assert!(anna.ok(&["status"]).contains("n1"));
+    for words in [&["latency"][..], &["latency", "--node", "n1"], &["latency", "--node", &node]] {
+        anna.ok(words);
+    }
+}
+
+#[test]
+fn rules_are_read_from_several_paths_with_or_without_a_flag() {
+    let (anna, fleet) = (Person::new(), Fleet::start(1));
+    let [a, b] = ["a", "b"].map(|id| fleet.rules_file(&format!("{id}.json"), &rule(id)));
+    let (notes, url) = (fleet.rules_file("notes.yaml", "# none yet\n"), fleet.url());
+    assert_eq!(anna.ok(&["validate", &a, &b, &notes, &a]).trim(), "2 rules are valid");
+    let twice = all(&anna.run(&["validate", &a, &fleet.rules_file("c.json", &rule("a"))]));
+    assert!(twice.contains("c.json: the rule a is in"), "{twice}");
+    assert_eq!(anna.run(&["validate"]).status.code(), Some(2));
+    let with_variable = |words: &[&str]| {
+        all(&anna.command(words).env("TRADEWIND_FILE", &a).output().unwrap()).trim().to_owned()
+    };
+    assert_eq!(with_variable(&["validate"]), "1 rule is valid");
+    assert_eq!(with_variable(&["validate", &b]), "1 rule is valid", "a path takes precedence");
+
+    assert_eq!(anna.run(&["diff", &a, &b, "--orchestrator", &url]).status.code(), Some(3));
+    anna.ok(&["apply", &a, "-f", &b, "--wait", "--orchestrator", &url]);
+    assert!(anna.ok(&["diff", &a, &b, "--orchestrator", &url]).contains("no differences in 2"));
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -31,6 +32,11 @@ impl Process {
             command.stdout(Stdio::null()).stderr(log.try_clone().expect("a descriptor"));
         }
         Process { child: command.spawn().expect("the binary starts"), log }
+    }
+
+    /// What it has logged so far.
+    pub fn log(&self) -> String {
+        std::fs::read_to_string(format!("/proc/self/fd/{}", self.log.as_raw_fd())).expect("its log")
     }
 
     /// Its process id.

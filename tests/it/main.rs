@@ -33,6 +33,7 @@ mod released;
 mod rights;
 mod rollouts;
 mod rule_changes;
+mod serve;
 mod service_manager;
 mod several_orchestrators;
 mod shared_limits;

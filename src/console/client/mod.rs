@@ -26,7 +26,7 @@ pub(crate) use identity::TokenRequest;
 pub(crate) use rollouts::{Comparison, Figures, Staging, Started};
 pub(crate) use rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
 
-use crate::console::credential::connector;
+use crate::console::credential::{after_refusal, connector};
 use crate::console::failure::{Failure, root};
 use crate::console::http::{check_url, without_scheme_of_tls};
 use crate::console::output;
@@ -206,12 +206,9 @@ impl Client {
             }
             tonic::Code::InvalidArgument => Failure::configuration(cause),
             tonic::Code::Unauthenticated => {
-                let next = if self.token.is_some() {
-                    "give another token: --token-file FILE; operators make one with `tradewind \
-                     token NAME`"
-                } else {
-                    "give a token: --token-file FILE, or `tradewind login TOKEN`"
-                };
+                let bearer = self.token.as_ref().and_then(|token| token.to_str().ok());
+                let token = bearer.and_then(|bearer| bearer.strip_prefix("Bearer "));
+                let next = after_refusal(token);
                 Failure::failed(cause).next(next)
             }
             tonic::Code::PermissionDenied => {

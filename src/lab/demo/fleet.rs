@@ -438,6 +438,7 @@ fn node_options(
         access_log: AccessLog::unwritten().ok().map(Arc::new),
         joined: None,
         allow_targets: Vec::new(),
+        local_targets: Arc::default(),
         relays: Vec::new(),
         simulated_delay: Some(distances.delays_from(region.to_string())),
         pace: Pace::default(),

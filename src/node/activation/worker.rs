@@ -4,7 +4,7 @@
 //! are activated.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -290,7 +290,7 @@ impl LocalNode {
                 // The known addresses of a fleet change: the other targets must not depend on them.
                 Some(at) if self.policy.fleet.load().contains(&at) => control_port = Some(address),
                 Some(at) => {
-                    return Err(format!("the target {address} is {}", self.refusal(at.ip())));
+                    return Err(format!("the target {address} is {}", self.refusal(at)));
                 }
             }
         }
@@ -322,10 +322,11 @@ impl LocalNode {
     }
 
     /// Why the address policy does not allow a target at this address.
-    fn refusal(&self, ip: IpAddr) -> String {
+    fn refusal(&self, at: SocketAddr) -> String {
+        let ip = at.ip();
         if !ip.is_loopback() {
             "at an address that no rule may use".to_string()
-        } else if self.policy.loopback.iter().any(|network| network.contains(ip)) {
+        } else if self.policy.allows_loopback(at) {
             "a control port of this node".to_string()
         } else {
             format!(

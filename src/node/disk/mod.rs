@@ -229,8 +229,8 @@ fn foreign_entry(directory: &Path) -> std::io::Result<Option<String>> {
             return Ok(None);
         }
         // Hidden files and the `lost+found` of a file system's root don't count, and a node joins
-        // before it has a state.
-        if !name.starts_with('.') && name != "lost+found" && name != MEMBERSHIP {
+        // and gets its password files before it has a state.
+        if !name.starts_with('.') && !["lost+found", MEMBERSHIP, LOGINS].contains(&&*name) {
             found = Some(found.map_or(name.clone(), |first: String| first.min(name)));
         }
     }
@@ -240,4 +240,6 @@ fn foreign_entry(directory: &Path) -> std::io::Result<Option<String>> {
 const DATABASE: &str = "node.redb";
 /// The certificate of a node in a cluster with an authority.
 pub(super) const MEMBERSHIP: &str = "membership";
+/// The directory of password files and keys for authentication.
+pub(super) const LOGINS: &str = "logins";
 const KEY: &str = "node.key";

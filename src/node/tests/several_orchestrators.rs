@@ -159,6 +159,7 @@ fn options(data: &Path, first: SocketAddr) -> NodeOptions {
         access_log: None,
         joined: None,
         allow_targets: Vec::new(),
+        local_targets: Arc::default(),
         relays: Vec::new(),
         simulated_delay: None,
         pace: Pace::default(),

@@ -56,6 +56,11 @@ pub(crate) fn read_name(text: &str) -> Result<String, NameError> {
     Ok(pattern.normal().into_owned())
 }
 
+/// The same for callers outside the orchestrator.
+pub(crate) fn certifiable_name(text: &str) -> Result<String, String> {
+    read_name(text).map_err(|error| error.to_string())
+}
+
 /// Adds names; gives those that were not there. Names that are there are tried again at once.
 pub(crate) async fn add(
     shared: &Shared,

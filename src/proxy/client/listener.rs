@@ -82,6 +82,8 @@ pub(crate) struct ProxyConfig {
 pub(crate) struct Tls {
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) certificates: Arc<Certificates>,
+    /// The port to which requests over plain HTTP are redirected; none leaves them to the rules.
+    pub(crate) redirect_port: Option<u16>,
 }
 
 impl ProxyConfig {
@@ -321,6 +323,7 @@ pub(in crate::proxy) fn worker(config: &ProxyConfig, connections: Arc<Semaphore>
         connections,
         proxy_protocol_peers: config.proxy_protocol_peers.clone(),
         trusted_proxies: config.trusted_proxies.clone(),
+        https_port: config.tls.as_ref().and_then(|tls| tls.redirect_port),
         relaying: config.relaying.clone(),
         turn: rand::random_range(0..1 << 16),
         draining: Cell::new(false),

@@ -86,6 +86,23 @@ pub(in crate::proxy) fn respond_elsewhere(
     is_elsewhere(rule, prefix, url, method).then(|| respond(rule, prefix, url))
 }
 
+/// The redirect of a request over plain HTTP to the same URL with HTTPS at this port. A request of
+/// HTTP/1.0 without a host has no such URL.
+pub(in crate::proxy) fn to_https(port: u16, url: &RequestUrl<'_>) -> Option<Response<ProxyBody>> {
+    if url.scheme == "https" || url.authority.host.is_empty() {
+        return None;
+    }
+    let redirect = Redirect {
+        scheme: Some("https".to_owned()),
+        host: None,
+        port: Some(port),
+        path: None,
+        status: StatusCode::PERMANENT_REDIRECT.as_u16(),
+        templates: None,
+    };
+    Some(respond(&redirect, None, url))
+}
+
 fn is_elsewhere(
     rule: &Redirect,
     prefix: Option<usize>,

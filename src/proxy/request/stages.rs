@@ -18,6 +18,7 @@ use crate::proxy::request::filters;
 use crate::proxy::request::forwarded;
 use crate::proxy::request::grpc::{self, Call};
 use crate::proxy::request::recorder::RequestRecorder;
+use crate::proxy::request::redirect;
 use crate::proxy::request::reply;
 use crate::proxy::request::response_body::ProxyBody;
 use crate::proxy::request::routing::Decision;
@@ -129,6 +130,9 @@ impl Worker {
             return Ok(Decision::Respond(None, answer));
         }
         let url = self.admit(client, parts, presence)?;
+        if let Some(response) = self.https_port.and_then(|port| redirect::to_https(port, &url)) {
+            return Ok(Decision::Respond(None, response));
+        }
         self.route(parts, &url, client, input)
     }
 

@@ -52,6 +52,8 @@ pub(crate) struct Worker {
     pub(crate) proxy_protocol_peers: Vec<Network>,
     /// Trusted proxies, whose forwarding headers are read.
     pub(crate) trusted_proxies: Vec<Network>,
+    /// The port to which requests over plain HTTP are redirected, before any rule.
+    pub(crate) https_port: Option<u16>,
     pub(crate) relaying: Relaying,
     /// A random number, so that threads begin with different relays.
     pub(crate) turn: usize,

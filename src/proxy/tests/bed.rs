@@ -130,7 +130,11 @@ impl Bed {
             target_tls: setup.target_tls,
             proxy_protocol_peers: setup.proxy_protocol_peers,
             trusted_proxies: setup.trusted_proxies,
-            tls: setup.certificates.map(|certificates| Tls { addresses, certificates }),
+            tls: setup.certificates.map(|certificates| Tls {
+                addresses,
+                certificates,
+                redirect_port: None,
+            }),
             policy: Arc::new(AddressPolicy {
                 loopback: Network::everywhere(),
                 ..AddressPolicy::default()

@@ -29,12 +29,17 @@ use crate::wire::rule_schema::target_url::never_a_target;
 pub(crate) struct AddressPolicy {
     /// Loopback networks with targets.
     pub(crate) loopback: Vec<Network>,
+    /// Single targets on the loopback, outside those networks.
+    pub(crate) local_targets: LocalTargets,
     /// The node's control ports, which are never targets.
     pub(crate) own: Vec<SocketAddr>,
     /// Control ports of the fleet that this node knows: orchestrators, seeds and neighbours. They
     /// are never targets. IPv4-mapped addresses are stored as IPv4.
     pub(crate) fleet: Arc<ArcSwap<BTreeSet<SocketAddr>>>,
 }
+
+/// Addresses on the loopback that the operator has named as targets.
+pub(crate) type LocalTargets = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
 
 /// The host names of a traffic thread, cached for a short time. There is at most one query per name
 /// at a time: a name whose DNS servers do not respond blocks one resolver thread, not all of them.
@@ -89,13 +94,19 @@ impl AddressPolicy {
         // An IPv4-mapped IPv6 address leads to the same socket as the IPv4 address.
         let ip = address.ip().to_canonical();
         never_a_target(ip).is_none()
-            && (!ip.is_loopback() || self.loopback.iter().any(|network| network.contains(ip)))
+            && (!ip.is_loopback() || self.allows_loopback(SocketAddr::new(ip, address.port())))
             && !self.own.iter().any(|own| {
                 let at = own.ip().to_canonical();
                 let here = at == ip || at.is_unspecified() && ip.is_loopback();
                 here && own.port() == address.port()
             })
             && !self.fleet.load().contains(&SocketAddr::new(ip, address.port()))
+    }
+
+    /// Whether the operator has allowed targets at this address on the loopback.
+    pub(crate) fn allows_loopback(&self, address: SocketAddr) -> bool {
+        self.loopback.iter().any(|network| network.contains(address.ip()))
+            || self.local_targets.load().contains(&address)
     }
 
     /// Whether this connection leads to a control port that listens on all addresses. That shows

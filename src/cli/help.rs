@@ -1,0 +1,123 @@
+//! The layout of `--help`: commands and flags under headings, by task.
+
+use std::fmt::Write;
+
+use clap::Command;
+use clap::builder::StyledStr;
+
+/// The same command line with its commands, and the flags of its servers, under headings.
+pub(super) fn grouped(command: Command) -> Command {
+    let commands = command_list(&command);
+    let command = command.before_help(commands).help_template(TEMPLATE);
+    SERVERS.iter().fold(command, |command, server| command.mut_subcommand(server, group_flags))
+}
+
+/// clap has no headings for subcommands, so this text takes the place of its list.
+fn command_list(command: &Command) -> StyledStr {
+    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let width = command.get_subcommands().map(|one| one.get_name().len()).max().unwrap_or(0);
+    let mut sections = Vec::new();
+    for (heading, names) in COMMANDS {
+        let mut section = format!("{header}{heading}:{header:#}");
+        for one in names.split_whitespace().filter_map(|name| command.find_subcommand(name)) {
+            let (name, about) = (one.get_name(), one.get_about().cloned().unwrap_or_default());
+            // Writing to a string cannot fail.
+            let _ = write!(section, "\n  {literal}{name:width$}{literal:#}  {about}");
+        }
+        sections.push(section);
+    }
+    sections.join("\n\n").into()
+}
+
+fn group_flags(mut server: Command) -> Command {
+    let flags = FLAGS
+        .iter()
+        .flat_map(|(heading, names)| names.split_whitespace().map(move |name| (*heading, name)));
+    for (order, (heading, name)) in flags.enumerate() {
+        let flag = server.get_arguments().find(|flag| flag.get_long() == Some(name));
+        if let Some(id) = flag.map(|flag| flag.get_id().clone()) {
+            // This also moves the flag to the end, which puts the headings in order.
+            server = server.mut_arg(id, |flag| flag.help_heading(heading).display_order(order));
+        }
+    }
+    server
+}
+
+const TEMPLATE: &str =
+    "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}Options:\n{options}";
+
+/// Headings with their commands.
+const COMMANDS: [(&str, &str); 7] = [
+    ("Run", "demo serve orchestrator node"),
+    ("Write rules", "apply diff validate get rule rollback rollout maintenance"),
+    ("Take rules from other systems", "import sync"),
+    ("Observe and diagnose", "status check top tap explain latency neighbours propagation"),
+    ("Operate the fleet", "certificate drain undrain forget healthcheck"),
+    ("Manage access", "login logout cluster token join-token revoke keys password"),
+    ("Other", "bench completion version"),
+];
+
+/// The commands whose flags have headings.
+const SERVERS: [&str; 3] = ["serve", "orchestrator", "node"];
+
+/// Headings with their flags. A command has only some of them.
+const FLAGS: [(&str, &str); 12] = [
+    ("Rules", "from to rules rollout"),
+    ("Name and data", "config data keys id region label cluster"),
+    ("Clients", "listen listen-tls certificate redirect-https http3 keep-alive"),
+    (
+        "Automatic certificates (ACME)",
+        "acme acme-contact acme-rules acme-ask acme-dns-hook acme-profile acme-account \
+         acme-account-key-file acme-ca acme-unchecked",
+    ),
+    ("Load balancers in front", "proxy-protocol trusted-proxies"),
+    ("Targets", "allow-target target-ca target-certificate"),
+    (
+        "Fleet and control ports",
+        "join advertise orchestrator grpc-listen http-listen peer-listen peer-advertise token-file \
+         peer-auth trust",
+    ),
+    ("Neighbours and relays", "seed neighbours near far relay relay-listen simulate"),
+    ("Store in etcd", "store etcd-ca etcd-certificate etcd-user etcd-password-file"),
+    ("Capacity", "traffic-threads max-connections max-requests max-memory max-request-body"),
+    ("Logs and traces", "access-log otlp trace-ratio"),
+    ("Shutdown and upgrades", "drain-delay drain-timeout hand-over"),
+];
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::cli::arguments::Arguments;
+
+    fn sorted(groups: &[(&str, &'static str)]) -> Vec<&'static str> {
+        let mut names: Vec<&str> =
+            groups.iter().flat_map(|(_, names)| names.split_whitespace()).collect();
+        names.sort_unstable();
+        names
+    }
+
+    #[test]
+    fn every_command_and_every_flag_of_a_server_is_under_one_heading() {
+        let command = Arguments::command();
+        let commands: BTreeSet<&str> = command.get_subcommands().map(Command::get_name).collect();
+        assert_eq!(sorted(&COMMANDS), Vec::from_iter(commands));
+        let servers = SERVERS.iter().map(|name| command.find_subcommand(name).unwrap());
+        let flags = servers.flat_map(Command::get_arguments).filter_map(|flag| flag.get_long());
+        assert_eq!(sorted(&FLAGS), Vec::from_iter(flags.collect::<BTreeSet<&str>>()));
+    }
+
+    #[test]
+    fn the_help_shows_the_headings_in_order() {
+        let mut command = grouped(Arguments::command());
+        let help = command.render_help().to_string();
+        assert!(help.contains("\n\nRun:\n  demo ") && help.contains("\n\nOptions:\n"), "{help}");
+        let help = command.find_subcommand_mut("node").unwrap().render_help().to_string();
+        let places = ["\nClients:", "--listen ", "--http3", "\nTargets:", "\nCapacity:"];
+        assert!(places.map(|text| help.find(text).unwrap()).is_sorted(), "{help}");
+        assert!(!help.contains("Store in etcd"), "{help}");
+    }
+}

@@ -1,0 +1,174 @@
+//! Writes the rules of the command line of `tradewind serve` to its orchestrator.
+//!
+//! Other rules are left alone, and so is a change that somebody made to one of these with a command:
+//! a restart must not remove a password that was added meanwhile. So a file in the data directory has
+//! the hash of each rule as the command line last had it, and a rule is only written when that differs.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::source::loopback_targets;
+use crate::console::client::{Client, Write};
+use crate::console::credential::OPERATOR_TOKEN;
+use crate::console::failure::Failure;
+use crate::console::token;
+use crate::identity::grant::Grant;
+use crate::model::commit_note::CommitNote;
+use crate::model::ids::RuleId;
+use crate::proxy::upstream::resolve::LocalTargets;
+use crate::storage::private_file;
+use crate::wire::rule_document::{ParsedRule, decode_rule_data};
+
+pub(super) struct RuleWriter {
+    /// The orchestrator's directory.
+    pub(super) data: PathBuf,
+    /// The targets on the loopback that the node allows.
+    pub(super) local_targets: LocalTargets,
+}
+
+/// The hash of each rule as the command line last had it.
+type Written = BTreeMap<RuleId, blake3::Hash>;
+
+/// The version and the content of each rule that the orchestrator has.
+type Held = BTreeMap<RuleId, (u64, Bytes)>;
+
+impl RuleWriter {
+    /// Writes what has changed, and deletes the rules that the command line no longer has.
+    pub(super) async fn write(&self, rules: &[ParsedRule]) -> Result<(), Failure> {
+        self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
+        let (client, _) = connect(&self.data).await?;
+        let (written, held) = (self.written(), held_rules(&client).await?);
+        // The node starts with the rules of the last run, and uses them until it has the new ones.
+        let earlier = written.iter().filter_map(|(id, hash)| {
+            let (_, data) = held.get(id).filter(|(_, data)| blake3::hash(data) == *hash)?;
+            decode_rule_data(data).ok()
+        });
+        self.allow(earlier.flat_map(|rule| loopback_targets(&rule)));
+
+        let wanted = rules.iter().map(|rule| (rule.id.clone(), rule.data.clone())).collect();
+        let writes = plan(&wanted, &written, &held);
+        if !writes.is_empty() {
+            let note = CommitNote::new("", "the command line of tradewind serve");
+            client.with_note(note).apply(&writes, false).await?;
+            tracing::info!(rules = writes.len(), "wrote the rules of the command line");
+        }
+        let lines = wanted.iter().map(|(id, data)| format!("{id} {}\n", blake3::hash(data)));
+        let path = self.data.join(WRITTEN);
+        private_file::replace(&path, lines.collect::<String>().as_bytes()).map_err(|error| {
+            Failure::failed(format!("{} cannot be written: {error}", path.display()))
+        })
+    }
+
+    /// Allows these targets until the process ends.
+    pub(super) fn allow(&self, targets: impl IntoIterator<Item = std::net::SocketAddr>) {
+        let mut allowed = (**self.local_targets.load()).clone();
+        allowed.extend(targets);
+        self.local_targets.store(allowed.into());
+    }
+
+    /// Without the file, every rule is written and none is deleted.
+    fn written(&self) -> Written {
+        let text = std::fs::read_to_string(self.data.join(WRITTEN)).unwrap_or_default();
+        let entries = text.lines().filter_map(|line| {
+            let (id, hash) = line.split_once(' ')?;
+            Some((RuleId::parse(id)?, hash.parse().ok()?))
+        });
+        entries.collect()
+    }
+}
+
+/// Connects to the orchestrator of a data directory as its operator; returns its address, too. The
+/// orchestrator replaces the token each day, so it is read each time.
+pub(super) async fn connect(data: &Path) -> Result<(Client, String), Failure> {
+    let token = token::read(Some(&data.join(OPERATOR_TOKEN)))?;
+    let grant = token.as_deref().and_then(Grant::parse);
+    let grant = grant.ok_or_else(|| Failure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
+    let client = Client::connect(&format!("http://{}", grant.address), token.as_deref()).await?;
+    Ok((client, grant.address))
+}
+
+async fn held_rules(client: &Client) -> Result<Held, Failure> {
+    let rules = client.list("").await?.into_iter();
+    Ok(rules.filter_map(|it| Some((RuleId::parse(&it.id)?, (it.version, it.data?)))).collect())
+}
+
+/// The writes that bring the changes of the command line to the orchestrator, each on condition that
+/// its rule is still as `held` says.
+fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec<Write> {
+    let is_as_written = |id: &RuleId, data: &Bytes| written.get(id) == Some(&blake3::hash(data));
+    let write = |id: &RuleId, data: Option<&Bytes>, version: u64| Write {
+        expected: Some(version),
+        ..Write::new(id.clone(), data.cloned())
+    };
+    let mut writes = Vec::new();
+    for (id, data) in wanted {
+        match held.get(id) {
+            None => writes.push(write(id, Some(data), 0)),
+            Some((_, current)) if current == data => {}
+            Some(_) if is_as_written(id, data) => tracing::warn!(
+                rule = %id,
+                "a command has changed this rule, and that version stays; to return to the one of \
+                 the command line, delete the rule and restart"
+            ),
+            Some((version, current)) => {
+                if !is_as_written(id, current) {
+                    tracing::warn!(
+                        rule = %id, version,
+                        "the command line replaces a version that a command wrote; `tradewind rule \
+                         history` has it"
+                    );
+                }
+                writes.push(write(id, Some(data), *version));
+            }
+        }
+    }
+    for (id, (version, current)) in held {
+        if !wanted.contains_key(id) && is_as_written(id, current) {
+            writes.push(write(id, None, *version));
+        }
+    }
+    writes
+}
+
+/// The file with the hashes, in the data directory: a line `ID HASH` for each rule.
+const WRITTEN: &str = "serve.rules";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is written of one rule: `-` for a deletion.
+    fn planned(wanted: Option<&str>, written: Option<&str>, held: Option<&str>) -> Option<String> {
+        let id = RuleId::parse("shop").unwrap();
+        let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+        let wanted = wanted.map(|text| (id.clone(), bytes(text))).into_iter().collect();
+        let hash = |text: &str| blake3::hash(text.as_bytes());
+        let written = written.map(|text| (id.clone(), hash(text))).into_iter().collect();
+        let version = if held.is_some() { 7 } else { 0 };
+        let held = held.map(|text| (id.clone(), (version, bytes(text)))).into_iter().collect();
+        let write = plan(&wanted, &written, &held).pop()?;
+        assert_eq!(write.expected, Some(version));
+        Some(write.data.map_or("-".to_owned(), |data| String::from_utf8_lossy(&data).into_owned()))
+    }
+
+    #[test]
+    fn changes_of_the_command_line_are_written_and_those_of_commands_stay() {
+        let (old, new, edited) = (Some("old"), Some("new"), Some("edited"));
+        for (wanted, written, held, expected, what) in [
+            (new, None, None, new, "the first start"),
+            (old, old, old, None, "a restart"),
+            (new, old, old, new, "other flags"),
+            (None, old, old, Some("-"), "removed from the file"),
+            (old, old, None, old, "deleted by a command, or the store was lost"),
+            (old, old, edited, None, "changed by a command"),
+            (None, old, edited, None, "changed by a command and removed from the file"),
+            (new, old, edited, new, "changed by both"),
+            (None, None, edited, None, "never on the command line"),
+            (new, old, new, None, "a crash before the hashes were stored"),
+        ] {
+            assert_eq!(planned(wanted, written, held).as_deref(), expected, "{what}");
+        }
+    }
+}

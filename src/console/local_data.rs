@@ -1,0 +1,57 @@
+//! Where the orchestrator on this machine has its data directory, so that commands need no flag.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::clusters::{self, variable};
+
+/// The first directory that has this file: that of `TRADEWIND_DATA`, the usual ones below the working
+/// directory, that of this user's last `tradewind serve`, and that of a service.
+pub(crate) fn find(file: &str) -> Option<PathBuf> {
+    let named = variable("TRADEWIND_DATA").into_iter().chain(NEARBY.map(PathBuf::from));
+    let mut named = named.filter(|data| data.join(file).exists());
+    // These may belong to another user, whose orchestrator the command is not meant for.
+    let served = link().and_then(|link| fs::read_link(link).ok());
+    let known = served.into_iter().chain([PathBuf::from(OF_SERVICE)]);
+    let mut known = known.filter(|data| File::open(data.join(file)).is_ok());
+    named.next().or_else(|| known.next())
+}
+
+/// The directory that a command has named, or else the one on this machine with a cluster key.
+pub(crate) fn or_found(named: Option<PathBuf>) -> PathBuf {
+    named.or_else(|| find("cluster.key")).unwrap_or_else(|| PathBuf::from(NEARBY[0]))
+}
+
+/// The data directory of `tradewind serve` without `--data`. It does not depend on the working
+/// directory: a start in another one would order all certificates again.
+pub(crate) fn of_user() -> Option<PathBuf> {
+    let home = || Some(variable("HOME")?.join(".local/share"));
+    Some(variable("XDG_DATA_HOME").or_else(home)?.join("tradewind"))
+}
+
+/// Lets the commands of this user find this directory from now on.
+pub(crate) fn remember(data: &Path) -> io::Result<()> {
+    let data = fs::canonicalize(data)?;
+    if fs::canonicalize(OF_SERVICE).is_ok_and(|of_service| of_service == data) {
+        return Ok(());
+    }
+    let link = link().ok_or_else(|| io::Error::other("there is no home directory"))?;
+    if let Some(directory) = link.parent() {
+        fs::create_dir_all(directory)?;
+    }
+    if link.is_symlink() {
+        fs::remove_file(&link)?;
+    }
+    std::os::unix::fs::symlink(data, link)
+}
+
+/// A symbolic link in the user's configuration.
+fn link() -> Option<PathBuf> {
+    Some(clusters::directory()?.join("local"))
+}
+
+/// Below the working directory; the first one is the default of `tradewind orchestrator`.
+const NEARBY: [&str; 2] = ["tradewind-orchestrator", "orchestrator"];
+/// The state directory of a systemd service.
+const OF_SERVICE: &str = "/var/lib/tradewind";

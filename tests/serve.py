@@ -1,0 +1,107 @@
+#!/usr/bin/env python3
+"""Follows docs/SERVE.md on two machines, with pebble in place of Let's Encrypt: tests/serve.py BINARY
+
+The commands are taken from the documents, and use their default ports and directories. Each machine is
+a network namespace without a route to anywhere else. Needs root, ip, curl, openssl and pebble.
+"""
+
+import json
+import os
+import shutil
+import sys
+import time
+
+from network import connected, documented, machines, until
+
+BINARY = os.path.realpath(sys.argv[1])
+ONE, TWO = "10.202.0.1", "10.202.0.2"
+NAMES = f"{ONE} one.example.com shop.example.com\n"
+
+
+def command(mark):
+    text = documented(mark, "docs/SERVE.md").replace("\\\n", "")
+    return text.replace("--acme letsencrypt", "--acme https://localhost:14000/dir --acme-ca pebble.pem")
+
+
+def start_pebble(machine):
+    """Returns the file of its log. Its root certificate is in root.pem."""
+    machine.does(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost "
+        "-addext subjectAltName=DNS:localhost -addext basicConstraints=CA:false -keyout pebble.key -out pebble.pem"
+    )
+    settings = {
+        "listenAddress": "127.0.0.1:14000",
+        "managementListenAddress": "127.0.0.1:15000",
+        "certificate": "pebble.pem",
+        "privateKey": "pebble.key",
+        "httpPort": 80,
+        "tlsPort": 443,
+    }
+    with open(f"{machine.home}/pebble.json", "w") as file:
+        json.dump({"pebble": settings}, file)
+    machine.starts("env PEBBLE_VA_NOSLEEP=1 pebble -config pebble.json -strict")
+    fetch = "curl -sf --cacert pebble.pem -o root.pem https://localhost:15000/roots/0"
+    until(lambda: machine.tries(fetch) is not None, "pebble")
+    return machine.running[-1][1]
+
+
+def serves(client, address):
+    """Asks over plain HTTP, follows the redirect, and verifies the certificate."""
+    resolve = " ".join(f"--resolve shop.example.com:{port}:{address}" for port in (80, 443))
+    ask = f"curl -sfL --cacert root.pem {resolve} -w '%{{url_effective}}' http://shop.example.com/cart"
+    response = until(lambda: client.tries(ask), f"the site at {address}")
+    assert '"path":"/cart"' in response and response.endswith("https://shop.example.com/cart"), response
+
+
+def stop(process):
+    process.terminate()
+    assert process.wait() == 0
+
+
+def open_ports(machine):
+    """The ports that listen beyond the loopback."""
+    addresses = [line.split()[3] for line in machine.does("ss -Hltn").splitlines()]
+    return {int(address.rsplit(":", 1)[1]) for address in addresses if not address.startswith("127.")}
+
+
+if not shutil.which("pebble"):
+    print("SKIPPED: pebble is not installed")
+    sys.exit()
+assert documented("serve") == documented("site", "docs/SERVE.md")
+
+with machines(BINARY, (ONE, TWO), [NAMES] * 2) as (one, two):
+    pebble_log = start_pebble(one)
+    shutil.copy(f"{one.home}/root.pem", two.home)
+    one.starts("tradewind demo target --listen 0.0.0.0:3000")
+
+    begun = time.monotonic()
+    serve = one.starts(command("site"))
+    serves(two, ONE)
+    print(f"machines: the site has a valid certificate after {time.monotonic() - begun:.1f} s", flush=True)
+    assert open_ports(one) == {80, 443, 3000}
+    assert "all well" in one.does("cd /\n" + command("commands"))
+
+    stop(serve)
+    serve = one.starts(command("site"))
+    serves(two, ONE)
+
+    stop(serve)
+    serve = one.starts(command("first member"))
+    token = until(lambda: one.tries(command("token")), "a join token").strip()
+    two.starts(command("second member").replace("TOKEN", token))
+    serves(one, TWO)
+    serves(two, ONE)
+    until(lambda: "iad1" in (one.tries("tradewind neighbours") or ""), "the nodes are neighbours")
+
+    stop(serve)
+    serves(one, TWO)
+    for server in command("separate").splitlines():
+        one.starts(server)
+    serves(two, ONE)
+    connected(one, 2)
+    until(lambda: "2 nodes, all well" in (one.tries("tradewind check") or ""), "a fleet without problems")
+
+    with open(pebble_log) as log:
+        orders = log.read().count("Added order")
+    assert orders == 1, f"{orders} certificates were ordered"
+print("machines: one command serves a site, and its data becomes a fleet, with one order of a certificate")
