@@ -11,7 +11,8 @@ FROM scratch AS runtime
 LABEL org.opencontainers.image.title="tradewind" \
       org.opencontainers.image.licenses="Apache-2.0"
 USER 65532:65532
-ENV TRADEWIND_DATA=/data
+# With this PATH, `docker exec CONTAINER tradewind status` finds the binary.
+ENV PATH=/ TRADEWIND_DATA=/data
 EXPOSE 8080 7500 7400 7401
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=3s --start-period=10s --retries=3 \

@@ -1,7 +1,10 @@
 # A fleet in containers: one orchestrator, six nodes in three regions, six targets, some traffic.
 #
-#   docker-compose up                                          builds the image once, then starts
-#   TRADEWIND_IMAGE=tradewind:prebuilt docker-compose up --no-build
+#   docker-compose up -d                                          builds the image once, then starts
+#   docker-compose exec orchestrator tradewind token --show       prints the token
+#   docker-compose run --rm cli status                            runs any command against the fleet
+#
+# README.md has a tour. TRADEWIND_IMAGE names an image that is there already.
 #
 # All ports listen beyond loopback inside the network, so every control port requires the cluster
 # token, which the first service creates. Ports are published on this machine's loopback:
@@ -10,6 +13,8 @@
 
 x-tradewind: &tradewind
   image: ${TRADEWIND_IMAGE:-tradewind:local}
+  # No registry has this image: one of the same name there would be somebody else's.
+  pull_policy: never
   mem_limit: 512m
   pids_limit: 256
   read_only: true
@@ -17,13 +22,18 @@ x-tradewind: &tradewind
   security_opt: ["no-new-privileges:true"]
   networks: [fleet]
 
+# What nodes and commands need to reach the orchestrator.
+x-client: &client
+  TRADEWIND_ORCHESTRATOR: http://orchestrator:7400
+  TRADEWIND_TOKEN_FILE: /run/tradewind/token
+
 x-node: &node
   <<: *tradewind
   restart: unless-stopped
   environment:
+    <<: *client
     TRADEWIND_LISTEN: 0.0.0.0:8080
     TRADEWIND_PEER_LISTEN: 0.0.0.0:7500
-    TRADEWIND_TOKEN_FILE: /run/tradewind/token
     TRADEWIND_SIMULATE: /etc/tradewind/distances.toml
     # Three hundred lines a second would hide everything else.
     TRADEWIND_ACCESS_LOG: "off"
@@ -33,8 +43,8 @@ x-node: &node
     timeout: 3s
     start_period: 10s
     retries: 5
-  depends_on: &after-token
-    token: { condition: service_completed_successfully }
+  depends_on:
+    orchestrator: { condition: service_healthy }
 
 x-target: &target
   <<: *tradewind
@@ -61,13 +71,13 @@ services:
     <<: *tradewind
     restart: unless-stopped
     command: ["orchestrator", "--grpc-listen", "0.0.0.0:7400", "--http-listen", "0.0.0.0:7401"]
-    environment:
-      TRADEWIND_TOKEN_FILE: /run/tradewind/token
+    environment: *client
     healthcheck:
       <<: *node-health
       test: ["CMD", "/tradewind", "healthcheck", "--orchestrator", "http://127.0.0.1:7401"]
     ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
-    depends_on: *after-token
+    depends_on:
+      token: { condition: service_completed_successfully }
     volumes:
       - orchestrator:/data
       - token:/run/tradewind:ro
@@ -79,7 +89,6 @@ services:
       - node
       - --id=fra1
       - --region=fra
-      - --orchestrator=http://orchestrator:7400
       - --seed=http://iad1:7500
       - --seed=http://sin1:7500
     ports: ["127.0.0.1:8081:8080", "127.0.0.1:7501:7500"]
@@ -95,7 +104,6 @@ services:
       - node
       - --id=fra2
       - --region=fra
-      - --orchestrator=http://orchestrator:7400
       - --seed=http://fra1:7500
       - --seed=http://iad1:7500
     ports: ["127.0.0.1:8082:8080", "127.0.0.1:7502:7500"]
@@ -111,7 +119,6 @@ services:
       - node
       - --id=iad1
       - --region=iad
-      - --orchestrator=http://orchestrator:7400
       - --seed=http://fra1:7500
       - --seed=http://sin1:7500
     ports: ["127.0.0.1:8083:8080", "127.0.0.1:7503:7500"]
@@ -127,7 +134,6 @@ services:
       - node
       - --id=iad2
       - --region=iad
-      - --orchestrator=http://orchestrator:7400
       - --seed=http://fra1:7500
       - --seed=http://iad1:7500
     ports: ["127.0.0.1:8084:8080", "127.0.0.1:7504:7500"]
@@ -143,7 +149,6 @@ services:
       - node
       - --id=sin1
       - --region=sin
-      - --orchestrator=http://orchestrator:7400
       - --seed=http://fra1:7500
       - --seed=http://iad1:7500
     ports: ["127.0.0.1:8085:8080", "127.0.0.1:7505:7500"]
@@ -159,7 +164,6 @@ services:
       - node
       - --id=sin2
       - --region=sin
-      - --orchestrator=http://orchestrator:7400
       - --seed=http://fra1:7500
       - --seed=http://iad1:7500
     ports: ["127.0.0.1:8086:8080", "127.0.0.1:7506:7500"]
@@ -170,32 +174,32 @@ services:
 
   target-fra-1:
     <<: *target
-    command: ["demo", "target", "--listen", "0.0.0.0:9000", "--region", "fra"]
+    command: ["demo", "target", "--listen=0.0.0.0:9000", "--region=fra", "--name=target-fra-1"]
     ports: ["127.0.0.1:9001:9000"]
 
   target-fra-2:
     <<: *target
-    command: ["demo", "target", "--listen", "0.0.0.0:9000", "--region", "fra"]
+    command: ["demo", "target", "--listen=0.0.0.0:9000", "--region=fra", "--name=target-fra-2"]
     ports: ["127.0.0.1:9002:9000"]
 
   target-iad-1:
     <<: *target
-    command: ["demo", "target", "--listen", "0.0.0.0:9000", "--region", "iad"]
+    command: ["demo", "target", "--listen=0.0.0.0:9000", "--region=iad", "--name=target-iad-1"]
     ports: ["127.0.0.1:9003:9000"]
 
   target-iad-2:
     <<: *target
-    command: ["demo", "target", "--listen", "0.0.0.0:9000", "--region", "iad"]
+    command: ["demo", "target", "--listen=0.0.0.0:9000", "--region=iad", "--name=target-iad-2"]
     ports: ["127.0.0.1:9004:9000"]
 
   target-sin-1:
     <<: *target
-    command: ["demo", "target", "--listen", "0.0.0.0:9000", "--region", "sin"]
+    command: ["demo", "target", "--listen=0.0.0.0:9000", "--region=sin", "--name=target-sin-1"]
     ports: ["127.0.0.1:9005:9000"]
 
   target-sin-2:
     <<: *target
-    command: ["demo", "target", "--listen", "0.0.0.0:9000", "--region", "sin"]
+    command: ["demo", "target", "--listen=0.0.0.0:9000", "--region=sin", "--name=target-sin-2"]
     ports: ["127.0.0.1:9006:9000"]
 
   # Puts the first rules in force, once the whole fleet listens.
@@ -203,10 +207,10 @@ services:
     <<: *tradewind
     command:
       - apply
-      - --file=/etc/tradewind/rules.yaml
-      - --orchestrator=http://orchestrator:7400
+      - /etc/tradewind/rules.yaml
+      - /etc/tradewind/site.yaml
       - --wait=all
-    environment: { TRADEWIND_TOKEN_FILE: /run/tradewind/token }
+    environment: *client
     healthcheck: { disable: true }
     depends_on:
       orchestrator: { condition: service_healthy }
@@ -219,6 +223,7 @@ services:
     volumes:
       - token:/run/tradewind:ro
       - ./docs/examples/demo-rules.yaml:/etc/tradewind/rules.yaml:ro
+      - ./docs/examples/demo-site.yaml:/etc/tradewind/site.yaml:ro
 
   # Fifty requests a second to each node, so that there is something to measure.
   load:
@@ -237,6 +242,15 @@ services:
     healthcheck: { disable: true }
     depends_on:
       rules: { condition: service_completed_successfully }
+
+  # The command line, for `docker-compose run`. Its profile keeps `up` from starting it.
+  cli:
+    <<: *tradewind
+    profiles: [cli]
+    command: ["status"]
+    environment: *client
+    healthcheck: { disable: true }
+    volumes: ["token:/run/tradewind:ro"]
 
 # Fixed addresses, because docs/examples/distances.toml says by address which peer stands where.
 networks:

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Runs what the README tells people to run.
 #
-#   tests/readme.sh show NAME     prints the blocks marked NAME
+#   tests/readme.sh show NAME     prints the blocks marked NAME; of another page with FILE after it
 #   tests/readme.sh test          runs the blocks marked `test`
 #   tests/readme.sh install       lets cargo do all of the blocks marked `install` but compile
 #   tests/readme.sh tour          starts the block marked `start`, runs the blocks marked `tour`
 #                                 against it in order, stops it, and wants it to end well
 #
 # A block is a ```sh fence under a line `<!-- ci: NAME -->`. All `tour` blocks run in one shell, from
-# the top of the repository, and every command in them has to succeed. tests/machines.py runs the others.
+# the top of the repository, and every command in them has to succeed. tests/machines.py, tests/serve.py
+# and tests/docker/readme.sh run the others.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -17,9 +18,9 @@ show() {
         inside && /^```$/ { inside = 0; next }
         inside { print; next }
         /^<!-- ci: / { marked = ($0 == mark); next }
-        marked && /^```sh$/ { inside = 1; marked = 0; found = 1 }
+        marked && /^```(sh|python)$/ { inside = 1; marked = 0; found = 1 }
         END { if (!found) exit 1 }
-    ' README.md || { echo "readme: no block is marked '$1'" >&2; exit 1; }
+    ' "${2:-README.md}" || { echo "readme: no block is marked '$1'" >&2; exit 1; }
 }
 
 # Every block has a mark, so that somebody runs it.
@@ -91,7 +92,7 @@ tour() {
 }
 
 case "${1:-}" in
-    show) show "${2:?which block}" ;;
+    show) show "${2:?which block}" "${3:-}" ;;
     test) bash -euxo pipefail -c "$(show test)" </dev/null ;;
     install) install ;;
     tour) tour ;;

@@ -13,7 +13,7 @@
   data:
     match:
       any:
-        - { path: { exact: /hello }, methods: [GET] }
+        - { path: { exact: /hello }, methods: [GET, HEAD] }
     respond:
       status: 200
       headers: [{ name: content-type, value: text/plain }]

@@ -5,7 +5,7 @@
 # Stop any orchestrator or any member of etcd: rules can still be written, and the nodes go on.
 # docs/OPERATIONS.md, "Several orchestrators", describes the setup. Published on this machine's
 # loopback: orchestrators 7400-7402 (gRPC) and 7411-7413 (HTTP), nodes 8081-8086. Commands need the
-# token: docker cp the file /run/tradewind/token out of an orchestrator.
+# token: docker-compose -f docs/examples/ha.yml exec orchestrator1 tradewind token --show
 
 x-tradewind: &tradewind
   image: ${TRADEWIND_IMAGE:-tradewind:local}

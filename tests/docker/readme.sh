@@ -1,0 +1,96 @@
+#!/usr/bin/env bash
+# Runs the README's section "In containers" and the examples of docs/API.md word for word, in one
+# shell, and checks what they print. Needs grpcurl, curl and Python.
+#
+# Variables: see tests/docker/image. Uses the ports that docker-compose.yml publishes.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+command -v grpcurl >/dev/null || { echo "SKIPPED: grpcurl is not installed"; exit 0; }
+
+# shellcheck source=tests/docker/image
+. tests/docker/image
+
+export COMPOSE_PROJECT_NAME=tradewind-readme-$$ XDG_CONFIG_HOME=$scratch/config
+# The README names the command with a hyphen.
+command -v docker-compose >/dev/null || docker-compose() { docker compose "$@"; }
+
+# blocks MARK [PAGE]: runs the blocks with this mark, and keeps their output for `printed`.
+blocks() {
+    say "running the blocks marked '$1'"
+    tests/readme.sh show "$@" >"$scratch/blocks"
+    # A command that fails ends this script; its output is shown then.
+    trap 'cat "$scratch/printed" >&4; fail "$BASH_COMMAND" 2>&4' ERR
+    # shellcheck source=/dev/null
+    { . "$scratch/blocks"; } 4>&2 </dev/null >"$scratch/printed" 2>&1
+    trap - ERR
+}
+
+# printed PATTERN [COUNT]: the last blocks printed at least so many lines that match.
+printed() {
+    [ "$(grep -cE -- "$1" "$scratch/printed")" -ge "${2:-1}" ] ||
+        { cat "$scratch/printed"; fail "fewer than ${2:-1} lines match $1"; }
+}
+
+up=1
+say "a first start"
+eval "$(tests/readme.sh show containers | sed -n 1p)" >/dev/null 2>&1 || fail "up"
+"${compose[@]}" logs --no-color >"$scratch/logs"
+! grep -E '"level":"(WARN|ERROR)"|warning:|error:' "$scratch/logs" || fail "the start has warnings"
+"${compose[@]}" ps >"$scratch/services"
+! grep -E '(0\.0\.0\.0|::):[0-9]+->' "$scratch/services" || fail "a port is published beyond loopback"
+"${compose[@]}" down --volumes --timeout 5 >/dev/null 2>&1
+
+blocks containers
+printed '"outcome": "written"'
+printed '^\{"greeting":.*"origin":"ledger"' 6
+printed '^pushed over gRPC$'
+for region in fra iad sin; do printed "\"target\":\"target-$region-[12]\",\"via\":\"1.1 tradewind-${region}1\""; done
+printed 'target-sin-2:9000":\{"latencyMs"'
+printed '"node":"fra2".*"rttMs"'
+printed '^written at one node$'
+printed '^id: by-hand'
+printed ' (fra|iad|sin)[12] +(fra|iad|sin) +live ' 6
+
+# The dashboard, as a browser logs in.
+curl -sf -c "$scratch/cookies" -d "token=${TOKEN:?}" http://127.0.0.1:7401/login >/dev/null
+curl -sf -b "$scratch/cookies" http://127.0.0.1:7401/ >"$scratch/printed"
+printed 'sin2'
+[ "$(curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:8081/admin)" = 401 ] ||
+    fail "the containers do not have the site of the demo"
+"${compose[@]}" run --rm -T cli apply - <docs/examples/demo-site.yaml >"$scratch/printed" 2>&1
+printed 'demo-site .*unchanged'
+
+blocks 'containers, installed'
+printed ' live ' 6
+printed 'target-sin-2'
+
+blocks grpcurl docs/API.md
+printed '"outcome": "written"' 2
+printed '"reached": 6'
+printed '"id": "api-example"' 5
+printed 'Code: Aborted'
+printed '"current_version": "2"'
+printed '"field": ".*(rateLimit/rate|targets/0/url|timeouts/request)"' 3
+printed '"outcome": "retired"'
+
+mkdir -p target/client
+tests/readme.sh show example docs/API.md >target/client/example.py
+blocks python docs/API.md
+printed '^wrote version [0-9]+$'
+printed '^in force at 6 nodes$'
+printed '^watched python-example$'
+printed '^rules: .*python-example'
+printed '^somebody else was faster'
+printed '^.*/data/targets/0/url: '
+
+blocks curl docs/API.md
+printed '^\{.*"demo-site":'
+printed '"curl-example":\{.*"state":"active"'
+printed '"code":"precondition_failed"'
+printed '"newer":\{'
+printed '^ready$'
+
+blocks 'containers, end'
+[ -z "$(docker ps -aq --filter "label=com.docker.compose.project=$COMPOSE_PROJECT_NAME")" ] ||
+    fail "containers are left"
+say "all commands work"
