@@ -48,7 +48,7 @@ fn read(
     let [allow, deny] = ["allow", "deny"].map(|key| {
         conditions::list(settings, (key, ALTERNATIVES_PER_RULE), reading.state, findings)
     });
-    if allow.is_empty() && deny.is_empty() {
+    if !settings.has_content("allow") && !settings.has_content("deny") {
         let detail = "needs at least one condition in allow or deny";
         findings.note(&settings.at, ProblemCode::Missing, detail);
     }

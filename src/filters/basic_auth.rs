@@ -21,7 +21,7 @@ fn read(
     let realm = settings.read("realm", some_text, findings);
     let users = settings.read_list("users", USERS, passwords::read_line, findings);
     let file = settings.read("usersFile", file_name, findings);
-    if users.is_empty() && file.is_none() {
+    if !settings.has_content("users") && !settings.has("usersFile") {
         let detail = "needs users or usersFile";
         findings.note(&settings.at, ProblemCode::Missing, detail);
     }

@@ -17,7 +17,7 @@ use super::kind::{Kind, Reading};
 use super::received_request::vary_by;
 use crate::model::limits::CONDITIONS;
 use crate::model::rule::{Filter, FilterSettings, same};
-use crate::schema::problems::{Findings, Flaw, did_you_mean, quoted};
+use crate::schema::problems::{Findings, Flaw, quoted};
 use crate::schema::quantity::Size;
 use crate::schema::section::{Normal, Section};
 
@@ -171,11 +171,7 @@ fn coding(text: &str) -> Result<Coding, Flaw> {
     let names = ALL.map(Coding::name);
     ALL.into_iter().find(|coding| coding.name() == text).ok_or_else(|| {
         let flaw = Flaw::new(format!("{} is not one of {}", quoted(text), names.join(", ")));
-        match did_you_mean(text, &names) {
-            _ if text == "brotli" => flaw.did_you_mean("br"),
-            Some(hint) => flaw.hint(hint),
-            None => flaw,
-        }
+        flaw.suggest(text, &names, &[("brotli", "br"), ("zstandard", "zstd")])
     })
 }
 

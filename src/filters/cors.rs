@@ -23,7 +23,7 @@ use crate::model::limits::CONDITIONS;
 use crate::model::rule::{Filter, FilterSettings, same};
 use crate::routing::matcher::MatchInput;
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
-use crate::schema::quantity::parse_duration;
+use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
 
@@ -70,7 +70,7 @@ fn read(
 ) -> Option<Filter> {
     settings.require("origins", findings);
     let origins = settings.read_list("origins", CONDITIONS, origin, findings);
-    if settings.has("origins") && origins.is_empty() {
+    if settings.has_empty_list("origins") {
         let flaw = Flaw::new("names no origin").hint("\"*\" stands for any");
         findings.add(&settings.place("origins"), flaw);
     }
@@ -240,7 +240,7 @@ fn origin(text: &str) -> Result<Origin, Flaw> {
 }
 
 fn max_age(text: &str) -> Result<Duration, Flaw> {
-    let age = parse_duration(text)?;
+    let age = parse_duration_for(text, |age| age.subsec_nanos() == 0)?;
     if age.subsec_nanos() > 0 {
         return Err(Flaw::new(format!("{} is not a number of whole seconds", quoted(text))));
     }

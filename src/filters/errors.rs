@@ -8,7 +8,7 @@ use super::error_response::{ErrorResponse, Page, ReplaceError};
 use super::kind::{Kind, Reading};
 use crate::model::limits::{CONDITIONS, ERROR_PAGES, RESPOND_BODY_BYTES};
 use crate::model::rule::{Filter, FilterSettings, same};
-use crate::schema::problems::{Findings, Flaw, ProblemCode, did_you_mean, quoted};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::{Normal, Section};
 
 pub(super) const KIND: Kind =
@@ -45,7 +45,7 @@ fn read(
         page.require("statuses", findings);
         page.require("html", findings);
         let statuses = page.read_words("statuses", CONDITIONS, statuses, findings);
-        if page.has("statuses") && statuses.is_empty() {
+        if page.has_empty_list("statuses") {
             findings.add(&page.place("statuses"), Flaw::new("names no status").hint(STATUSES));
         }
         let html = page.text("html", findings).unwrap_or_default().to_owned();
@@ -56,7 +56,7 @@ fn read(
         let replace_targets = page.flag("replaceTargets", findings).unwrap_or_default();
         pages.push(ErrorPage { statuses, html, replace_targets });
     }
-    if settings.has("pages") && pages.is_empty() {
+    if settings.has_empty_list("pages") {
         findings.add(&settings.place("pages"), Flaw::new("has no page"));
     }
     Some(Filter::Other(Arc::new(Errors(pages))))
@@ -96,7 +96,8 @@ fn statuses(text: &str) -> Result<Statuses, Flaw> {
         "5xx" => Ok(Statuses::Server),
         _ => one().map(Statuses::One).ok_or_else(|| {
             let flaw = Flaw::new(format!("{} is no status of an error", quoted(text)));
-            flaw.hint(did_you_mean(text, &["4xx", "5xx"]).unwrap_or(STATUSES.to_owned()))
+            let ranges = [("400-499", "4xx"), ("500-599", "5xx")];
+            flaw.hint(STATUSES).suggest(text, &["4xx", "5xx"], &ranges)
         }),
     }
 }

@@ -12,7 +12,7 @@ use crate::model::ids::RuleId;
 use crate::model::limits::CONDITIONS;
 use crate::model::rule::{Filter, FilterSettings, same};
 use crate::schema::problems::{Findings, Flaw, quoted};
-use crate::schema::quantity::parse_duration;
+use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
 
@@ -60,11 +60,11 @@ fn rule_id(text: &str) -> Result<String, Flaw> {
         return Ok(text.to_owned());
     }
     let flaw = Flaw::new(format!("{} is not the id of a rule", quoted(text)));
-    Err(flaw.hint("write a rule for the login service, and its id here"))
+    Err(flaw.hint("write a rule for the auth service, and its id here"))
 }
 
 fn remembered(text: &str) -> Result<Duration, Flaw> {
-    let time = parse_duration(text)?;
+    let time = parse_duration_for(text, |time| time <= LONGEST)?;
     match time > LONGEST {
         true => Err(Flaw::new("who logs out stays logged in for so long").hint("at most 5m")),
         false => Ok(time),

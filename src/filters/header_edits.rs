@@ -77,7 +77,7 @@ fn edited_headers(
         }
         let name = header.read("name", header_name, findings);
         let value = header.read("value", text::header_value, findings).map(HeaderText::Fixed);
-        let parse = |text: &str| template::parse(text, &matching.captures);
+        let parse = |text: &str| template::parse(text, matching);
         let template = header.read("template", parse, findings);
         headers.extend(name.zip(value.or(template.map(HeaderText::Template))));
     }

@@ -28,8 +28,10 @@ pub(crate) struct Reading<'r> {
 
 /// What filters need to know of the conditions of their rule.
 pub(crate) struct RuleMatch {
-    /// Whether every alternative asks for a prefix, well-formed or not.
+    /// Whether every alternative asks for a prefix, or is too malformed to tell.
     pub(crate) only_prefixes: bool,
     /// The names of the parts that every alternative captures.
     pub(crate) captures: Vec<String>,
+    /// Whether the conditions have problems, so that they may be meant to capture more.
+    pub(crate) has_problems: bool,
 }

@@ -79,15 +79,14 @@ pub(crate) fn read(
     let mut unconditional = Vec::new();
     for element in data.elements("filters", FILTERS, findings) {
         let Some(mut section) = element.open(findings) else { continue };
-        let names = KINDS.map(|kind| kind.name);
-        let kind = section.choice(&names, findings);
+        let kind = findings.take(&section.at, kind_of(&section));
         let when = conditions::list(
             &mut section,
             ("when", ALTERNATIVES_PER_RULE),
             reading.state,
             findings,
         );
-        if section.has("when") && when.is_empty() {
+        if section.has_empty_list("when") {
             let flaw = Flaw::new("has no condition, so that the filter never applies");
             findings.add(&section.place("when"), flaw.hint("leave it out for all requests"));
         }
@@ -95,7 +94,7 @@ pub(crate) fn read(
         let settings = section.section(kind.name, findings);
         let filter = settings.and_then(|mut it| (kind.read)(&mut it, reading, findings));
         let Some(filter) = filter else { continue };
-        if !when.is_empty() {
+        if section.has("when") {
             filters.push(Filter::Conditional(Box::new(ConditionalFilter { when, filter })));
         } else if unconditional.contains(&kind.name) && !kind.repeats {
             let detail = format!("there is a {} filter already", kind.name);
@@ -107,6 +106,15 @@ pub(crate) fn read(
         }
     }
     filters
+}
+
+/// The key of the one filter that an entry of `filters` has.
+fn kind_of(entry: &Section<'_>) -> Result<&'static str, Flaw> {
+    entry.chosen(&KINDS.map(|kind| kind.name)).map_err(|flaw| match flaw.code {
+        ProblemCode::Conflict => flaw.hint("begin an entry of filters for each"),
+        _ if entry.has("when") => flaw.hint("write `when` in the same entry as its filter"),
+        _ => flaw,
+    })
 }
 
 /// What the filters of this rule do, whose expressions have been compiled before.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::active::Activation;
 use super::active_limit::{ActiveLimit, ClientKey};
-use super::kind::{Kind, Reading};
+use super::kind::{Kind, Reading, RuleMatch};
 use super::template;
 use crate::model::rate_limit::RateLimit;
 use crate::model::rule::{Filter, FilterSettings, same};
@@ -45,8 +45,7 @@ fn read(
     let rate = settings.read("rate", rate, findings);
     let burst = settings.whole("burst", 1..=MOST, findings);
     let key = settings.section("key", findings).map_or(ClientKey::Address, |mut section| {
-        let captures = &reading.matching.captures;
-        read_key(&mut section, captures, findings).unwrap_or(ClientKey::Address)
+        read_key(&mut section, reading.matching, findings).unwrap_or(ClientKey::Address)
     });
     let scope = settings.read("scope", scope, findings);
     let is_dry_run = settings.flag("dryRun", findings).unwrap_or_default();
@@ -58,14 +57,14 @@ fn read(
 
 fn read_key(
     section: &mut Section<'_>,
-    captures: &[String],
+    matching: &RuleMatch,
     findings: &mut Findings,
 ) -> Option<ClientKey> {
     match section.choice(&["header", "cookie", "template"], findings)? {
         "header" => section.read("header", text::header_name, findings).map(ClientKey::Header),
         "cookie" => section.read("cookie", text::cookie_name, findings).map(ClientKey::Cookie),
         _ => {
-            let parse = |text: &str| template::parse(text, captures);
+            let parse = |text: &str| template::parse(text, matching);
             section.read("template", parse, findings).map(ClientKey::Template)
         }
     }
@@ -106,7 +105,11 @@ fn scope(text: &str) -> Result<Scope, Flaw> {
     match text {
         "node" => Ok(Scope::Node),
         "fleet" => Ok(Scope::Fleet),
-        _ => Err(Flaw::new(format!("{} is not node or fleet", quoted(text)))),
+        _ => {
+            let others = [("global", "fleet"), ("cluster", "fleet"), ("local", "node")];
+            let flaw = Flaw::new(format!("{} is not node or fleet", quoted(text)));
+            Err(flaw.suggest(text, &["node", "fleet"], &others))
+        }
     }
 }
 

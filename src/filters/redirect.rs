@@ -52,7 +52,7 @@ pub(crate) fn read_redirect(
     refuse_prefix(section, matching, findings);
     let templates = url_templates::read(section, matching, findings);
     let scheme = section.read("scheme", text::client_scheme, findings);
-    let host = section.read("host", text::authority, findings);
+    let host = section.read("host", url_templates::fixed_host, findings);
     let port = section.whole("port", 1..=u32::from(u16::MAX), findings);
     let path = section.read("path", redirect_path, findings).map(PathRewrite::Whole);
     let prefix = section.read("prefix", text::prefix, findings).map(PathRewrite::Prefix);

@@ -24,7 +24,7 @@ fn read(
     settings.require_any(findings);
     refuse_prefix(settings, reading.matching, findings);
     let templates = url_templates::read(settings, reading.matching, findings);
-    let host = settings.read("host", text::authority, findings);
+    let host = settings.read("host", url_templates::fixed_host, findings);
     let whole = settings.read("path", text::path, findings).map(PathRewrite::Whole);
     let prefix = settings.read("prefix", text::prefix, findings).map(PathRewrite::Prefix);
     let map_paths = settings.flag("mapPaths", findings).unwrap_or_default();

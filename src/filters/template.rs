@@ -7,14 +7,15 @@ use std::borrow::Cow;
 
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
+use super::kind::RuleMatch;
 use super::received_request::ReceivedRequest;
 use crate::model::rule::{RequestValue, TemplatePart};
-use crate::schema::problems::{Flaw, did_you_mean, quoted};
+use crate::schema::problems::{Flaw, closest, quoted};
 use crate::schema::section::Normal;
-use crate::schema::text;
+use crate::schema::{text, variable};
 
-/// Reads a template; `captures` are the names of captured parts.
-pub(super) fn parse(template: &str, captures: &[String]) -> Result<Vec<TemplatePart>, Flaw> {
+/// Reads a template of a rule with these conditions.
+pub(super) fn parse(template: &str, matching: &RuleMatch) -> Result<Vec<TemplatePart>, Flaw> {
     let template = text::header_value(template)?;
     let mut parts = Vec::new();
     let mut text = String::new();
@@ -36,7 +37,7 @@ pub(super) fn parse(template: &str, captures: &[String]) -> Result<Vec<TemplateP
         if !text.is_empty() {
             parts.push(TemplatePart::Text(std::mem::take(&mut text)));
         }
-        parts.push(named(name, captures)?);
+        parts.push(named(name, matching)?);
         rest = after;
     }
     text.push_str(rest);
@@ -84,18 +85,20 @@ pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> S
     text.trim_ascii().to_string()
 }
 
-fn named(name: &str, captures: &[String]) -> Result<TemplatePart, Flaw> {
+fn named(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
+    let captures = &matching.captures;
     if let Some((_, value)) = VALUES.iter().find(|(known, _)| *known == name) {
         return Ok(TemplatePart::Value(*value));
     }
-    if captures.iter().any(|known| known == name) {
+    if matching.has_problems || captures.iter().any(|known| known == name) {
         return Ok(TemplatePart::Captured(name.to_owned()));
     }
     let names = VALUES.iter().map(|(name, _)| *name);
     let names: Vec<&str> = names.chain(captures.iter().map(String::as_str)).collect();
     let flaw = Flaw::new(format!("{} is not one of {}", quoted(name), names.join(", ")));
     let captured = "a part that is captured needs a named group, (?<name>…), in every alternative";
-    Err(flaw.hint(did_you_mean(name, &names).unwrap_or_else(|| captured.to_owned())))
+    let meant = variable::same_value(name).or_else(|| closest(name, &names));
+    Err(flaw.hint(meant.map_or(captured.to_owned(), |name| format!("did you mean {{{name}}}?"))))
 }
 
 const VALUES: [(&str, RequestValue); 6] = [
@@ -116,7 +119,8 @@ mod tests {
         use RequestValue::{ClientAddress, Host, Path, Scheme};
         let value = TemplatePart::Value;
         let text = |text: &str| TemplatePart::Text(text.to_owned());
-        let captures = ["id".to_owned()];
+        let captures = vec!["id".to_owned()];
+        let matching = RuleMatch { only_prefixes: false, captures, has_problems: false };
         for (template, parts) in [
             ("{clientAddress}", vec![value(ClientAddress)]),
             ("{scheme}://{host}{path}", vec![value(Scheme), text("://"), value(Host), value(Path)]),
@@ -125,11 +129,11 @@ mod tests {
             ("{{a}} {host}", vec![text("{a} "), value(Host)]),
             ("{{{host}}}", vec![text("{"), value(Host), text("}")]),
         ] {
-            assert_eq!(parse(template, &captures).unwrap(), parts, "{template}");
+            assert_eq!(parse(template, &matching).unwrap(), parts, "{template}");
             assert_eq!(show(&parts), template);
         }
         for bad in ["", "{", "}", "{host", "host}", "{}", "{Host}", "{port}", "{{host}", "\n"] {
-            assert!(parse(bad, &captures).is_err(), "{bad}");
+            assert!(parse(bad, &matching).is_err(), "{bad}");
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::model::rule::{RequestValue, TemplatePart, UrlTemplates};
 use crate::schema::problems::{Findings, Flaw, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
+use crate::schema::variable::{self, Braces};
 
 /// Reads both.
 pub(super) fn read(
@@ -16,11 +17,39 @@ pub(super) fn read(
     matching: &RuleMatch,
     findings: &mut Findings,
 ) -> Option<Box<UrlTemplates>> {
-    let host = |text: &str| host(template::parse(text, &matching.captures)?, text);
-    let path = |text: &str| path(template::parse(text, &matching.captures)?, text);
+    let host = |text: &str| checked(text, matching, host);
+    let path = |text: &str| checked(text, matching, path);
     let host = section.read("hostTemplate", host, findings);
     let path = section.read("pathTemplate", path, findings);
     (host.is_some() || path.is_some()).then(|| Box::new(UrlTemplates { host, path }))
+}
+
+/// Reads `host`, which is the same for every request.
+pub(super) fn fixed_host(text: &str) -> Result<String, Flaw> {
+    text::authority(text).map_err(|flaw| match variable::find(text) {
+        Some(_) => {
+            flaw.hint("leave it out to keep the requested host, or make one with hostTemplate")
+        }
+        None => flaw,
+    })
+}
+
+/// Reads a template that has to pass `check`. For one with variables of other proxies, the flaw
+/// proposes the template that means the same.
+fn checked(
+    text: &str,
+    matching: &RuleMatch,
+    check: fn(Vec<TemplatePart>, &str) -> Result<Vec<TemplatePart>, Flaw>,
+) -> Result<Vec<TemplatePart>, Flaw> {
+    let read = |text: &str| check(template::parse(text, matching)?, text);
+    read(text).map_err(|flaw| {
+        // Without a query of its own, a path keeps that of the request.
+        let meant = variable::translate(&text.replace("$request_uri", "{path}"), Braces::Values);
+        match meant.filter(|meant| read(meant).is_ok()) {
+            Some(meant) => flaw.did_you_mean(&meant),
+            None => flaw,
+        }
+    })
 }
 
 fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, Flaw> {

@@ -59,6 +59,11 @@ pub(crate) const DESCRIPTORS: &[u8] =
 /// All messages of this program.
 pub(crate) static MESSAGES: LazyLock<Messages> = LazyLock::new(Messages::read);
 
+/// `Rule`: an id and the data.
+pub(crate) fn rule() -> &'static MessageType {
+    MESSAGES.named("Rule").expect("the build describes its own messages")
+}
+
 /// `RuleData`: everything about a rule except its id and its version.
 pub(crate) fn rule_data() -> &'static MessageType {
     MESSAGES.named("RuleData").expect("the build describes its own messages")
@@ -119,11 +124,16 @@ impl MessageType {
         self.declared().find(|field| field.name == name)
     }
 
-    /// The names of its fields in the order of their declaration.
-    pub(crate) fn keys(&self) -> Vec<&str> {
+    /// Its fields in the order of their declaration.
+    pub(crate) fn in_order(&self) -> Vec<&Field> {
         let mut fields: Vec<&Field> = self.declared().collect();
         fields.sort_unstable_by_key(|field| field.position);
-        fields.into_iter().map(|field| field.name.as_str()).collect()
+        fields
+    }
+
+    /// The names of its fields in the order of their declaration.
+    pub(crate) fn keys(&self) -> Vec<&str> {
+        self.in_order().into_iter().map(|field| field.name.as_str()).collect()
     }
 
     /// The fields of an encoded message, in the order of its bytes; with its number where this
@@ -164,6 +174,19 @@ impl<'m, 'b> Iterator for Fields<'m, 'b> {
 }
 
 impl Field {
+    /// The message that it holds, or of which it holds a list.
+    pub(crate) fn message(&self) -> Option<&'static MessageType> {
+        match self.kind {
+            Kind::Message(inner) => Some(MESSAGES.at(inner)),
+            _ => None,
+        }
+    }
+
+    /// Whether documents have a list for it.
+    pub(crate) fn is_list(&self) -> bool {
+        self.repeated && !matches!(self.kind, Kind::Map(_))
+    }
+
     fn of(
         field: &FieldDescriptorProto,
         number: u32,

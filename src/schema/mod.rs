@@ -1,10 +1,13 @@
 //! Documents that follow a schema: what the descriptors of `proto/` say, typed reading with all
-//! problems at once, the small grammars of values, conditions on requests, and canonical bytes.
+//! problems at once and hints for them, the small grammars of values, conditions on requests, and
+//! canonical bytes.
 //!
 //! Knows what a field may be, and nothing of what rules do with it.
 
+pub(crate) mod comments;
 pub(crate) mod conditions;
 pub(crate) mod descriptor;
+pub(crate) mod hints;
 pub(crate) mod message;
 pub(crate) mod never_matches;
 pub(crate) mod problems;

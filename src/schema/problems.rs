@@ -19,6 +19,8 @@ pub(crate) struct Problem {
     pub(crate) detail: String,
     /// What may help, as a phrase of its own.
     pub(crate) hint: Option<String>,
+    /// The text that the hint proposes in place of the one that was written.
+    pub(crate) meant: Option<String>,
 }
 
 /// What kind of wrong.
@@ -90,7 +92,7 @@ impl Problems {
     /// A single problem with the whole document.
     pub(crate) fn whole(code: ProblemCode, detail: impl Into<String>) -> Problems {
         let detail = detail.into();
-        let problem = Problem { pointer: String::new(), code, detail, hint: None };
+        let problem = Problem { pointer: String::new(), code, detail, hint: None, meant: None };
         Problems { listed: vec![problem], more: 0 }
     }
 
@@ -110,6 +112,12 @@ impl Problems {
     /// How many there were beyond the list.
     pub(crate) fn more(&self) -> usize {
         self.more
+    }
+
+    /// Those that `change` returns in place of the listed ones; the same if it returns none.
+    pub(crate) fn filter_map(&self, change: impl Fn(&Problem) -> Option<Problem>) -> Problems {
+        let listed: Vec<Problem> = self.listed.iter().filter_map(change).collect();
+        if listed.is_empty() { self.clone() } else { Problems { listed, more: self.more } }
     }
 
     /// The same, with a JSON pointer put before each pointer (such as `/shop-api` or `/0`).
@@ -142,12 +150,13 @@ pub(crate) struct Flaw {
     pub(crate) code: ProblemCode,
     pub(crate) detail: String,
     pub(crate) hint: Option<String>,
+    meant: Option<String>,
 }
 
 impl Flaw {
     /// An invalid value.
     pub(crate) fn new(detail: impl Into<String>) -> Flaw {
-        Flaw { code: ProblemCode::Invalid, detail: detail.into(), hint: None }
+        Flaw { code: ProblemCode::Invalid, detail: detail.into(), hint: None, meant: None }
     }
 
     /// The same with other words on the kind of wrong.
@@ -157,7 +166,23 @@ impl Flaw {
 
     /// The same with a value that is valid in place of this one.
     pub(crate) fn did_you_mean(self, value: &str) -> Flaw {
-        self.hint(format!("did you mean {}?", quoted(value)))
+        let hint = format!("did you mean {}?", quoted(value));
+        Flaw { meant: Some(value.to_owned()), ..self.hint(hint) }
+    }
+
+    /// The same with the valid word that is meant by the one written, if there is one: a close one
+    /// among `words`, or the one that `other_words` has for it.
+    pub(crate) fn suggest(
+        self,
+        written: &str,
+        words: &[&str],
+        other_words: &[(&str, &str)],
+    ) -> Flaw {
+        let other = other_words.iter().find(|(other, _)| plain_key(other) == plain_key(written));
+        match other.map(|(_, word)| *word).or_else(|| closest(written, words)) {
+            Some(word) => self.did_you_mean(word),
+            None => self,
+        }
     }
 
     /// The same with a hint.
@@ -177,11 +202,16 @@ impl Findings {
     /// Something is wrong at this place.
     pub(crate) fn add(&mut self, at: &str, flaw: Flaw) {
         if self.listed.len() < PROBLEMS {
-            let Flaw { code, detail, hint } = flaw;
-            self.listed.push(Problem { pointer: at.to_owned(), code, detail, hint });
+            let Flaw { code, detail, hint, meant } = flaw;
+            self.listed.push(Problem { pointer: at.to_owned(), code, detail, hint, meant });
         } else {
             self.more += 1;
         }
+    }
+
+    /// How many problems were found, listed or not.
+    pub(crate) fn count(&self) -> usize {
+        self.listed.len() + self.more
     }
 
     /// Shorthand without a hint.
@@ -197,8 +227,8 @@ impl Findings {
     /// Takes over what was found elsewhere.
     pub(crate) fn absorb(&mut self, problems: Problems) {
         for problem in problems.listed {
-            let Problem { pointer, code, detail, hint } = problem;
-            self.add(&pointer, Flaw { code, detail, hint });
+            let Problem { pointer, code, detail, hint, meant } = problem;
+            self.add(&pointer, Flaw { code, detail, hint, meant });
         }
         self.more += problems.more;
     }
@@ -224,17 +254,26 @@ pub(crate) fn quoted(text: &str) -> String {
 
 /// "did you mean" for the candidate closest to what was written, where one is close.
 pub(crate) fn did_you_mean(written: &str, candidates: &[&str]) -> Option<String> {
+    closest(written, candidates).map(|best| format!("did you mean \"{best}\"?"))
+}
+
+/// A key or a word without what spellings differ in: case, `_` and `-`.
+pub(crate) fn plain_key(text: &str) -> String {
+    text.replace(['_', '-'], "").to_ascii_lowercase()
+}
+
+/// The candidate closest to what was written, where one is close.
+pub(crate) fn closest<'c>(written: &str, candidates: &[&'c str]) -> Option<&'c str> {
     // A long text is no typing error, and its edit distance takes long to compute.
     if written.len() > 32 {
         return None;
     }
-    let plain = |text: &str| text.replace(['_', '-'], "").to_ascii_lowercase();
     let (best, distance) = candidates
         .iter()
-        .map(|candidate| (candidate, edit_distance(&plain(written), &plain(candidate))))
+        .map(|candidate| (candidate, edit_distance(&plain_key(written), &plain_key(candidate))))
         .min_by_key(|(_, distance)| *distance)?;
     let close = distance <= 2 && distance * 2 < best.len().max(2);
-    close.then(|| format!("did you mean \"{best}\"?"))
+    close.then_some(*best)
 }
 
 /// Insertions, deletions, replacements and swaps of neighbours from one text to the other.

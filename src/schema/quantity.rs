@@ -35,7 +35,15 @@ impl Normal for Size {
 
 /// Reads a GEP-2257 duration: one to four numbers of at most five digits, each with its unit.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, Flaw> {
-    read_duration(text).ok_or_else(|| duration_flaw(text))
+    parse_duration_for(text, |_| true)
+}
+
+/// The same for a field that only some durations `fit`: no other one is proposed in a hint.
+pub(crate) fn parse_duration_for(
+    text: &str,
+    fits: impl Fn(Duration) -> bool,
+) -> Result<Duration, Flaw> {
+    read_duration(text).ok_or_else(|| duration_flaw(text, &fits))
 }
 
 fn read_duration(text: &str) -> Option<Duration> {
@@ -59,22 +67,35 @@ fn read_duration(text: &str) -> Option<Duration> {
 }
 
 /// What is wrong with a text that is no duration, and the duration that is meant, if one is.
-fn duration_flaw(text: &str) -> Flaw {
+fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
     let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let factor = DURATION_UNITS.into_iter().find(|(known, _)| *known == unit);
-    let meant = digits.parse().ok().zip(factor).and_then(|(amount, (_, factor))| {
-        let shown = show_duration(Duration::from_millis(u64::checked_mul(amount, factor)?));
-        read_duration(&shown).map(|_| shown)
-    });
-    match meant {
-        _ if unit.is_empty() && !digits.is_empty() => {
-            Flaw::new(format!("{} has no unit", quoted(text)))
-                .hint(format!("write {digits}s for seconds or {digits}ms for milliseconds"))
-        }
+    // The valid text for the number with this unit.
+    let with_unit = |unit: &str| {
+        let (_, factor) = DURATION_UNITS.into_iter().find(|(known, _)| *known == unit)?;
+        let millis = u64::checked_mul(digits.parse().ok()?, factor)?;
+        let texts = [format!("{digits}{unit}"), show_duration(Duration::from_millis(millis))];
+        texts.into_iter().find(|text| read_duration(text).is_some_and(fits))
+    };
+    let examples = ["250ms", "5s", "1m30s"].into_iter();
+    let examples: Vec<&str> = examples.filter(|it| read_duration(it).is_some_and(fits)).collect();
+    let usage = match examples.split_last() {
+        Some((last, others)) if !others.is_empty() => format!("{} or {last}", others.join(", ")),
+        _ => examples.concat(),
+    };
+    let usage = format!("write it such as {usage}");
+    if unit.is_empty() && !digits.is_empty() {
+        let readings = [("s", "seconds"), ("ms", "milliseconds")].into_iter();
+        let readings: Vec<String> = readings
+            .filter_map(|(unit, name)| Some(format!("{} for {name}", with_unit(unit)?)))
+            .collect();
+        let hint =
+            if readings.is_empty() { usage } else { format!("write {}", readings.join(" or ")) };
+        return Flaw::new(format!("{} has no unit", quoted(text))).hint(hint);
+    }
+    match with_unit(unit) {
         Some(meant) => Flaw::new(format!("{} has a number of more than 5 digits", quoted(text)))
             .hint(format!("write {meant}")),
-        None => Flaw::new(format!("{} is not a duration", quoted(text)))
-            .hint("write it such as 250ms, 5s or 1m30s"),
+        None => Flaw::new(format!("{} is not a duration", quoted(text))).hint(usage),
     }
 }
 
@@ -100,9 +121,7 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, Flaw> {
         (Ok(amount), Some(shift)) => amount
             .checked_mul(1 << shift)
             .ok_or_else(|| Flaw::new(format!("{} is more than a size can be", quoted(text)))),
-        _ => {
-            Err(Flaw::new(format!("{} is not a size", quoted(text))).hint(size_hint(amount, unit)))
-        }
+        _ => Err(size_flaw(text, amount, unit)),
     }
 }
 
@@ -156,8 +175,9 @@ impl Normal for Percent {
     }
 }
 
-fn size_hint(amount: &str, unit: &str) -> String {
-    let wanted = match unit.to_ascii_lowercase().as_str() {
+fn size_flaw(text: &str, amount: &str, unit: &str) -> Flaw {
+    let flaw = Flaw::new(format!("{} is not a size", quoted(text)));
+    let wanted = match unit.trim().to_ascii_lowercase().as_str() {
         "k" | "kb" | "ki" | "kib" => Some("KiB"),
         "m" | "mb" | "mi" | "mib" => Some("MiB"),
         "g" | "gb" | "gi" | "gib" => Some("GiB"),
@@ -166,8 +186,8 @@ fn size_hint(amount: &str, unit: &str) -> String {
         _ => None,
     };
     match wanted {
-        Some(unit) if !amount.is_empty() => format!("did you mean \"{amount}{unit}\"?"),
-        _ => String::from("write it such as 64KiB or 1GiB"),
+        Some(unit) if !amount.is_empty() => flaw.did_you_mean(&format!("{amount}{unit}")),
+        _ => flaw.hint("write it such as 64KiB or 1GiB"),
     }
 }
 

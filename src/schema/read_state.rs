@@ -1,5 +1,5 @@
-//! What the reader keeps from one rule of a document to the next: whether the rules are new, and how
-//! much memory their path expressions take once compiled.
+//! What the reader keeps from one rule of a document to the next: whether the rules are new, how
+//! much memory their path expressions take once compiled, and how much work hints have taken.
 //!
 //! Only counts; `routing::expression` says what an expression takes. Once a limit is exceeded,
 //! nothing more is compiled: a document within every other limit could otherwise take hours.
@@ -7,24 +7,53 @@
 use crate::model::limits::{REGEX_LEDGER_BYTES, REGEX_RULE_BYTES};
 use crate::schema::problems::{Flaw, ProblemCode};
 
+/// How many bytes of rules are read again to check the hints of one document. An ordinary rule
+/// takes 1 KiB for each guess; the limit keeps a hostile document from costing more than a large
+/// valid one.
+const TRIAL_BYTES_MAX: usize = 16 << 20;
+
 /// Kept from one rule of a document to the next.
 #[derive(Debug)]
 pub(crate) struct ReadState {
     is_new: bool,
     regex_bytes_in_rule: usize,
     regex_bytes: usize,
+    trial_bytes: usize,
 }
 
 impl ReadState {
     /// For new rules.
     pub(crate) fn of_new_rules() -> ReadState {
-        ReadState { is_new: true, regex_bytes_in_rule: 0, regex_bytes: 0 }
+        ReadState { is_new: true, regex_bytes_in_rule: 0, regex_bytes: 0, trial_bytes: 0 }
     }
 
     /// For a rule that was accepted before, maybe by another release. It stays in force although
     /// parts of it can never match, and may take twice the memory: estimates may differ a little.
     pub(crate) fn of_accepted_rule() -> ReadState {
         ReadState { is_new: false, ..ReadState::of_new_rules() }
+    }
+
+    /// Runs `read` with a state of its own, for a changed copy of a rule that takes `size` bytes.
+    /// Returns nothing once the hints of this document have taken too much work.
+    pub(crate) fn trial<T>(
+        &mut self,
+        size: usize,
+        read: impl FnOnce(&mut ReadState) -> T,
+    ) -> Option<T> {
+        self.trial_bytes = self.trial_bytes.saturating_add(size);
+        if self.trial_bytes > TRIAL_BYTES_MAX {
+            return None;
+        }
+        let mut state = ReadState { is_new: self.is_new, ..ReadState::of_new_rules() };
+        let read = read(&mut state);
+        // A byte of a compiled expression takes less time than a byte of a rule.
+        self.trial_bytes += state.regex_bytes / 8;
+        Some(read)
+    }
+
+    /// No further trial is run for this document.
+    pub(crate) fn end_trials(&mut self) {
+        self.trial_bytes = TRIAL_BYTES_MAX;
     }
 
     /// What follows belongs to another rule.

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::model::limits::SECTION_KEYS;
-use crate::schema::descriptor::{Kind, MESSAGES, MessageType};
+use crate::schema::descriptor::MessageType;
 use crate::schema::problems::{Findings, Flaw, ProblemCode, did_you_mean, quoted};
 use crate::schema::tree::Tree;
 
@@ -55,10 +55,6 @@ impl<'a> Section<'a> {
         message: &'static MessageType,
         findings: &mut Findings,
     ) -> Option<Section<'a>> {
-        if let Some(form) = right_form(tree, message) {
-            findings.add(&at, wrong_type("a mapping", tree).hint(format!("write {form}")));
-            return None;
-        }
         let known = |key: &str| message.field(key).is_some();
         let entries = look_over(tree, &at, &known, &|| message.keys(), findings)?;
         Some(Section { entries, message: Some(message), at })
@@ -79,20 +75,18 @@ impl<'a> Section<'a> {
 
     /// The one key of these that is given.
     pub(crate) fn choice<'k>(&self, keys: &[&'k str], findings: &mut Findings) -> Option<&'k str> {
+        findings.take(&self.at, self.chosen(keys))
+    }
+
+    /// The same, with the flaw for the caller to note.
+    pub(crate) fn chosen<'k>(&self, keys: &[&'k str]) -> Result<&'k str, Flaw> {
         let given: Vec<&str> = keys.iter().copied().filter(|key| self.has(key)).collect();
-        match given[..] {
-            [key] => Some(key),
-            [] => {
-                let detail = format!("needs one of {}", keys.join(", "));
-                findings.note(&self.at, ProblemCode::Missing, detail);
-                None
-            }
-            _ => {
-                let detail = format!("only one of {} may be given", given.join(", "));
-                findings.note(&self.at, ProblemCode::Conflict, detail);
-                None
-            }
-        }
+        let (code, detail) = match given[..] {
+            [key] => return Ok(key),
+            [] => (ProblemCode::Missing, format!("needs one of {}", keys.join(", "))),
+            _ => (ProblemCode::Conflict, format!("only one of {} may be given", given.join(", "))),
+        };
+        Err(Flaw::new(detail).code(code))
     }
 
     /// The one field that is given, of a message that has to have exactly one.
@@ -117,6 +111,17 @@ impl<'a> Section<'a> {
     /// Whether the key is given.
     pub(crate) fn has(&self, key: &str) -> bool {
         self.tree(key).is_some()
+    }
+
+    /// Whether the list under the key is written without items. One whose items are all wrong is
+    /// not: they have their own problems.
+    pub(crate) fn has_empty_list(&self, key: &str) -> bool {
+        matches!(self.tree(key), Some(Tree::List(items)) if items.is_empty())
+    }
+
+    /// Whether anything is written under the key, valid or not, except an empty list.
+    pub(crate) fn has_content(&self, key: &str) -> bool {
+        self.has(key) && !self.has_empty_list(key)
     }
 
     /// What stands under the key.
@@ -151,24 +156,9 @@ impl<'a> Section<'a> {
     ) -> Option<T> {
         let (name, tree) = self.entries.iter_mut().find(|(name, _)| name == key)?;
         let at = || place(&self.at, name);
-        if let Tree::Number(number) = tree {
-            match parse(&number.to_string()) {
-                // In quotes it would be wrong, too: say at once what is missing, such as a unit.
-                Err(flaw) => findings.add(&at(), flaw.code(ProblemCode::WrongType)),
-                Ok(_) => _ = text(tree, &at, findings),
-            }
-            return None;
-        }
-        match parse(text(tree, &at, findings)?) {
-            Ok(value) => {
-                normalise(tree, &value);
-                Some(value)
-            }
-            Err(flaw) => {
-                findings.add(&at(), flaw);
-                None
-            }
-        }
+        let value = parsed(tree, &at, parse, findings)?;
+        normalise(tree, &value);
+        Some(value)
     }
 
     /// The whole number under the key.
@@ -254,6 +244,15 @@ impl<'a> Section<'a> {
         findings: &mut Findings,
     ) -> Vec<Element<'_>> {
         let Some(message) = self.message_of(key) else { return Vec::new() };
+        if let Some(Tree::List(items)) = self.tree(key)
+            && items.len() > 1
+            && items.iter().all(Tree::is_scalar)
+        {
+            // One mistake, however long the list is.
+            let detail = format!("expected mappings in the list, found {}", items[0].describe());
+            findings.note(&self.place(key), ProblemCode::WrongType, detail);
+            return Vec::new();
+        }
         let items = self.list(key, most, findings).into_iter();
         items.map(|(at, tree)| Element { at, tree, message }).collect()
     }
@@ -268,9 +267,10 @@ impl<'a> Section<'a> {
     ) -> Vec<T> {
         let mut values = Vec::new();
         for (at, item) in self.list(key, most, findings) {
-            let Some(written) = text(item, &|| at.clone(), findings) else { continue };
-            let Some(value) = findings.take(&at, parse(written)) else { continue };
-            if values.contains(&value) {
+            let Some(value) = parsed(item, &|| at.clone(), &parse, findings) else { continue };
+            if let Tree::Text(written) = item
+                && values.contains(&value)
+            {
                 let detail = format!("{} appears here twice", quoted(written));
                 findings.note(&at, ProblemCode::Duplicate, detail);
             } else {
@@ -320,9 +320,8 @@ impl<'a> Section<'a> {
             Some(Tree::Map(entries)) if entries.len() <= most => {
                 for (name, tree) in entries {
                     let at = place(&at, name);
-                    let Some(value) = text(tree, &|| at.clone(), findings) else { continue };
                     let read = findings.take(&at, parse_name(name));
-                    let value = findings.take(&at, parse_value(value));
+                    let value = parsed(tree, &|| at.clone(), parse_value, findings);
                     let (Some(read), Some(value)) = (read, value) else { continue };
                     (*name, *tree) = (read.clone(), Tree::text(&value));
                     if pairs.insert(read, value).is_some() {
@@ -347,10 +346,7 @@ impl<'a> Section<'a> {
     }
 
     fn message_of(&self, key: &str) -> Option<&'static MessageType> {
-        match self.message?.field(key)?.kind {
-            Kind::Message(inner) => Some(MESSAGES.at(inner)),
-            _ => None,
-        }
+        self.message?.field(key)?.message()
     }
 }
 
@@ -399,16 +395,23 @@ fn look_over<'a>(
     }
     for (index, (key, _)) in entries.iter().enumerate() {
         if !is_known(key) {
-            let keys = keys();
-            let flaw = Flaw::new(format!("{} is not a key here", quoted(key)));
-            let close = did_you_mean(key, &keys).map(|hint| hint + " ").unwrap_or_default();
-            let flaw = flaw.hint(format!("{close}valid keys: {}", keys.join(", ")));
-            findings.add(&place(at, key), flaw.code(ProblemCode::UnknownKey));
+            let flaw = unknown_key(key, &keys());
+            findings.add(&place(at, key), flaw);
         } else if entries[..index].iter().any(|(earlier, _)| earlier == key) {
             findings.note(&place(at, key), ProblemCode::Duplicate, "this key appears twice");
         }
     }
     Some(entries)
+}
+
+fn unknown_key(key: &str, keys: &[&str]) -> Flaw {
+    let flaw =
+        Flaw::new(format!("{} is not a key here", quoted(key))).code(ProblemCode::UnknownKey);
+    if keys.is_empty() {
+        return flaw.hint("this mapping has no keys: write {}");
+    }
+    let close = did_you_mean(key, keys).map(|hint| hint + " ").unwrap_or_default();
+    flaw.hint(format!("{close}valid keys: {}", keys.join(", ")))
 }
 
 /// Puts the normal form of the value that was read in the place of its text, where it is another one.
@@ -417,6 +420,24 @@ fn normalise(tree: &mut Tree, value: &impl Normal) {
     if !matches!(tree, Tree::Text(written) if *written == normal) {
         *tree = Tree::Text(normal.into_owned());
     }
+}
+
+/// The text that stands here, read as something.
+fn parsed<T>(
+    tree: &Tree,
+    at: &dyn Fn() -> String,
+    parse: impl FnOnce(&str) -> Result<T, Flaw>,
+    findings: &mut Findings,
+) -> Option<T> {
+    if let Tree::Number(_) | Tree::Flag(_) = tree {
+        match parse(&tree.inline()) {
+            // In quotes it would be wrong, too: say at once what is missing, such as a unit.
+            Err(flaw) => findings.add(&at(), flaw.code(ProblemCode::WrongType)),
+            Ok(_) => _ = text(tree, at, findings),
+        }
+        return None;
+    }
+    parse(text(tree, at, findings)?).map_err(|flaw| findings.add(&at(), flaw)).ok()
 }
 
 /// The text that stands here.
@@ -439,23 +460,6 @@ fn wrong_type(wanted: &str, found: &Tree) -> Flaw {
     let flaw = Flaw::new(format!("expected {wanted}, found {}", found.describe()))
         .code(ProblemCode::WrongType);
     if *found == Tree::Null { flaw.hint("leave the key out, or give a value") } else { flaw }
-}
-
-/// The mapping that was probably meant by a text in its place.
-fn right_form(tree: &Tree, message: &MessageType) -> Option<String> {
-    let Tree::Text(text) = tree else { return None };
-    let keys: &[&str] = match text {
-        text if text.starts_with('/') => &["path", "prefix"],
-        text if text.contains("://") => &["url"],
-        _ => &["policy", "hosts"],
-    };
-    let key = keys.iter().find(|key| message.field(key).is_some())?;
-    let text = quoted(text);
-    Some(if *key == "hosts" {
-        format!("{{ hosts: [{text}] }}")
-    } else {
-        format!("{{ {key}: {text} }}")
-    })
 }
 
 fn too_many(found: usize, most: usize) -> Flaw {

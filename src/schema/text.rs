@@ -14,7 +14,7 @@ use crate::model::limits::{
 };
 use crate::model::rule::{ClientScheme, HostPattern};
 use crate::routing::matcher;
-use crate::schema::problems::{Flaw, ProblemCode, did_you_mean, quoted};
+use crate::schema::problems::{Flaw, ProblemCode, quoted};
 use crate::schema::section::Normal;
 use crate::schema::variable;
 
@@ -90,7 +90,7 @@ fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> Flaw {
     let host = split_port(authority).map_or(authority, |(host, _)| host);
     let flaw = Flaw::new(format!("{} is a URL, not a host", quoted(text)));
     match [authority, host].into_iter().find(|host| fits(host)) {
-        Some(host) => flaw.hint(format!("did you mean {}?", quoted(host))),
+        Some(host) => flaw.did_you_mean(host),
         None => flaw,
     }
 }
@@ -297,9 +297,8 @@ pub(crate) fn query_part(text: &str) -> Result<String, Flaw> {
 pub(crate) fn client_scheme(text: &str) -> Result<ClientScheme, Flaw> {
     let schemes = [ClientScheme::Http, ClientScheme::Https];
     schemes.into_iter().find(|it| text.eq_ignore_ascii_case(it.as_str())).ok_or_else(|| {
-        let mut flaw = Flaw::new(format!("{} is neither http nor https", quoted(text)));
-        flaw.hint = did_you_mean(text, &schemes.map(ClientScheme::as_str));
-        flaw
+        let flaw = Flaw::new(format!("{} is neither http nor https", quoted(text)));
+        flaw.suggest(text, &schemes.map(ClientScheme::as_str), &[("https://", "https")])
     })
 }
 
@@ -310,7 +309,7 @@ pub(crate) fn method(text: &str) -> Result<String, Flaw> {
         Err(Flaw::new(format!("{} is not a method", quoted(text))))
     } else if upper != text {
         let flaw = Flaw::new(format!("{} is not in upper case", quoted(text)));
-        Err(flaw.hint(format!("did you mean \"{upper}\"?")))
+        Err(flaw.did_you_mean(&upper))
     } else {
         Ok(upper)
     }

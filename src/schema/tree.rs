@@ -14,6 +14,9 @@ use serde_json::{Number, Value};
 use crate::model::limits::DOCUMENT_DEPTH;
 use crate::schema::problems::quoted;
 
+/// The longest document that a message shows in full.
+const INLINE_BYTES: usize = 160;
+
 /// A document or a part of one.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Tree {
@@ -43,6 +46,89 @@ impl Tree {
     pub(crate) fn text(text: &str) -> Tree {
         Tree::Text(text.to_owned())
     }
+
+    /// A mapping with one entry.
+    pub(crate) fn entry(key: &str, value: Tree) -> Tree {
+        Tree::Map(vec![(key.to_owned(), value)])
+    }
+
+    /// Whether it is a text, a number or a boolean.
+    pub(crate) fn is_scalar(&self) -> bool {
+        matches!(self, Tree::Flag(_) | Tree::Number(_) | Tree::Text(_))
+    }
+
+    /// What stands under a key, if this is a mapping.
+    pub(crate) fn get(&self, key: &str) -> Option<&Tree> {
+        let Tree::Map(entries) = self else { return None };
+        entries.iter().find(|(name, _)| name == key).map(|(_, value)| value)
+    }
+
+    /// What a JSON pointer leads to.
+    pub(crate) fn at(&self, pointer: &str) -> Option<&Tree> {
+        pointer_keys(pointer).try_fold(self, |tree, key| match tree {
+            Tree::List(items) => items.get(key.parse::<usize>().ok()?),
+            _ => tree.get(&key),
+        })
+    }
+
+    /// The same, to be changed.
+    pub(crate) fn at_mut(&mut self, pointer: &str) -> Option<&mut Tree> {
+        pointer_keys(pointer).try_fold(self, |tree, key| match tree {
+            Tree::List(items) => items.get_mut(key.parse::<usize>().ok()?),
+            Tree::Map(entries) => entries.iter_mut().find(|it| it.0 == key).map(|it| &mut it.1),
+            _ => None,
+        })
+    }
+
+    /// About as many bytes as it takes in memory.
+    pub(crate) fn size(&self) -> usize {
+        let inside = match self {
+            Tree::Text(text) => text.len(),
+            Tree::List(items) => items.iter().map(Tree::size).sum(),
+            Tree::Map(entries) => entries.iter().map(|(key, value)| key.len() + value.size()).sum(),
+            _ => 0,
+        };
+        size_of::<Tree>() + inside
+    }
+
+    /// As YAML for one line of a message. Of a long one, `…` stands for the later items and the
+    /// innermost parts.
+    pub(crate) fn inline(&self) -> String {
+        let shorter = (1..=6).rev().map(|depth| self.shortened(depth, 2));
+        let mut forms = [self.shortened(usize::MAX, usize::MAX)].into_iter().chain(shorter);
+        forms.find(|shown| shown.len() <= INLINE_BYTES).unwrap_or_else(|| String::from("…"))
+    }
+
+    fn shortened(&self, depth: usize, width: usize) -> String {
+        let joined = |parts: &mut dyn ExactSizeIterator<Item = String>| {
+            let rest = (parts.len() > width).then(|| String::from("…"));
+            parts.take(width).chain(rest).collect::<Vec<String>>().join(", ")
+        };
+        match self {
+            Tree::Null => String::from("null"),
+            Tree::Flag(flag) => flag.to_string(),
+            Tree::Number(number) => number.to_string(),
+            _ if depth == 0 => String::from("…"),
+            Tree::Text(text) => quoted(text),
+            Tree::List(items) => {
+                format!("[{}]", joined(&mut items.iter().map(|it| it.shortened(depth - 1, width))))
+            }
+            Tree::Map(entries) if entries.is_empty() => String::from("{}"),
+            Tree::Map(entries) => {
+                let entry = |(key, value): &(String, Tree)| {
+                    let is_plain = key.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+                    let key = if is_plain && !key.is_empty() { key.clone() } else { quoted(key) };
+                    format!("{key}: {}", value.shortened(depth - 1, width))
+                };
+                format!("{{ {} }}", joined(&mut entries.iter().map(entry)))
+            }
+        }
+    }
+}
+
+/// The keys and indexes of a JSON pointer (RFC 6901).
+pub(crate) fn pointer_keys(pointer: &str) -> impl Iterator<Item = String> {
+    pointer.split('/').skip(1).map(|key| key.replace("~1", "/").replace("~0", "~"))
 }
 
 impl From<&Value> for Tree {

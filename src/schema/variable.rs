@@ -12,16 +12,53 @@ pub(crate) struct Variable<'t> {
     pub(crate) same: Option<&'static str>,
 }
 
-/// The first variable in a text.
+/// What braces are in a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Braces {
+    /// Characters like any other: the text is fixed.
+    Text,
+    /// The places of values: the text is a template.
+    Values,
+}
+
+/// The first variable in a fixed text.
 pub(crate) fn find(text: &str) -> Option<Variable<'_>> {
-    let starts = text.char_indices().filter(|(_, mark)| matches!(mark, '$' | '%' | '{'));
-    starts.map(|(at, _)| &text[at..]).find_map(|rest| {
-        let written = &rest[..length(rest)?];
+    find_in(text, Braces::Text)
+}
+
+/// The first variable in a text; in a template, the first one that it does not fill in.
+pub(crate) fn find_in(text: &str, braces: Braces) -> Option<Variable<'_>> {
+    next(text, braces).map(|(_, variable)| variable)
+}
+
+/// The template that means what the text does in another proxy; nothing if it has a variable that
+/// no template knows.
+pub(crate) fn translate(text: &str, braces: Braces) -> Option<String> {
+    let fixed = |text: &str| match braces {
+        Braces::Text => text.replace('{', "{{").replace('}', "}}"),
+        Braces::Values => text.to_owned(),
+    };
+    let (mut template, mut rest) = (String::new(), text);
+    while let Some((at, variable)) = next(rest, braces) {
+        template.push_str(&format!("{}{{{}}}", fixed(&rest[..at]), variable.same?));
+        rest = &rest[at + variable.written.len()..];
+    }
+    Some(template + &fixed(rest))
+}
+
+/// The value of a `template` that means the same as the variable with this name.
+pub(crate) fn same_value(name: &str) -> Option<&'static str> {
+    let has = |names: &[&str]| names.iter().any(|known| known.eq_ignore_ascii_case(name));
+    SAME.iter().find(|(names, _)| has(names)).map(|(_, value)| *value)
+}
+
+/// The first variable, and where it begins.
+fn next(text: &str, braces: Braces) -> Option<(usize, Variable<'_>)> {
+    let marks: &[char] = if braces == Braces::Text { &['$', '%', '{'] } else { &['$', '%'] };
+    text.match_indices(marks).find_map(|(at, _)| {
+        let written = &text[at..at + length(&text[at..])?];
         let name = written.trim_matches(['$', '%', '{', '}', '[', ']']);
-        let same = SAME
-            .iter()
-            .find(|(names, _)| names.iter().any(|known| known.eq_ignore_ascii_case(name)));
-        Some(Variable { written, same: same.map(|(_, value)| *value) })
+        Some((at, Variable { written, same: same_value(name) }))
     })
 }
 
@@ -63,6 +100,7 @@ const SAME: [(&[&str], &str); 6] = [
             "binary_remote_addr",
             "realip_remote_addr",
             "remote_host",
+            "remote_ip",
             "client_ip",
             "http.request.remote.host",
             "src",
@@ -71,7 +109,15 @@ const SAME: [(&[&str], &str); 6] = [
         "clientAddress",
     ),
     (
-        &["host", "http_host", "hostport", "http.request.host", "req.hdr(host)", "REQ(:AUTHORITY)"],
+        &[
+            "host",
+            "http_host",
+            "server_name",
+            "hostport",
+            "http.request.host",
+            "req.hdr(host)",
+            "REQ(:AUTHORITY)",
+        ],
         "host",
     ),
     (&["scheme", "http.request.scheme", "REQUEST_SCHEME", "REQ(:SCHEME)"], "scheme"),

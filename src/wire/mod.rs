@@ -12,6 +12,7 @@ pub(crate) mod rule_lines;
 pub(crate) mod rule_schema;
 pub(crate) mod rule_text;
 pub(crate) mod rule_unknown;
+mod rule_variables;
 pub(crate) mod rule_warnings;
 pub(crate) mod rules_by_id;
 pub(crate) mod secrets;
@@ -50,6 +51,9 @@ pub(crate) mod write_proto;
 mod any_rule;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+#[cfg(test)]
+#[path = "tests/rule_hints.rs"]
+mod rule_hints;
 #[cfg(test)]
 #[path = "tests/rules_manual.rs"]
 mod rules_manual;

@@ -12,9 +12,10 @@ use serde_json::Value;
 
 use super::yaml::document_to_yaml;
 use crate::model::ids::{RuleId, Version};
-use crate::model::limits::RULE_BYTES;
+use crate::model::limits::{PROBLEMS, RULE_BYTES};
 use crate::model::rule::{HostPattern, Rule};
-use crate::schema::descriptor::rule_data;
+use crate::schema::descriptor::{self, rule_data};
+use crate::schema::hints;
 use crate::schema::message;
 use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems, quoted};
 use crate::schema::read_state::ReadState;
@@ -103,9 +104,15 @@ fn read_entries(
     let mut findings = Findings::default();
     let mut rules = Vec::new();
     let mut ids = BTreeSet::new();
-    for entry in entries {
+    for mut entry in entries {
         let at = entry.id_pointer();
-        let Some(parsed) = read_entry(entry, state, &mut findings) else { continue };
+        let mut found = Findings::default();
+        let parsed = read_entry(&mut entry, state, &mut found);
+        if let Err(problems) = found.finish(Some(())) {
+            let is_listed = findings.count() < PROBLEMS;
+            findings.absorb(if is_listed { explained(&entry, problems, state) } else { problems });
+        }
+        let Some(parsed) = parsed else { continue };
         if !ids.insert(parsed.id.clone()) {
             let detail = format!("there is a rule {} in this text already", parsed.id);
             findings.note(&at, ProblemCode::Duplicate, detail);
@@ -113,6 +120,31 @@ fn read_entries(
         rules.push(parsed);
     }
     findings.finish(Some(rules))
+}
+
+/// The problems of a rule with hints, and without those that only follow from others.
+fn explained(entry: &Entry<'_>, problems: Problems, state: &mut ReadState) -> Problems {
+    // What exceeds a limit may take long to read, and a list that is cut off cannot be compared.
+    let is_excessive = |problems: &Problems| {
+        problems.more() > 0 || problems.list().iter().any(|it| it.code == ProblemCode::TooLarge)
+    };
+    if is_excessive(&problems) || state.is_exceeded() || entry.tree.size() > RULE_BYTES {
+        return problems;
+    }
+    let mut read = |mut tree: Tree| {
+        let found = state.trial(tree.size(), |state| {
+            let mut findings = Findings::default();
+            let mut entry = Entry { at: entry.at.clone(), id: entry.id, tree: &mut tree };
+            read_entry(&mut entry, state, &mut findings);
+            findings.finish(Some(())).err()
+        })?;
+        if found.as_ref().is_some_and(is_excessive) {
+            state.end_trials();
+        }
+        Some(found.map_or(Vec::new(), |problems| problems.list().to_vec()))
+    };
+    let (tree, message) = (entry.tree.clone(), descriptor::rule());
+    hints::Document { tree, at: &entry.at, message, read: &mut read }.explain(problems)
 }
 
 /// Reads the `data` of a rule that was accepted before, from what a node or an orchestrator shows;
@@ -271,7 +303,7 @@ fn is_configuration(entries: &[(String, Tree)]) -> bool {
 }
 
 fn read_entry(
-    entry: Entry<'_>,
+    entry: &mut Entry<'_>,
     state: &mut ReadState,
     findings: &mut Findings,
 ) -> Option<ParsedRule> {
@@ -280,7 +312,8 @@ fn read_entry(
     } else {
         &["id", "data"]
     };
-    let mut section = Section::open_beside(entry.tree, entry.at, keys, &SHOWN_BESIDE, findings)?;
+    let at = entry.at.clone();
+    let mut section = Section::open_beside(entry.tree, at, keys, &SHOWN_BESIDE, findings)?;
     if section.has("overlay") && !section.has("data") {
         // A node shows its temporary rules, too; they are not to be written elsewhere.
         return None;
@@ -373,7 +406,7 @@ fn no_rule(error: impl std::fmt::Display) -> Problems {
 const EXPRESSIONS: [&str; 2] = ["regex", "hostRegex"];
 
 /// What commands and nodes print beside a rule: how it came about, not what it is.
-const SHOWN_BESIDE: [&str; 11] = [
+pub(super) const SHOWN_BESIDE: [&str; 11] = [
     "version",
     "revision",
     "changedMs",

@@ -10,6 +10,7 @@ use serde::{Deserialize, de};
 use serde_saphyr::Spanned;
 
 use crate::schema::problems::Problems;
+use crate::schema::tree::pointer_keys;
 use crate::wire::file_text::copied;
 
 /// All problems of a file, a line for each: `rules.yaml:7: /data/match: …`.
@@ -40,8 +41,7 @@ enum Part {
 
 /// The line of the innermost part that a JSON pointer leads to.
 fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
-    let keys = pointer.split('/').skip(1).map(|key| key.replace("~1", "/").replace("~0", "~"));
-    let mut keys = keys.peekable();
+    let mut keys = pointer_keys(pointer);
     let first = match documents {
         [lone] => lone,
         // Rules are numbered through all documents, except those that stand under their ids.

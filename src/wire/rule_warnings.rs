@@ -9,17 +9,15 @@ use std::time::Duration;
 use prost::Message;
 
 use crate::model::rule::{Retry, Timeouts};
-use crate::schema::problems::{Problem, ProblemCode, quoted};
+use crate::schema::problems::{Problem, ProblemCode};
 use crate::schema::quantity::{parse_duration, show_duration};
-use crate::schema::variable::{self, Variable};
-use crate::wire::proto;
+use crate::wire::{proto, rule_variables};
 
 /// The warnings about a rule, from the canonical encoding of `proto::RuleData`; pointers begin with
 /// `/data`.
 pub(crate) fn warnings(data: &[u8]) -> Vec<Problem> {
+    let mut warnings = rule_variables::warnings(data);
     let Ok(data) = proto::RuleData::decode(data) else { return Vec::new() };
-    let mut warnings = Vec::new();
-    variables(&data, &mut warnings);
     let timeouts = data.timeouts.unwrap_or_default();
     let retry = data.retry.unwrap_or_default();
     unreachable_limits(&timeouts, &mut warnings);
@@ -28,55 +26,6 @@ pub(crate) fn warnings(data: &[u8]) -> Vec<Problem> {
         get_without_head(index, &alternative.methods, &mut warnings);
     }
     warnings
-}
-
-/// Fixed texts in which another proxy would fill in a value of the request.
-fn variables(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
-    let mut look = |at: String, text: &str, way: &dyn Fn(Variable<'_>) -> String| {
-        if let Some(found) = variable::find(text) {
-            let detail = format!("{} is sent as it is written", quoted(found.written));
-            warnings.push(warning(&at, detail, Some(&way(found))));
-        }
-    };
-    for (index, filter) in data.filters.iter().enumerate() {
-        let edits = [
-            ("requestHeaders", &filter.request_headers),
-            ("responseHeaders", &filter.response_headers),
-        ];
-        for (name, edits) in edits {
-            let Some(edits) = edits else { continue };
-            for (key, headers) in [("set", &edits.set), ("add", &edits.add)] {
-                for (place, header) in headers.iter().enumerate() {
-                    let at = format!("filters/{index}/{name}/{key}/{place}/value");
-                    look(at, &header.value, &|found| match found.same {
-                        Some(value) => {
-                            let text =
-                                header.value.replacen(found.written, &format!("{{{value}}}"), 1);
-                            format!("write template: {} instead of value", quoted(&text))
-                        }
-                        None => "a template knows {clientAddress}, {host}, {scheme}, {method}, \
-                                 {path} and {query}"
-                            .to_owned(),
-                    });
-                }
-            }
-        }
-        if let Some(rewrite) = &filter.rewrite {
-            let at = |key: &str| format!("filters/{index}/rewrite/{key}");
-            look(at("path"), rewrite.path(), &|_| FIXED_PATH.to_owned());
-            look(at("prefix"), rewrite.prefix(), &|_| FIXED_PATH.to_owned());
-        }
-    }
-    if let Some(redirect) = &data.redirect {
-        look("redirect/path".to_owned(), redirect.path(), &|_| FIXED_PATH.to_owned());
-        look("redirect/prefix".to_owned(), redirect.prefix(), &|_| FIXED_PATH.to_owned());
-    }
-    for (name, response) in [("respond", &data.respond), ("maintenance", &data.maintenance)] {
-        for (place, header) in response.iter().flat_map(|it| &it.headers).enumerate() {
-            let way = |_: Variable<'_>| "a fixed response is the same for every request".to_owned();
-            look(format!("{name}/headers/{place}/value"), &header.value, &way);
-        }
-    }
 }
 
 /// Health checks, caches and `curl -I` send HEAD, which another rule takes then, or none.
@@ -151,12 +100,9 @@ fn warning(at: &str, detail: impl Into<String>, hint: Option<&str>) -> Problem {
         code: ProblemCode::NoEffect,
         detail: detail.into(),
         hint: hint.map(str::to_owned),
+        meant: None,
     }
 }
-
-/// What to write in place of a path with variables.
-const FIXED_PATH: &str =
-    "pathTemplate makes a path for each request; without any the requested one stays";
 
 #[cfg(test)]
 mod tests {
@@ -206,24 +152,6 @@ mod tests {
             ("/data/match/any/1/methods", ProblemCode::NarrowMatch)
         );
         assert!(found("GET, HEAD").is_empty() && found("POST").is_empty());
-    }
-
-    #[test]
-    fn variables_in_fixed_text_are_reported_with_the_right_form() {
-        let told = |data: &str| {
-            let found = warnings(&rule(data).data);
-            let one = |it: &Problem| (it.pointer.clone(), it.hint.clone().unwrap_or_default());
-            found.first().map(one)
-        };
-        let header =
-            "filters: [{ requestHeaders: { set: [{ name: a, value: 'ip=$remote_addr' }] } }]";
-        let (at, hint) = told(header).unwrap();
-        assert_eq!(at, "/data/filters/0/requestHeaders/set/0/value");
-        assert!(hint.contains("\"ip={clientAddress}\""), "{hint}");
-        assert!(told(&header.replace("value: 'ip=$remote_addr'", "template: '{host}'")).is_none());
-        assert!(told(&header.replace("$remote_addr", "$foo")).unwrap().1.contains("{host}"));
-        let path = told("filters: [{ rewrite: { path: '/new/$1' } }]").unwrap();
-        assert_eq!(path, ("/data/filters/0/rewrite/path".to_owned(), FIXED_PATH.to_owned()));
     }
 
     #[test]

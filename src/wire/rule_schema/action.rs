@@ -13,7 +13,7 @@ use crate::model::limits::{
 };
 use crate::model::rule::{Action, Redirect, Respond, Scheme, Target, TargetAddress};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
-use crate::schema::quantity::parse_duration;
+use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
 use crate::schema::tree::Tree;
@@ -40,7 +40,7 @@ pub(super) fn read(
 }
 
 fn targets(data: &mut Section<'_>, findings: &mut Findings) -> Option<Vec<Target>> {
-    if matches!(data.tree("targets"), Some(Tree::List(items)) if items.is_empty()) {
+    if data.has_empty_list("targets") {
         let flaw = Flaw::new("empty target list");
         let hint = "a target with weight 0 stays known and gets no traffic";
         findings.add(&data.place("targets"), flaw.hint(hint));
@@ -50,8 +50,11 @@ fn targets(data: &mut Section<'_>, findings: &mut Findings) -> Option<Vec<Target
     let mut seen: BTreeSet<TargetAddress> = BTreeSet::new();
     for element in data.elements("targets", TARGETS_PER_RULE, findings) {
         let Some(mut section) = element.open(findings) else { continue };
+        let known_problems = findings.count();
         let Some(target) = target(&mut section, findings) else { continue };
-        if seen.insert(target.address.clone()) {
+        // With a problem in `via` or `region`, it is not known which address is meant.
+        let is_unclear = section.has("via") && findings.count() > known_problems;
+        if is_unclear || seen.insert(target.address.clone()) {
             targets.push(target);
         } else {
             let detail = format!("there is a target {} already", target.address);
@@ -71,8 +74,9 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
     let group = section.read("group", text::label, findings);
     let protocol = section.read("protocol", protocol, findings);
     let idle_timeout = section.read("idleTimeout", policies::deadline, findings);
-    let is_relayed = section.read("via", via, findings).is_some();
-    if is_relayed && region.is_empty() {
+    let has_region = section.tree("region").is_some_and(|region| *region != Tree::text(""));
+    let is_relayed = section.read("via", |text| via(text, has_region), findings).is_some();
+    if is_relayed && !has_region {
         let flaw = Flaw::new("the target has no region").code(ProblemCode::Conflict);
         let hint = "add region: NAME, as the nodes that reach it have in --region";
         findings.add(&section.place("via"), flaw.hint(hint));
@@ -112,13 +116,20 @@ fn protocol(text: &str) -> Result<&'static str, Flaw> {
 }
 
 /// How requests of other regions reach a target.
-fn via(text: &str) -> Result<&'static str, Flaw> {
+fn via(text: &str, has_region: bool) -> Result<&'static str, Flaw> {
     const REGION: &str = "region";
     if text == REGION {
         return Ok(REGION);
     }
     let flaw = Flaw::new(format!("{} is not {REGION}", quoted(text)));
-    Err(flaw.hint("leave it out for a target that every node reaches"))
+    let form = match text::label(text) {
+        _ if has_region => String::from("via: region"),
+        Ok(name) if name != "true" && name != "false" => format!("region: {name:?}, via: region"),
+        _ => String::from("region: NAME, via: region"),
+    };
+    Err(flaw.hint(format!(
+        "write {form} if only the nodes of the target's region reach it; otherwise leave via out"
+    )))
 }
 
 /// Names only: no address is ever sent as one (RFC 6066, section 3).
@@ -131,8 +142,10 @@ fn server_name(text: &str) -> Result<Arc<str>, Flaw> {
 }
 
 fn latency_hint(text: &str) -> Result<Duration, Flaw> {
-    let hint = parse_duration(text)?;
-    if hint.is_zero() || hint > Duration::from_secs(LATENCY_HINT_SECONDS) {
+    let fits =
+        |hint: Duration| !hint.is_zero() && hint <= Duration::from_secs(LATENCY_HINT_SECONDS);
+    let hint = parse_duration_for(text, fits)?;
+    if !fits(hint) {
         let most = LATENCY_HINT_SECONDS;
         return Err(Flaw::new(format!("{} is not from 1ms to {most}s", quoted(text))));
     }

@@ -28,10 +28,11 @@ pub(super) fn read(
     state: &mut ReadState,
     findings: &mut Findings,
 ) -> Matching {
+    let known_problems = findings.count();
     let mut matching = Matching {
         hosts: Vec::new(),
         alternatives: Vec::new(),
-        for_filters: RuleMatch { only_prefixes: false, captures: Vec::new() },
+        for_filters: RuleMatch { only_prefixes: false, captures: Vec::new(), has_problems: false },
     };
     if let Some(mut section) = data.section("match", findings) {
         let is_new = state.is_new();
@@ -42,16 +43,15 @@ pub(super) fn read(
             text::host_pattern(text)
         };
         matching.hosts = section.read_list("hosts", HOSTS_PER_RULE, host, findings);
-        let mut only_prefixes = true;
         for element in section.elements("any", ALTERNATIVES_PER_RULE, findings) {
             let Some(mut section) = element.open(findings) else { continue };
-            only_prefixes &= asks_for_prefix(&section);
             let alternative = conditions::alternative(&mut section, state, findings);
             matching.alternatives.push(alternative);
         }
-        matching.for_filters.only_prefixes = only_prefixes && !matching.alternatives.is_empty();
         matching.for_filters.captures = captures(&matching.hosts, &matching.alternatives);
     }
+    matching.for_filters.only_prefixes = data.tree("match").is_some_and(may_ask_for_prefixes);
+    matching.for_filters.has_problems = findings.count() > known_problems;
     if matching.alternatives.is_empty() {
         matching.alternatives.push(Alternative::default());
     }
@@ -79,9 +79,16 @@ fn captures(hosts: &[HostPattern], alternatives: &[Alternative]) -> Vec<String> 
     names
 }
 
-fn asks_for_prefix(alternative: &Section<'_>) -> bool {
-    match alternative.tree("path") {
-        Some(Tree::Map(entries)) => entries.iter().any(|(key, _)| key == "prefix"),
-        _ => false,
-    }
+/// Whether every alternative of this `match` asks for a prefix. A part of the wrong type has its
+/// own problem, and may be meant to.
+fn may_ask_for_prefixes(matching: &Tree) -> bool {
+    let may_have = |tree: &Tree, key: &str, inner: &dyn Fn(&Tree) -> bool| {
+        !matches!(tree, Tree::Map(_)) || tree.get(key).is_some_and(inner)
+    };
+    let has_prefix =
+        |one: &Tree| may_have(one, "path", &|path| may_have(path, "prefix", &|_| true));
+    may_have(matching, "any", &|any| match any {
+        Tree::List(alternatives) => !alternatives.is_empty() && alternatives.iter().all(has_prefix),
+        _ => true,
+    })
 }

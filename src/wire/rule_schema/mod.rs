@@ -11,6 +11,8 @@ mod action;
 mod matching;
 mod policies;
 
+pub(super) use policies::{Policy, RETRY_WORDS};
+
 use crate::filters::{self, Reading};
 use crate::model::given::Given;
 use crate::model::rule::{Action, Health, Probe, Rule, Scheme, Target};

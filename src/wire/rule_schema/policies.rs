@@ -14,8 +14,8 @@ use crate::model::rule::{
     RetryOn,
 };
 use crate::model::words::words;
-use crate::schema::problems::{Findings, Flaw, ProblemCode, did_you_mean, quoted};
-use crate::schema::quantity::{Percent, Size, parse_duration, show_duration};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::quantity::{Percent, Size, parse_duration_for, show_duration};
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
 
@@ -28,7 +28,7 @@ pub(super) fn balance(data: &mut Section<'_>, findings: &mut Findings) -> Balanc
     let hash = hash_key(&mut section, findings);
     if policy == Some(Policy::Hash) {
         section.require("hash", findings);
-    } else if section.has("hash") {
+    } else if section.has("hash") && (policy.is_some() || !section.has("policy")) {
         let flaw = Flaw::new("needs policy: hash").code(ProblemCode::Conflict);
         findings.add(&section.place("hash"), flaw);
     }
@@ -59,7 +59,7 @@ pub(super) fn retry(data: &mut Section<'_>, findings: &mut Findings) -> GivenRet
     let Some(mut section) = data.section("retry", findings) else { return GivenRetry::default() };
     let attempts = section.whole("attempts", 1..=RETRY_ATTEMPTS, findings);
     let on = section.read_words("on", CONDITIONS, retry_on, findings);
-    if section.has("on") && on.is_empty() {
+    if section.has_empty_list("on") {
         let flaw = Flaw::new("names no failure").hint("attempts: 1 says that nothing is repeated");
         findings.add(&section.place("on"), flaw);
     }
@@ -122,7 +122,7 @@ pub(super) fn nodes(data: &mut Section<'_>, findings: &mut Findings) -> NodeSele
 
 words! {
     /// A value of `balance.policy`.
-    enum Policy {
+    pub(in crate::wire) enum Policy {
         Latency = "latency",
         LeastRequests = "least_requests",
         RoundRobin = "round_robin",
@@ -136,9 +136,18 @@ impl Policy {
         Policy::parse(text).ok_or_else(|| {
             let names = Policy::ALL.map(Policy::as_str);
             let detail = format!("{} is not one of {}", quoted(text), names.join(", "));
-            let mut flaw = Flaw::new(detail);
-            flaw.hint = did_you_mean(text, &names);
-            flaw
+            let flaw = Flaw::new(detail);
+            if ["ip_hash", "source"].contains(&text) {
+                return flaw.hint("write policy: hash, hash: { clientIp: true }");
+            }
+            let others = [
+                ("least_conn", "least_requests"),
+                ("p2c", "least_requests"),
+                ("least_time", "latency"),
+                ("wrr", "round_robin"),
+                ("failover", "first"),
+            ];
+            flaw.suggest(text, &names, &others)
         })
     }
 }
@@ -166,8 +175,9 @@ pub(super) fn deadline(text: &str) -> Result<Duration, Flaw> {
 
 /// The same, where nothing says that there is no limit.
 fn limit(text: &str) -> Result<Duration, Flaw> {
-    let limit = parse_duration(text)?;
-    if limit > Duration::from_secs(TIMEOUT_SECONDS) {
+    let longest = Duration::from_secs(TIMEOUT_SECONDS);
+    let limit = parse_duration_for(text, |limit| limit <= longest)?;
+    if limit > longest {
         Err(Flaw::new(format!("{} is more than a day", quoted(text))))
     } else {
         Ok(limit)
@@ -181,9 +191,8 @@ fn retry_on(text: &str) -> Result<RetryOn, Flaw> {
         "refused_stream" => Ok(RetryOn::RefusedStream),
         _ => status().map(RetryOn::Status).ok_or_else(|| {
             let kinds = "connect_failure, refused_stream or a status from 400 to 599";
-            let mut flaw = Flaw::new(format!("{} is not {kinds}", quoted(text)));
-            flaw.hint = did_you_mean(text, &["connect_failure", "refused_stream"]);
-            flaw
+            let flaw = Flaw::new(format!("{} is not {kinds}", quoted(text)));
+            flaw.suggest(text, &RETRY_WORDS, &[("error", "connect_failure"), ("timeout", "504")])
         }),
     }
 }
@@ -212,10 +221,10 @@ fn active_health(health: &mut Section<'_>, findings: &mut Findings) -> Option<Ac
         let detail = "a check with tcp sends no request";
         findings.note(&section.place("host"), ProblemCode::Conflict, detail);
     }
+    let are_comparable = timeout.is_some() && interval.is_some() == section.has("interval");
     let interval = interval.unwrap_or(PROBE_INTERVAL);
-    let timeout_given = timeout.is_some();
     let timeout = timeout.unwrap_or(PROBE_TIMEOUT.min(interval));
-    if timeout_given && timeout > interval {
+    if are_comparable && timeout > interval {
         let detail = format!("is longer than interval ({})", show_duration(interval));
         findings.note(&section.place("timeout"), ProblemCode::Conflict, detail);
     }
@@ -263,6 +272,9 @@ fn outlier(health: &mut Section<'_>, findings: &mut Findings) -> Outlier {
 pub(super) fn label_value(text: &str) -> Result<String, Flaw> {
     if text.is_empty() { Ok(String::new()) } else { text::label(text) }
 }
+
+/// What `retry.on` can name besides statuses.
+pub(in crate::wire) const RETRY_WORDS: [&str; 2] = ["connect_failure", "refused_stream"];
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,18 +4,21 @@
 //! them, values of other fields, and arbitrary ones. What the schema refuses is taken away again, so
 //! that the rest is a valid rule.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use proptest::collection::vec;
 use proptest::option::weighted;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
 use serde_json::{Map, Value, json};
 
 use crate::schema::descriptor::{Field, Kind, MESSAGES, MessageType, rule_data};
 use crate::schema::problems::{Findings, Problem};
 use crate::schema::read_state::ReadState;
+use crate::schema::section::place;
 use crate::schema::tree::Tree;
 use crate::wire::rule_schema::read_data;
 use crate::wire::rule_text::parse_text;
@@ -25,6 +28,46 @@ use crate::wire::rules_manual::{MANUAL, covers, documented_values, shared_place,
 pub(crate) fn any_rule() -> impl Strategy<Value = Value> {
     let any = (any_message(rule_data(), "", 0.5), any::<Index>());
     any.prop_filter_map("nothing is left of it", |(data, choice)| made_valid(data, choice))
+}
+
+/// Calls `check` with arbitrary valid rules and places in them, once for each kind of place.
+pub(crate) fn for_each_place(mut check: impl FnMut(&Value, &str)) {
+    let (any_rule, mut runner) = (any_rule(), TestRunner::deterministic());
+    let mut seen = BTreeSet::new();
+    for _ in 0..300 {
+        let rule = json!({ "id": "a", "data": any_rule.new_tree(&mut runner).unwrap().current() });
+        for place in places(&rule) {
+            let keys = place.rsplit('/').map(|key| key.trim_matches(|c: char| c.is_ascii_digit()));
+            if seen.insert(keys.take(3).collect::<Vec<&str>>().join("/")) {
+                check(&rule, &place);
+            }
+        }
+    }
+    assert!(seen.len() > 200, "only {} places were checked", seen.len());
+}
+
+/// The JSON pointers to all keys of a document.
+pub(crate) fn places(document: &Value) -> Vec<String> {
+    let mut places = Vec::new();
+    collect_places(document, "", &mut places);
+    places
+}
+
+fn collect_places(value: &Value, at: &str, places: &mut Vec<String>) {
+    match value {
+        Value::Object(entries) => {
+            for (key, value) in entries {
+                let at = place(at, key);
+                places.push(at.clone());
+                collect_places(value, &at, places);
+            }
+        }
+        Value::Array(items) => {
+            let items = items.iter().enumerate();
+            items.for_each(|(index, item)| collect_places(item, &format!("{at}/{index}"), places));
+        }
+        _ => {}
+    }
 }
 
 /// Values of each field by its path, such as `targets[].url`.

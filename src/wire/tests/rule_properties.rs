@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::*;
 use crate::schema::descriptor::{Kind, MESSAGES, MessageType};
-use crate::wire::any_rule::any_rule;
+use crate::wire::any_rule::{any_rule, places};
 
 /// The fields of a message and of those inside it, as far as the document has them.
 fn given_fields(message: &MessageType, tree: &Tree, found: &mut BTreeSet<String>) {
@@ -62,8 +62,7 @@ fn every_field_of_a_rule_is_read_and_kept() {
 
 /// Places where a value of no valid type is not noticed.
 fn fields_that_nobody_reads(document: &Value) -> Vec<String> {
-    let mut places = Vec::new();
-    collect_places(document, "", &mut places);
+    let mut places = places(document);
     places.retain(|place| {
         let mut wrong = document.clone();
         *wrong.pointer_mut(place).unwrap() = Value::Null;
@@ -76,23 +75,6 @@ fn fields_that_nobody_reads(document: &Value) -> Vec<String> {
         }
     });
     places
-}
-
-fn collect_places(value: &Value, at: &str, places: &mut Vec<String>) {
-    match value {
-        Value::Object(entries) => {
-            for (key, value) in entries {
-                let at = place(at, key);
-                places.push(at.clone());
-                collect_places(value, &at, places);
-            }
-        }
-        Value::Array(items) => {
-            let items = items.iter().enumerate();
-            items.for_each(|(index, item)| collect_places(item, &format!("{at}/{index}"), places));
-        }
-        _ => {}
-    }
 }
 
 /// Reads data that is valid.
@@ -145,9 +127,7 @@ proptest! {
     /// Protobuf leaves out what is empty, 0 or false.
     #[test]
     fn what_may_be_empty_comes_back(document in any_rule()) {
-        let mut places = Vec::new();
-        collect_places(&document, "", &mut places);
-        for place in places {
+        for place in places(&document) {
             let mut changed = document.clone();
             let value = changed.pointer_mut(&place).unwrap();
             *value = match value {

@@ -199,7 +199,7 @@ fn what_is_no_document_is_told_with_its_place() {
         (
             "id: a\ndata:\n  match: { any: [{ path: /api }] }\n  targets: [http://a]\n",
             "/data/match/any/0/path: wrong_type: expected a mapping, found the text \"/api\" \
-             (write { prefix: \"/api\" })\n\
+             (write path: { prefix: \"/api\" })\n\
              /data/targets/0: wrong_type: expected a mapping, found the text \"http://a\" \
              (write { url: \"http://a\" })",
         ),

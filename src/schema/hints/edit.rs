@@ -1,0 +1,176 @@
+//! A change to a document that may correct a mistake, and the hint that describes it.
+//!
+//! Invariant: an edit overwrites nothing but the place of the mistake.
+
+use super::location::Location;
+use crate::schema::section::place;
+use crate::schema::tree::Tree;
+
+/// A guess at what was meant.
+#[derive(Clone)]
+pub(super) struct Edit {
+    /// The pointer to the mapping with the mistake.
+    from: String,
+    /// The keys that are removed from that mapping.
+    removed: Vec<String>,
+    /// The pointer to what receives `patch`.
+    to: String,
+    patch: Tree,
+    placement: Placement,
+    wording: Wording,
+}
+
+/// How a patch meets what the document has already.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Placement {
+    /// It takes its place.
+    Replace,
+    /// Mappings are merged, and lists get more items.
+    Append,
+    /// Mappings are merged, and so is a list's only item into the items that are there.
+    IntoItems,
+}
+
+/// What the hint says.
+#[derive(Clone)]
+pub(super) enum Wording {
+    /// Nothing new: the hint that the problem has describes the edit.
+    Unchanged,
+    /// These words.
+    Fixed(String),
+    /// The part of the patch that a JSON pointer leads to, between two texts.
+    Around { before: String, part: String, after: String },
+}
+
+impl Wording {
+    /// For a patch that is made of what the document says.
+    pub(super) fn write() -> Wording {
+        Wording::after("write ")
+    }
+
+    /// For a patch that is an example.
+    pub(super) fn example() -> Wording {
+        Wording::after("for example ")
+    }
+
+    fn after(words: &str) -> Wording {
+        Wording::Around { before: words.to_owned(), part: String::new(), after: String::new() }
+    }
+}
+
+impl Edit {
+    /// Puts another value at the location.
+    pub(super) fn replace(location: &Location, value: Tree, wording: Wording) -> Edit {
+        let removal = Edit::remove(location, wording);
+        match location.index {
+            None => Edit { patch: Tree::entry(&location.key, value), ..removal },
+            Some(index) => Edit {
+                removed: Vec::new(),
+                to: format!("{}/{index}", place(&removal.from, &location.key)),
+                patch: value,
+                placement: Placement::Replace,
+                ..removal
+            },
+        }
+    }
+
+    /// Removes the key of the location.
+    pub(super) fn remove(location: &Location, wording: Wording) -> Edit {
+        let at = &location.mapping().at;
+        Edit {
+            from: at.clone(),
+            removed: vec![location.key.clone()],
+            to: at.clone(),
+            patch: Tree::Map(Vec::new()),
+            placement: Placement::Append,
+            wording,
+        }
+    }
+
+    /// The same, and adds the entries of `patch` to the mapping at `to`.
+    pub(super) fn adding(self, to: &str, patch: Tree, placement: Placement) -> Edit {
+        Edit { to: to.to_owned(), patch, placement, ..self }
+    }
+
+    /// The same, and removes these keys beside the location, too.
+    pub(super) fn removing(mut self, keys: &[String]) -> Edit {
+        self.removed.extend_from_slice(keys);
+        self
+    }
+
+    /// The changed document; nothing if the edit would overwrite a value.
+    pub(super) fn applied(&self, document: &Tree) -> Option<Tree> {
+        let mut document = document.clone();
+        let Tree::Map(entries) = document.at_mut(&self.from)? else { return None };
+        entries.retain(|(key, _)| !self.removed.contains(key));
+        merge(document.at_mut(&self.to)?, &self.patch, self.placement)?;
+        Some(document)
+    }
+
+    /// Replaces a text wherever the patch has it.
+    pub(super) fn respell(&mut self, written: &str, meant: &str) {
+        replace_text(&mut self.patch, written, meant);
+        if matches!(self.wording, Wording::Unchanged) {
+            self.wording = Wording::write();
+        }
+    }
+
+    /// The hint; nothing where that of the problem stays.
+    pub(super) fn hint(&self) -> Option<String> {
+        match &self.wording {
+            Wording::Unchanged => None,
+            Wording::Fixed(words) => Some(words.clone()),
+            Wording::Around { before, part, after } => {
+                let shown = self.patch.at(part)?.inline();
+                // Entries are added to a mapping that has its braces already.
+                let entries = shown.strip_prefix("{ ").and_then(|rest| rest.strip_suffix(" }"));
+                let shown = match entries {
+                    Some(entries) if self.placement != Placement::Replace => entries,
+                    _ => &shown,
+                };
+                Some(format!("{before}{shown}{after}"))
+            }
+        }
+    }
+}
+
+fn merge(target: &mut Tree, patch: &Tree, placement: Placement) -> Option<()> {
+    if placement == Placement::Replace || *target == Tree::Null {
+        *target = patch.clone();
+        return Some(());
+    }
+    match (target, patch) {
+        (Tree::Map(entries), Tree::Map(added)) => {
+            for (key, value) in added {
+                match entries.iter_mut().find(|(name, _)| name == key) {
+                    Some((_, present)) => merge(present, value, placement)?,
+                    None => entries.push((key.clone(), value.clone())),
+                }
+            }
+        }
+        (Tree::List(items), Tree::List(added)) => match &added[..] {
+            [item @ Tree::Map(entries)] if placement == Placement::IntoItems => {
+                // A setting of a filter is for the entry with that filter, not for all entries.
+                let has_key = |it: &Tree| entries.iter().any(|(key, _)| it.get(key).is_some());
+                let is_for_all = !items.iter().any(has_key);
+                for present in items.iter_mut().filter(|it| is_for_all || has_key(it)) {
+                    merge(present, item, placement)?;
+                }
+            }
+            _ => items.extend(added.iter().cloned()),
+        },
+        _ => return None,
+    }
+    Some(())
+}
+
+fn replace_text(tree: &mut Tree, written: &str, meant: &str) {
+    match tree {
+        Tree::Text(text) if text == written => meant.clone_into(text),
+        Tree::List(items) => items.iter_mut().for_each(|it| replace_text(it, written, meant)),
+        Tree::Map(entries) => {
+            entries.iter_mut().for_each(|(_, it)| replace_text(it, written, meant));
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,80 @@
+//! Where a problem stands in a document: the mappings around it, and the messages that they stand
+//! for.
+//!
+//! Follows a JSON pointer through the descriptors; it does not look at the document.
+
+use crate::schema::descriptor::{Field, MessageType};
+use crate::schema::section::place;
+use crate::schema::tree::{Tree, pointer_keys};
+
+/// A key of a mapping, or an item of the list under that key.
+pub(super) struct Location {
+    /// From the root to the mapping with the key. Invariant: never empty.
+    levels: Vec<Level>,
+    pub(super) key: String,
+    pub(super) index: Option<usize>,
+}
+
+/// A mapping on the way to a location.
+pub(super) struct Level {
+    /// A JSON pointer from the root of the document.
+    pub(super) at: String,
+    pub(super) message: &'static MessageType,
+    /// The key of this mapping under which the location lies.
+    pub(super) key: String,
+}
+
+impl Location {
+    /// Nothing for the root, and for what lies inside a map of names or below an unknown key.
+    pub(super) fn of(root: &'static MessageType, pointer: &str) -> Option<Location> {
+        let mut keys = pointer_keys(pointer).peekable();
+        let mut levels = Vec::new();
+        let (mut at, mut message) = (String::new(), root);
+        loop {
+            let key = keys.next()?;
+            levels.push(Level { at: at.clone(), message, key: key.clone() });
+            if keys.peek().is_none() {
+                return Some(Location { levels, key, index: None });
+            }
+            let field = message.field(&key)?;
+            at = place(&at, &key);
+            if field.is_list() {
+                let index = keys.next()?.parse().ok()?;
+                if keys.peek().is_none() {
+                    return Some(Location { levels, key, index: Some(index) });
+                }
+                at = format!("{at}/{index}");
+            }
+            message = field.message()?;
+        }
+    }
+
+    /// The mapping that has the key.
+    pub(super) fn mapping(&self) -> &Level {
+        self.levels.last().expect("a location has at least the root around it")
+    }
+
+    /// The mappings around that one, from the innermost to the root.
+    pub(super) fn outer_mappings(&self) -> impl Iterator<Item = &Level> {
+        self.levels.iter().rev().skip(1)
+    }
+
+    /// Whether the key is one of the document itself.
+    pub(super) fn is_at_root(&self) -> bool {
+        self.levels.len() == 1
+    }
+
+    /// The field that the key names, if it is known.
+    pub(super) fn field(&self) -> Option<&'static Field> {
+        self.mapping().message.field(&self.key)
+    }
+
+    /// What stands at the location.
+    pub(super) fn value<'t>(&self, document: &'t Tree) -> Option<&'t Tree> {
+        let under_key = document.at(&self.mapping().at)?.get(&self.key)?;
+        match self.index {
+            Some(index) => under_key.at(&format!("/{index}")),
+            None => Some(under_key),
+        }
+    }
+}

@@ -1,0 +1,388 @@
+//! What the descriptors cannot know: the names that other proxies have for fields, which field a
+//! bare value is short for, and advice on what has no field.
+//!
+//! Only tables. Keys are compared without regard to case, `_` and `-`.
+
+use crate::schema::descriptor::{Field, MessageType};
+use crate::schema::problems::plain_key;
+
+/// Whether a text looks like a value of a field. The reader decides whether it is one.
+type Shape = fn(&str) -> bool;
+
+/// The field of a message that a scalar or a list in its place is meant for: the first that fits.
+const SHORTHANDS: &[(&str, &str, Shape)] = &[
+    ("Match", "any", is_path),
+    ("Match", "hosts", any),
+    ("Alternative", "path", is_path),
+    ("Alternative", "scheme", is_scheme),
+    ("Alternative", "methods", is_method),
+    ("Alternative", "clientAddress", any),
+    ("PathMatch", "prefix", any),
+    ("BasicAuth", "users", |text| text.contains(':')),
+    ("BasicAuth", "usersFile", has_dot),
+    ("Jwt", "keysUrl", any),
+    ("Jwt", "keysFile", |text| text.ends_with(".json")),
+    ("Compression", "codings", any),
+    ("Compression", "types", any),
+    ("RateLimit", "rate", any),
+    ("RateLimitKey", "template", |text| text.starts_with('{')),
+    ("RateLimitKey", "header", is_header),
+    ("Cors", "origins", |text| text == "*" || has_dot(text) || text.contains("://")),
+    ("Errors", "pages", any),
+    ("Rewrite", "path", is_path),
+    ("Rewrite", "host", has_dot),
+    ("Target", "url", any),
+    ("Redirect", "scheme", is_scheme),
+    ("Redirect", "path", is_path),
+    ("Redirect", "host", |text| has_dot(text) && !text.contains('/')),
+    ("Redirect", "status", any),
+    ("Respond", "status", any),
+    ("Respond", "body", any),
+    ("Balance", "policy", any),
+    ("HashKey", "header", is_header),
+    ("Timeouts", "request", any),
+    ("Retry", "attempts", any),
+    ("Retry", "on", any),
+    ("RetryBudget", "percent", any),
+    ("Health", "active", is_path),
+    ("ActiveHealth", "path", is_path),
+    ("GrpcHealth", "service", has_dot),
+    ("Outlier", "consecutive", any),
+    ("Limits", "maxInFlight", any),
+    ("Limits", "maxRequestBody", any),
+    ("NodeSelector", "labels", |text| text.contains('=')),
+    ("NodeSelector", "regions", any),
+];
+
+/// A message, the keys that other proxies have there, and the field that means the same.
+const ALIASES: &[(&str, &str, &str)] = &[
+    ("Rule", "name", "id"),
+    ("Rule", "spec", "data"),
+    ("RuleData", "host domain domains hostnames server_name", "match.hosts"),
+    ("RuleData", "path location", "match.any.path"),
+    ("RuleData", "middlewares middleware", "filters"),
+    ("RuleData", "upstream upstreams backend backends servers", "targets"),
+    ("RuleData", "proxy_pass reverse_proxy to", "targets"),
+    ("RuleData", "redir", "redirect"),
+    ("RuleData", "retries", "retry"),
+    ("RuleData", "lb_policy", "balance.policy"),
+    ("RuleData", "healthCheck health_uri", "health.active"),
+    ("RuleData", "client_max_body_size", "limits.maxRequestBody"),
+    ("Match", "domain domains hostnames server_name", "hosts"),
+    ("Match", "paths", "any"),
+    ("Match", "pathPrefix", "any.path.prefix"),
+    ("Match", "method", "any.methods"),
+    ("Alternative", "ip ips cidr address source sourceRange", "clientAddress"),
+    ("Alternative", "clientIP remote_ip remote_addr", "clientAddress"),
+    ("Alternative", "pathPrefix", "path.prefix"),
+    ("Alternative", "pathRegex pathRegexp", "path.regex"),
+    ("Alternative", "protocol", "scheme"),
+    ("TextMatch", "value equals", "exact"),
+    ("Filter", "gzip brotli compress encode", "compression"),
+    ("Filter", "limit_req", "rateLimit"),
+    ("Filter", "auth_basic", "basicAuth"),
+    ("Filter", "auth_request", "forwardAuth"),
+    ("Filter", "auth_jwt", "jwt"),
+    ("Filter", "ipAllowList ipWhiteList", "access"),
+    ("Filter", "redir redirectScheme", "redirect"),
+    ("Filter", "replacePath", "rewrite"),
+    ("Filter", "error_page errorPages handle_errors", "errors"),
+    ("Filter", "proxy_set_header header_up customRequestHeaders", "requestHeaders.set"),
+    ("Filter", "add_header header_down customResponseHeaders", "responseHeaders.set"),
+    ("Filter", "if match matcher", "when"),
+    ("BasicAuth", "file htpasswd auth_basic_user_file", "usersFile"),
+    ("BasicAuth", "headerField", "userHeader"),
+    ("ForwardAuth", "authResponseHeaders", "copyHeaders"),
+    ("ForwardAuth", "uri", "path"),
+    ("Jwt", "jwks jwks_uri jwksUrl url", "keysUrl"),
+    ("Jwt", "jwksFile file", "keysFile"),
+    ("Jwt", "iss", "issuer"),
+    ("Jwt", "aud", "audience"),
+    ("Compression", "encodings algorithms", "codings"),
+    ("Compression", "gzip_types includedContentTypes contentTypes", "types"),
+    ("Compression", "minLength minimum_length gzip_min_length minResponseBodyBytes", "minSize"),
+    ("RateLimit", "by sourceCriterion", "key"),
+    ("Access", "sourceRange allowList whiteList", "allow"),
+    ("Access", "block denyList blackList", "deny"),
+    ("Access", "code statusCode rejectStatusCode", "status"),
+    ("Access", "abort", "close"),
+    ("Cors", "allowOrigin allowOrigins allowedOrigins accessControlAllowOriginList", "origins"),
+    ("Cors", "allowMethods allowedMethods accessControlAllowMethods", "methods"),
+    ("Cors", "allowHeaders allowedHeaders accessControlAllowHeaders", "headers"),
+    ("Cors", "accessControlExposeHeaders", "exposedHeaders"),
+    ("Cors", "allowCredentials accessControlAllowCredentials", "credentials"),
+    ("Cors", "accessControlMaxAge", "maxAge"),
+    ("Errors", "status", "pages.statuses"),
+    ("ErrorPage", "code codes", "statuses"),
+    ("ErrorPage", "body", "html"),
+    ("HeaderEdits", "delete hide", "remove"),
+    ("Target", "address server", "url"),
+    ("Target", "sni tls_server_name proxy_ssl_name", "serverName"),
+    ("Redirect", "code statusCode", "status"),
+    ("Redirect", "hostname", "host"),
+    ("Respond", "code statusCode", "status"),
+    ("Respond", "text message", "body"),
+    ("Limits", "client_max_body_size maxBodySize maxRequestBodyBytes", "maxRequestBody"),
+];
+
+/// A message, keys that have no field there, and what to do. `*` is every message.
+const ADVICE: &[(&str, &str, &str)] = &[
+    ("*", "enabled enable disabled", "there is no such switch: everything that is written applies"),
+    (
+        "RuleData",
+        "tls ssl certificate ssl_certificate listen entryPoints",
+        "ports and certificates belong to the nodes: see --listen-tls and `tradewind certificate`",
+    ),
+    ("RuleData", "root try_files file_server", "files are not served: use a web server as target"),
+    ("RuleData", "cache proxy_cache", "responses are not cached: use a caching proxy as target"),
+    ("Rule", "rules", "several rules are a list at the top of the file: leave this line out"),
+    (
+        "RuleData",
+        "rule",
+        "conditions belong in match, \
+      for example match: { hosts: [shop.example.com] }",
+    ),
+    ("RuleData", "priority", "the most specific rule takes a request: leave this key out"),
+    (
+        "RuleData",
+        "header headers",
+        "conditions on headers belong in match.any; the filters \
+      requestHeaders and responseHeaders edit headers",
+    ),
+    (
+        "Filter",
+        "header headers",
+        "the filters requestHeaders and responseHeaders edit headers, \
+      for example responseHeaders: { set: [{ name: x-edge, value: eu }] }",
+    ),
+    (
+        "Filter",
+        "stripPrefix",
+        "match the path by its prefix, and write \
+      rewrite: { prefix: / }",
+    ),
+    (
+        "Filter",
+        "addPrefix",
+        "a template makes the path, \
+      for example rewrite: { pathTemplate: \"/api{path}\" }",
+    ),
+    (
+        "Filter",
+        "inFlightReq limit_conn",
+        "this limit stands beside filters, \
+      for example limits: { maxInFlight: 1000 }",
+    ),
+    ("Filter", "auth authentication", "the filters for that are basicAuth, forwardAuth and jwt"),
+    (
+        "Alternative",
+        "host hosts",
+        "the hosts of a rule are in match.hosts; a condition has an \
+      expression, for example hostRegex: \"www[.].+\"",
+    ),
+    ("Condition", "not", "a condition inside `not` cannot have another `not`"),
+    (
+        "Access",
+        "clientAddress path methods",
+        "conditions belong in allow or deny, \
+      for example allow: [{ clientAddress: [10.0.0.0/8] }]",
+    ),
+    ("Access", "default", "with allow, all other requests are refused: leave this key out"),
+    ("BasicAuth", "user username password", USERS),
+    (
+        "ForwardAuth",
+        "address url service",
+        "write a rule with the auth service as its target, and \
+      name it here, for example rule: login, path: /oauth2/auth",
+    ),
+    (
+        "ForwardAuth",
+        "trustForwardHeader",
+        "--trusted-proxies of the node decides which forwarded \
+      headers are trusted: leave this key out",
+    ),
+    ("ForwardAuth", "timeout timeouts", "the timeouts of the auth service's own rule apply"),
+    (
+        "Jwt",
+        "secret key",
+        "shared secrets are not supported: give the issuer's public keys, \
+      for example keysUrl: \"https://id.example.com/keys\"",
+    ),
+    (
+        "RateLimit",
+        "average period window events requests limit per",
+        "the number and the time are \
+      one value, per s, min or h, for example rate: 100/min",
+    ),
+    (
+        "RateLimit",
+        "zone nodelay",
+        "requests are never delayed, and no zone is needed: leave this \
+      key out",
+    ),
+    ("RateLimitKey", "ip clientIp clientAddress", "leave key out to count by client address"),
+    ("Compression", "level gzip_comp_level", "the level cannot be set: leave this key out"),
+    ("ErrorPage", "file", "only commands that read a file of rules know it: give the page as html"),
+    (
+        "Limits",
+        "rate rps burst",
+        "a filter limits rates, \
+      for example filters: [{ rateLimit: { rate: 10/s } }]",
+    ),
+    (
+        "Header",
+        "template",
+        "a fixed response has fixed headers; the filter responseHeaders has \
+      templates",
+    ),
+    ("Redirect", "permanent", "301 and 308 are permanent, for example status: 308"),
+    (
+        "Redirect",
+        "regex replacement",
+        "capture named groups in the match's path.regex, and use them \
+      in pathTemplate",
+    ),
+    ("Rewrite", "stripPrefix", "match the path by its prefix, and write prefix: /"),
+    (
+        "Errors",
+        "service query",
+        "no service is asked: the rule has the pages, \
+      for example pages: [{ statuses: [5xx], html: Sorry }]",
+    ),
+    (
+        "Rewrite",
+        "regex replacement",
+        "capture named groups in the match's path.regex, and use them \
+      in pathTemplate",
+    ),
+    (
+        "Target",
+        "host port",
+        "host and port are parts of the url, \
+      for example url: \"http://10.1.0.10:8080\"",
+    ),
+    ("Target", "backup", "list the reserve last, and give the rule the balance policy `first`"),
+];
+
+/// A message, a field, and what to do where its value has the wrong type and no guess holds.
+const VALUE_ADVICE: &[(&str, &str, &str)] = &[
+    (
+        "Access",
+        "deny",
+        "with allow, all other requests are refused without a deny; otherwise name \
+      conditions, for example deny: [{ clientAddress: [192.0.2.0/24] }]",
+    ),
+    ("BasicAuth", "users", USERS),
+    ("RuleData", "site", "the hosts and the filters of a site stand beside it: write site: {}"),
+    (
+        "RuleData",
+        "retry",
+        "give the attempts in all, where 1 turns retries off, \
+      for example retry: { attempts: 1 }",
+    ),
+    (
+        "Balance",
+        "hash",
+        "name a header, a cookie or the client's address, \
+      for example hash: { clientIp: true }",
+    ),
+    (
+        "Filter",
+        "forwardAuth",
+        "write a rule with the auth service as its target, and name it here, \
+      for example forwardAuth: { rule: login, path: /oauth2/auth }",
+    ),
+    (
+        "RateLimit",
+        "key",
+        "leave key out to count by client address; otherwise name a header, a \
+      cookie or a template, for example key: { header: x-api-key }",
+    ),
+];
+
+const USERS: &str = "users is a list of lines NAME:HASH; make a line with: tradewind password NAME";
+
+/// The name of a message in the tables: a condition inside `not` is an alternative like any other.
+pub(super) fn name_of(message: &MessageType) -> &str {
+    if message.name == "Condition" { "Alternative" } else { &message.name }
+}
+
+/// The fields that a scalar or a list in place of this message may be meant for.
+pub(super) fn shorthands(message: &MessageType) -> impl Iterator<Item = (&Field, Shape)> {
+    let rows = SHORTHANDS.iter().filter(|(name, _, _)| *name == name_of(message));
+    rows.filter_map(|(_, key, shape)| Some((message.field(key)?, *shape)))
+}
+
+/// The field that another proxy has this key for, as keys joined by dots.
+pub(super) fn alias(message: &MessageType, key: &str) -> Option<&'static str> {
+    look_up(ALIASES, message, key)
+}
+
+/// What to do about this key.
+pub(super) fn advice(message: &MessageType, key: &str) -> Option<&'static str> {
+    look_up(ADVICE, message, key)
+}
+
+/// What to do about a value of the wrong type in this field.
+pub(super) fn value_advice(message: &MessageType, field: &Field) -> Option<&'static str> {
+    look_up(VALUE_ADVICE, message, &field.name)
+}
+
+fn look_up(
+    table: &[(&str, &str, &'static str)],
+    message: &MessageType,
+    key: &str,
+) -> Option<&'static str> {
+    let key = plain_key(key);
+    let names = ["*", &message.name, name_of(message)];
+    let mut rows = table.iter().filter(|(name, _, _)| names.contains(name));
+    let row = rows.find(|(_, keys, _)| keys.split(' ').any(|known| plain_key(known) == key));
+    row.map(|(_, _, found)| *found)
+}
+
+fn any(_: &str) -> bool {
+    true
+}
+
+fn is_path(text: &str) -> bool {
+    text.starts_with('/')
+}
+
+fn has_dot(text: &str) -> bool {
+    text.contains('.')
+}
+
+fn is_scheme(text: &str) -> bool {
+    text.eq_ignore_ascii_case("http") || text.eq_ignore_ascii_case("https")
+}
+
+fn is_method(text: &str) -> bool {
+    let methods = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+    methods.iter().any(|method| method.eq_ignore_ascii_case(text))
+}
+
+fn is_header(text: &str) -> bool {
+    let name = text.to_ascii_lowercase();
+    name.starts_with("x-") || name == "authorization"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::descriptor::MESSAGES;
+
+    #[test]
+    fn the_tables_name_messages_and_fields_that_exist() {
+        let shorthands = SHORTHANDS.iter().map(|(message, key, _)| (*message, *key));
+        for (name, path) in shorthands.chain(ALIASES.iter().map(|(name, _, path)| (*name, *path))) {
+            let mut message = MESSAGES.named(name);
+            for key in path.split('.') {
+                let field = message.and_then(|message| message.field(key));
+                message = field.unwrap_or_else(|| panic!("{name} has no {path}")).message();
+            }
+        }
+        for (name, _, _) in ADVICE.iter().chain(VALUE_ADVICE) {
+            assert!(*name == "*" || MESSAGES.named(name).is_some(), "{name}");
+        }
+    }
+}
