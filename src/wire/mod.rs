@@ -8,6 +8,7 @@ pub(crate) mod included_files;
 pub(crate) mod invisible;
 pub(crate) mod other_proxies;
 pub(crate) mod rule_document;
+pub(crate) mod rule_json_schema;
 pub(crate) mod rule_lines;
 pub(crate) mod rule_schema;
 pub(crate) mod rule_text;

@@ -1,0 +1,269 @@
+//! The JSON Schema under a real validator: it accepts the examples of all pages and whatever the
+//! reader accepts, and it rejects what the reader rejects for its keys and types.
+
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::schema::problems::{ProblemCode, Problems};
+use crate::wire::any_rule::{any_rule, for_each_place};
+use crate::wire::rule_document::rules_from_file;
+use crate::wire::rule_text::parse_text;
+
+static COMPILED: LazyLock<(boon::Schemas, boon::SchemaIndex)> = LazyLock::new(|| {
+    let (mut schemas, mut compiler) = (boon::Schemas::new(), boon::Compiler::new());
+    compiler.add_resource("urn:tradewind:rules", json_schema()).unwrap();
+    let index = compiler.compile("urn:tradewind:rules", &mut schemas);
+    (schemas, index.unwrap_or_else(|error| panic!("{error:#}")))
+});
+
+fn by_schema(document: &Value) -> Result<(), String> {
+    COMPILED.0.validate(document, COMPILED.1).map_err(|error| format!("{error:#}"))
+}
+
+fn by_reader(text: &str) -> Result<(), Problems> {
+    rules_from_file(text, &|_| Ok("<p>A page".to_owned())).map(|_| ())
+}
+
+fn documents(text: &str) -> Vec<Value> {
+    parse_text(text).unwrap().into_iter().map(Value::from).collect()
+}
+
+fn assert_both_accept(text: &str, source: &str) {
+    by_reader(text).unwrap_or_else(|problems| panic!("{source}: {problems}"));
+    for document in documents(text) {
+        by_schema(&document).unwrap_or_else(|error| panic!("{source}: {error}"));
+    }
+}
+
+#[test]
+fn the_schema_follows_its_meta_schema() {
+    let schema = json_schema();
+    let mut schemas = boon::Schemas::new();
+    let meta = boon::Compiler::new().compile(schema["$schema"].as_str().unwrap(), &mut schemas);
+    let meta = meta.unwrap();
+    schemas.validate(&schema, meta).unwrap_or_else(|error| panic!("{error:#}"));
+    assert!(schemas.validate(&json!({ "type": "text" }), meta).is_err());
+}
+
+#[test]
+fn every_key_has_a_description_for_people_who_write_rules() {
+    let schema = json_schema();
+    for (name, definition) in schema["definitions"].as_object().unwrap() {
+        for (key, property) in definition["properties"].as_object().unwrap() {
+            let description = property["description"].as_str().unwrap_or_default();
+            assert!(description.ends_with('.'), "{name}.{key} in rule.proto: {description:?}");
+            for foreign in ["Releases ", "Example:"] {
+                assert!(!description.contains(foreign), "{name}.{key}: {description}");
+            }
+        }
+    }
+}
+
+#[test]
+fn all_examples_of_the_documentation_are_valid() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut paths = vec![root.join("README.md")];
+    collect_files(&root.join("docs"), &mut paths);
+    let mut sources = Vec::new();
+    for path in paths {
+        let candidates = match path.extension().and_then(|it| it.to_str()) {
+            Some("md") => code_blocks(&std::fs::read_to_string(&path).unwrap()),
+            Some("yaml" | "yml" | "json") => vec![(1, std::fs::read_to_string(&path).unwrap())],
+            _ => continue,
+        };
+        for (line, text) in candidates.into_iter().filter(|(_, text)| looks_like_rules(text)) {
+            let source = format!("{}:{line}", path.strip_prefix(root).unwrap().display());
+            assert_both_accept(&text, &source);
+            sources.push(source);
+        }
+    }
+    for (start, least) in [("README.md", 2), ("docs/RULES.md", 15), ("docs/examples/", 1)] {
+        let found = sources.iter().filter(|source| source.starts_with(start)).count();
+        assert!(found >= least, "the examples of {start} were not found: {sources:?}");
+    }
+}
+
+fn collect_files(folder: &Path, files: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() { collect_files(&path, files) } else { files.push(path) }
+    }
+}
+
+/// The YAML and JSON blocks of a page, and the here-documents of its shell blocks, with their
+/// lines.
+fn code_blocks(page: &str) -> Vec<(usize, String)> {
+    let mut blocks = Vec::new();
+    let mut lines = page.lines().enumerate();
+    while let Some((number, line)) = lines.next() {
+        let here = line.split_once("<<").and_then(|(_, rest)| rest.split_whitespace().next());
+        let end = match here.map(|word| word.trim_matches(['\'', '"', '-'])) {
+            _ if matches!(line.trim(), "```yaml" | "```yml" | "```json") => "```",
+            Some(word) if !word.is_empty() && word.bytes().all(|b| b.is_ascii_uppercase()) => word,
+            _ => continue,
+        };
+        let block = lines.by_ref().map(|(_, line)| line).take_while(|line| line.trim() != end);
+        blocks.push((number + 2, block.collect::<Vec<&str>>().join("\n")));
+    }
+    blocks
+}
+
+/// Whether a text has `id` and `data` at the top. One that cannot be parsed is meant as rules if it
+/// begins like them.
+fn looks_like_rules(text: &str) -> bool {
+    let is_rule = |value: &Value| value.get("id").is_some() && value.get("data").is_some();
+    match parse_text(text) {
+        Ok(_) => documents(text).iter().any(|it| is_rule(it) || it.get(0).is_some_and(is_rule)),
+        Err(_) => text.trim_start_matches(['-', ' ']).starts_with("id:"),
+    }
+}
+
+#[test]
+fn every_form_of_a_file_is_accepted() {
+    let data = "data: { respond: {} }";
+    for text in [
+        "[]".to_owned(),
+        format!("[{{ id: a, {data} }}, {{ id: b, {data} }}]"),
+        format!("id: a\n{data}\n---\n- id: b\n  {data}\n"),
+        format!("{{ id: a, version: 7, revision: 9, changedMs: 1, author: anna, {data} }}"),
+        format!(
+            "{{ a: {{ version: 7, origin: ledger, {data} }}, b: {{ overlay: {{ {data} }} }} }}"
+        ),
+        format!("{{ id: {{ {data} }}, data: {{ {data} }} }}"),
+    ] {
+        assert_both_accept(&text, &text);
+    }
+    for name in ["shop-api", "moved", "closed", "prefix-rewrite", "cart"] {
+        for ending in ["yaml", "json", "shown.yaml"] {
+            let path = format!("{}/tests/data/rules/{name}.{ending}", env!("CARGO_MANIFEST_DIR"));
+            assert_both_accept(&std::fs::read_to_string(&path).unwrap(), &path);
+        }
+    }
+}
+
+fn with_targets(more: &str) -> String {
+    format!("{{ id: a, data: {{ targets: [{{ url: 'http://a' }}], {more} }} }}")
+}
+
+#[test]
+fn every_spelling_of_a_value_is_accepted() {
+    for more in [
+        "timeouts: { connect: 0s, request: 30s1h, idle: 1h0m5s7ms, total: 99999ms }",
+        "limits: { maxRequestBody: 0B }, buffering: { request: 0064KiB }",
+        "retry: { on: [503, '504', refused_stream], budget: { percent: 020.50% } }",
+        "match: { any: [{ scheme: HTTPS }, { scheme: Http }, {}] }",
+        "filters: [{ rateLimit: { rate: ' +10 / min ' } }, { compression: { codings: [br] } }]",
+        "filters: [{ errors: { pages: [{ statuses: [404, '410', 5xx], file: a.html }] } }]",
+        "filters: [{ basicAuth: { users: [], usersFile: a } }]",
+    ] {
+        assert_both_accept(&with_targets(more), more);
+    }
+    let targets =
+        "[{ url: 'HTTPS://[::1]:81/', protocol: HTTP/1.1 }, { url: 'H2C://a', region: '' }]";
+    assert_both_accept(&format!("{{ id: a, data: {{ targets: {targets} }} }}"), targets);
+}
+
+#[test]
+fn typical_mistakes_are_rejected() {
+    let in_data = [
+        "timeout: { request: 1s }",
+        "timeouts: { per_try: 1s }",
+        "timeouts: { request: 30 }",
+        "timeouts: { request: 1.5s }",
+        "limits: { maxRequestBody: 10MB }",
+        "balance: { policy: least_conn }",
+        "retry: { on: [200] }",
+        "respond: {}",
+        "rateLimit: { rate: 10/s }",
+        "match: { hosts: a.example }",
+        "match: { any: [{ path: { prefix: api } }] }",
+        "match: { any: [{ not: [{ not: [] }] }] }",
+        "filters: [{ compression: true }]",
+        "filters: [{ compression: {}, cors: { origins: ['*'] } }]",
+        "filters: [{ compression: { when: [{ scheme: http }] } }]",
+        "filters: [{ rateLimit: { rate: 10r/s } }]",
+        "filters: [{ access: { allow: [10.0.0.0/8] } }]",
+    ];
+    let whole = [
+        "{}",
+        "just text",
+        "{ data: { respond: {} } }",
+        "{ id: Shop, data: { respond: {} } }",
+        "{ id: a, respond: {} }",
+        "{ id: a, version: 0, data: { respond: {} } }",
+        "[{ id: a, data: {} }]",
+        "{ a: { data: { respond: { status: 99 } } } }",
+        "{ id: a, data: { site: { hosts: [a] } } }",
+        "{ id: a, data: { targets: [{ url: '10.0.0.1:80' }] } }",
+        "{ id: a, data: { targets: [{ url: 'http://a', via: sin }] } }",
+        "{ id: a, data: { respond: { headers: [{ name: a, template: '{host}' }] } } }",
+    ];
+    for text in in_data.map(with_targets).into_iter().chain(whole.map(str::to_owned)) {
+        assert!(by_reader(&text).is_err(), "{text}");
+        assert!(by_schema(&documents(&text)[0]).is_err(), "{text}");
+    }
+}
+
+/// Changes each field of arbitrary rules in many ways. The schema has to accept what the reader
+/// accepts, and to reject what the reader rejects for a key, a type or a range.
+#[test]
+fn the_schema_and_the_reader_agree_on_changed_rules() {
+    for_each_place(|rule, place| {
+        changed(rule, place).iter().for_each(|changed| assert_agreement(changed, place));
+    });
+}
+
+/// The rule without what stands at this place, and with other values there.
+fn changed(rule: &Value, place: &str) -> Vec<Value> {
+    let mut values = vec![json!(null), json!(true), json!("x"), json!([]), json!({})];
+    match rule.pointer(place).unwrap() {
+        Value::Number(_) => {
+            let limits = [0, 1, 10, 200, 301, 308, 400, 599, 1_000, 65_535, 1_000_000, 1i64 << 32];
+            values.extend(limits.iter().flat_map(|it| [it - 1, *it, it + 1]).map(Value::from));
+        }
+        Value::Object(entries) => {
+            let mut entries = entries.clone();
+            entries.insert("unheardOf".to_owned(), json!(7));
+            values.push(Value::Object(entries));
+        }
+        _ => values.push(json!(7)),
+    }
+    let mut rules = vec![rule.clone(); values.len()];
+    for (rule, value) in rules.iter_mut().zip(values) {
+        *rule.pointer_mut(place).unwrap() = value;
+    }
+    let mut without = rule.clone();
+    let (parent, key) = place.rsplit_once('/').unwrap();
+    if let Some(Value::Object(entries)) = without.pointer_mut(parent) {
+        entries.remove(key);
+        rules.push(without);
+    }
+    rules
+}
+
+fn assert_agreement(rule: &Value, place: &str) {
+    let Err(problems) = by_reader(&rule.to_string()) else {
+        return by_schema(rule).unwrap_or_else(|error| panic!("{place}: {error}: {rule}"));
+    };
+    let is_structural = problems.list().iter().any(|problem| match problem.code {
+        ProblemCode::UnknownKey | ProblemCode::WrongType => true,
+        // Whether `hash` is required depends on the policy, and a list that is there may be empty.
+        ProblemCode::Missing => {
+            !problem.pointer.ends_with("/hash") && !problem.detail.contains(" or ")
+        }
+        _ => problem.detail.contains("is not a whole number"),
+    });
+    assert!(!is_structural || by_schema(rule).is_err(), "{place}: only the reader says {problems}");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn arbitrary_valid_rules_are_accepted(data in any_rule()) {
+        prop_assert_eq!(by_schema(&json!({ "id": "a", "data": data })), Ok(()));
+    }
+}
