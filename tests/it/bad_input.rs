@@ -29,7 +29,8 @@ fn bad_input_at_a_node_is_refused_whole_and_changes_nothing() {
     assert!(errors.iter().any(|error| error["pointer"] == "/bad/data/targts"), "{errors:?}");
     let bare = post("/v1/configuration/x", r#"{"respond": {}}"#).json();
     let places = bare["errors"].as_array().unwrap().iter().map(|error| &error["pointer"]);
-    assert!(places.eq(["/x/respond", "/x/data"]), "a rule without data: {bare}");
+    assert!(places.eq(["/x/respond"]), "a rule without data is one problem: {bare}");
+    assert!(bare["errors"][0]["hint"].as_str().unwrap().contains("data: { respond: {} }"));
 
     let expectations = [
         ("/v1/configuration/x", r#"{"data": {"targets": []}}"#, 422),
