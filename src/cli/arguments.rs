@@ -55,6 +55,8 @@ pub(crate) enum Command {
     Diff(DiffArguments),
     /// Check rules without an orchestrator or a node
     Validate(RulePaths),
+    /// Print the JSON Schema of rule files, for editors
+    Schema,
     /// Print rules that do what files of Traefik, Compose or Kubernetes say
     Import(ImportArguments),
     /// Keep rules equal to running containers, or to the routes of a Kubernetes cluster

@@ -49,7 +49,7 @@ const TEMPLATE: &str =
 /// Headings with their commands.
 const COMMANDS: [(&str, &str); 7] = [
     ("Run", "demo serve orchestrator node"),
-    ("Write rules", "apply diff validate get rule rollback rollout maintenance"),
+    ("Write rules", "apply diff validate schema get rule rollback rollout maintenance"),
     ("Take rules from other systems", "import sync"),
     ("Observe and diagnose", "status check top tap explain latency neighbours propagation"),
     ("Operate the fleet", "certificate drain undrain forget healthcheck"),

@@ -41,6 +41,7 @@ mod rollout;
 mod rollout_progress;
 mod rule_files;
 mod rules;
+mod schema;
 mod sites;
 mod staging;
 mod sync;
@@ -91,6 +92,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Apply(arguments) => wait_for(apply::apply(&arguments)),
         Command::Diff(arguments) => wait_for(differences::diff(&arguments)),
         Command::Validate(paths) => apply::validate(&paths),
+        Command::Schema => schema::print(),
         Command::Explain(arguments) => wait_for(inspect::explain(&arguments)),
         Command::Rule(command) => wait_for(rules::run(&command)),
         Command::Rollback(arguments) => wait_for(rollback::run(&arguments)),
