@@ -12,6 +12,9 @@ pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<
     let troubled = scenario.fault() != Fault::None;
     let mut heading =
         vec!["PROXY", "MEAN MS", "P99 MS", "ERRORS OF ALL", "RUNS IN WHICH OURS IS BELOW"];
+    if scenario == Scenario::Mixed {
+        heading.push("MEDIAN MS");
+    }
     if troubled {
         heading.extend(["SHARE %", "LEFT AFTER S", "BACK AFTER S"]);
     }
@@ -29,6 +32,9 @@ pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<
             format!("{} of {}", sum(|run| run.errors), sum(|run| run.requests)),
             format!("mean {}, p99 {}", below(|run| run.mean), below(|run| run.p99)),
         ];
+        if scenario == Scenario::Mixed {
+            row.push(of(|run| run.median));
+        }
         if troubled {
             row.extend([of(|run| run.before * 100.0), of(|run| run.left), of(|run| run.back)]);
         }

@@ -27,6 +27,8 @@ pub(super) enum Scenario {
     Hanging,
     /// It closes every connection
     Dead,
+    /// Nothing; one request in ten takes 1.5 s, and each target serves 200 at a time
+    Mixed,
     /// Nothing; a second node of ours starts, with and without a peer that knows the targets
     Cold,
 }
@@ -47,6 +49,7 @@ pub(super) struct Plan {
 pub(super) struct Run {
     /// Of good answers, in milliseconds.
     pub(super) mean: f64,
+    pub(super) median: f64,
     pub(super) p99: f64,
     pub(super) requests: usize,
     pub(super) errors: usize,
@@ -62,7 +65,7 @@ impl Scenario {
     /// What is wrong meanwhile.
     pub(super) fn fault(self) -> Fault {
         match self {
-            Scenario::Steady | Scenario::Cold => Fault::None,
+            Scenario::Steady | Scenario::Mixed | Scenario::Cold => Fault::None,
             Scenario::Slowed => Fault::Slow(10.0),
             Scenario::Failing => Fault::Failing,
             Scenario::Hanging => Fault::Hanging,
@@ -102,6 +105,9 @@ pub(super) async fn run(
     let mut worlds = Vec::new();
     for _ in contenders {
         worlds.push(Target::all(plan.seed).await?);
+    }
+    if scenario == Scenario::Mixed {
+        worlds.iter().flatten().for_each(Target::mix_durations);
     }
     let mut running = Vec::new();
     for (contender, targets) in contenders.iter().zip(&worlds) {
@@ -146,6 +152,7 @@ async fn one(scenario: Scenario, at: SocketAddr, targets: Vec<Target>, plan: Pla
     let times = outcome.times();
     Run {
         mean: mean(&times),
+        median: quantile(&times, 0.5),
         p99: quantile(&times, 0.99),
         requests: outcome.samples.len(),
         errors: outcome.errors(),

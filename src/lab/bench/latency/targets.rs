@@ -7,6 +7,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -54,6 +55,8 @@ pub(super) struct Target {
 
 struct State {
     servers: Semaphore,
+    /// Whether some requests are reports.
+    is_mixed: AtomicBool,
     rng: Mutex<SmallRng>,
     fault: watch::Sender<Fault>,
     came: Mutex<Vec<Instant>>,
@@ -66,6 +69,7 @@ impl Target {
         for (number, ms) in (0..).zip(ROUND_TRIPS_MS) {
             let state = Arc::new(State {
                 servers: Semaphore::new(SERVERS),
+                is_mixed: AtomicBool::new(false),
                 rng: Mutex::new(SmallRng::seed_from_u64(seed.wrapping_mul(100) + number)),
                 fault: watch::Sender::new(Fault::None),
                 came: Mutex::default(),
@@ -82,6 +86,12 @@ impl Target {
             targets.push(Target { far, near, state });
         }
         Ok(targets)
+    }
+
+    /// From now on some requests are reports, and there are servers enough for them.
+    pub(super) fn mix_durations(&self) {
+        self.state.is_mixed.store(true, Relaxed);
+        self.state.servers.add_permits(MIXED_SERVERS - SERVERS);
     }
 
     pub(super) fn set(&self, fault: Fault) {
@@ -140,7 +150,11 @@ async fn answer(
             Fault::Slow(slowness) => slowness,
             _ => 1.0,
         };
-        let ms = service_ms(&mut state.rng.lock().unwrap_or_else(PoisonError::into_inner));
+        let ms = {
+            let rng = &mut *state.rng.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_report = state.is_mixed.load(Relaxed) && rng.random_bool(REPORT_SHARE);
+            if is_report { REPORT_MS } else { service_ms(rng) }
+        };
         tokio::time::sleep(Duration::from_secs_f64(ms * slowness / 1e3)).await;
     }
     Ok(response)
@@ -169,6 +183,11 @@ pub(super) const MEDIAN_MS: f64 = 16.0;
 const SIGMA: f64 = 0.7;
 /// Requests that a target serves at a time.
 pub(super) const SERVERS: usize = 2;
+/// The same where durations are mixed.
+const MIXED_SERVERS: usize = 200;
+/// The share of reports where durations are mixed, and how long one takes.
+const REPORT_SHARE: f64 = 0.1;
+const REPORT_MS: f64 = 1_500.0;
 /// Bytes of an answer.
 pub(super) const SIZE: usize = 256;
 /// How long it takes to fail.
