@@ -111,6 +111,12 @@ fn found_text(value: &Value) -> String {
     let heading = ["TARGET", "REGION", "SET", "SHARE", "STATE", "COST", "NETWORK"];
     text.push('\n');
     text.push_str(&output::table(&heading, rows.collect()));
+    for target in list(&value["targets"]) {
+        if let Some(why) = target["handicap"].as_str() {
+            let (url, why) = (word(target, "url"), one_line(why));
+            text.push_str(&format!("\nrequests go farther than {}: {why}", one_line(&url)));
+        }
+    }
     for set in list(&value["setsOut"]).iter().filter_map(Value::as_str) {
         let why = "none of its targets is available, so the other sets have its share";
         text.push_str(&format!("\nset {}: {why}", one_line(set)));
@@ -145,7 +151,7 @@ pub(crate) async fn latency(client: &ClientArguments) -> Result<(), Failure> {
             of[name].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"))
         };
         let targets = value["targets"].as_object().into_iter().flatten();
-        let rows = targets.flat_map(|(target, row)| {
+        let rows = targets.clone().flat_map(|(target, row)| {
             let own = vec![
                 target.clone(),
                 ms(row, "latencyMs"),
@@ -162,7 +168,14 @@ pub(crate) async fn latency(client: &ClientArguments) -> Result<(), Failure> {
             std::iter::once(own).chain(addresses).collect::<Vec<_>>()
         });
         let heading = ["TARGET", "LATENCY", "NETWORK", "SERVER", "AGE", "SOURCE"];
-        output::table(&heading, rows.collect())
+        let mut text = output::table(&heading, rows.collect());
+        for (target, row) in targets {
+            if let Some(why) = row["handicap"].as_str() {
+                let (target, why) = (one_line(target), one_line(why));
+                text.push_str(&format!("\nother targets are preferred to {target}: {why}"));
+            }
+        }
+        text
     })
 }
 

@@ -1,19 +1,27 @@
 //! The latency estimate of one target at one node, and its requests under way: shared by its rules
 //! and all traffic threads.
 //!
-//! Atomics only. Counters are exact under every interleaving; the means may lose a sample when
-//! two threads finish at once. About 200 bytes. Formulas are in `estimate`; `ejection` decides
-//! whether the target is in service, and `pick` which target a request goes to.
+//! Atomics only. Counters are exact under every interleaving; the estimates may lose a sample when
+//! two threads finish at once. About 200 bytes, and 550 more once the latency policy compares the
+//! target with others. The parts of the estimate are in `estimate`; `ejection` decides whether the
+//! target is in service, and `pick` which target a request goes to.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::ejection::{Ejection, Failure, State};
-use super::estimate::{MAX_MS, MIN_MS, Snapshot, Typical};
+use super::estimate::distance::Distance;
+use super::estimate::durations::{MIN_SERVICE_MS, Profile};
+use super::estimate::errors::Errors;
+use super::estimate::evidence::{Evidence, Request};
+use super::estimate::recent::End;
+use super::estimate::shared::{Float, SharedMoment, millis, ms_between};
+use super::estimate::{Estimate, MAX_MS, MIN_MS, Snapshot};
 use super::outcome::Outcome;
 use super::prior::Prior;
 use super::readings::Readings;
-use super::selector::{Float, Selector};
+use super::selector::Selector;
 use crate::model::latency::LatencySource;
 use crate::model::moment::Moment;
 use crate::model::rule::Outlier;
@@ -41,39 +49,27 @@ words! {
 /// The live numbers of one target.
 #[derive(Debug)]
 pub struct TargetCell {
-    /// Windowed minima in two buckets each.
-    net: [Float; 2],
-    /// The minimum was reported by peers, not measured.
-    net_imported: AtomicBool,
-    uncongested_service_ms: [Float; 2],
-    window: AtomicU64,
-    fast: Float,
-    slow: Float,
+    pub(super) distance: Distance,
+    /// The mean time to the response head, for people and peers. No choice depends on it.
+    mean_ms: Float,
     samples: AtomicU64,
-    last: AtomicU64,
-    /// In seconds.
-    retrial_interval: Float,
-    err: Float,
-    err_at: AtomicU64,
+    sampled: SharedMoment,
+    /// The mean was reported by peers, not measured.
+    imported: AtomicBool,
+    errors: Errors,
     pub(super) ejection: Ejection,
     in_flight: AtomicU32,
-    /// Sum of the start times of what is outstanding, in microseconds, wrapping.
-    started: AtomicI64,
     bodies: AtomicU32,
-    /// The estimate was reported by peers, not measured.
-    imported: AtomicBool,
-    /// Not a number while there is none.
-    hint: Float,
-    /// Exponentials are computed at most every 50 ms, or after a sample.
-    cached_at: AtomicU64,
-    decay: Float,
-    err_decay: Float,
+    /// When the last request began that is measured.
+    measured: SharedMoment,
+    /// Allocated when the latency policy first compares the target with others.
+    evidence: OnceLock<Box<Evidence>>,
 }
 
 /// One attempt on its way to a response head. `finish` it exactly once.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt {
-    started: Moment,
+    request: Request,
     sent: Moment,
     /// Whether the target owes an answer: not while its client still sends.
     due: bool,
@@ -115,62 +111,75 @@ impl TargetCell {
     /// A target of which only the hint is known, if there is one.
     pub fn new(hint: Option<Duration>) -> TargetCell {
         TargetCell {
-            net: [Float::new(f64::INFINITY), Float::new(f64::INFINITY)],
-            net_imported: AtomicBool::new(false),
-            uncongested_service_ms: [Float::new(f64::INFINITY), Float::new(f64::INFINITY)],
-            window: AtomicU64::new(0),
-            fast: Float::new(0.0),
-            slow: Float::new(0.0),
+            distance: Distance::new(hint),
+            mean_ms: Float::default(),
             samples: AtomicU64::new(0),
-            last: AtomicU64::new(0),
-            retrial_interval: Float::new(RETRIAL_MIN),
-            err: Float::new(0.0),
-            err_at: AtomicU64::new(0),
+            sampled: SharedMoment::default(),
+            imported: AtomicBool::new(false),
+            errors: Errors::default(),
             ejection: Ejection::default(),
             in_flight: AtomicU32::new(0),
-            started: AtomicI64::new(0),
             bodies: AtomicU32::new(0),
-            imported: AtomicBool::new(false),
-            hint: Float::new(hint.map_or(f64::NAN, millis)),
-            cached_at: AtomicU64::new(0),
-            decay: Float::new(1.0),
-            err_decay: Float::new(1.0),
+            measured: SharedMoment::default(),
+            evidence: OnceLock::new(),
         }
     }
 
     /// A rule says, or says anew, how far away it is.
     pub fn hint(&self, net: Duration) {
-        self.hint.store(millis(net));
+        self.distance.set_hint(net);
     }
 
-    /// An attempt begins.
+    /// An attempt begins whose rule is not known. It is taken for one of the rule that had the last
+    /// response; `begin_for` is exact.
     pub fn begin(&self, now: Moment) -> Attempt {
-        // In this order: otherwise a reader in between would see a request as old as the clock.
-        self.started.fetch_add(micros(now), Relaxed);
+        let profile = self.last_profile();
+        self.start(profile, is_sample_due(&self.measured, &profile, now), now)
+    }
+
+    /// An attempt of the rule with this selector begins.
+    pub fn begin_for(&self, selector: &Selector, now: Moment) -> Attempt {
+        let profile = selector.profile();
+        // Every rule and every target gets its samples, however busy the others are.
+        let for_rule = is_sample_due(&selector.measured, &profile, now);
+        let for_target = is_sample_due(&self.measured, &profile, now);
+        self.start(profile, for_rule || for_target, now)
+    }
+
+    fn start(&self, profile: Profile, is_measured: bool, now: Moment) -> Attempt {
+        let others = self.waiting();
         self.in_flight.fetch_add(1, Relaxed);
-        Attempt { started: now, sent: now, due: true, witness: None, spared: false }
+        let mut request = Request { begun: now, others, ended_before: 0, profile, is_measured };
+        if let Some(evidence) = self.evidence.get() {
+            evidence.begin(&mut request);
+        }
+        Attempt { request, sent: now, due: true, witness: None, spared: false }
     }
 
     /// The client still sends the request: that its target is silent says nothing.
     pub fn postpone(&self, attempt: &mut Attempt) {
         if std::mem::replace(&mut attempt.due, false) {
-            self.settle(attempt);
+            self.settle(attempt, End::Withdrawn);
             self.ejection.sending.fetch_add(1, Relaxed);
         }
     }
 
     /// Since then the target has all of it, or keeps the rest from being sent.
     pub fn expect(&self, attempt: &mut Attempt, since: Moment) {
-        if !std::mem::replace(&mut attempt.due, true) {
+        if !attempt.due {
             self.ejection.sending.fetch_sub(1, Relaxed);
-            *attempt = Attempt { sent: attempt.sent, ..self.begin(since) };
+            let Request { profile, is_measured, begun, .. } = attempt.request;
+            let again = self.start(profile, is_measured, since.max(begun));
+            *attempt = Attempt { sent: attempt.sent, ..again };
         }
     }
 
     /// Nothing is outstanding of it any more.
-    fn settle(&self, attempt: &Attempt) {
-        self.in_flight.fetch_sub(1, Relaxed);
-        self.started.fetch_sub(micros(attempt.started), Relaxed);
+    fn settle(&self, attempt: &Attempt, end: End) {
+        let left = self.in_flight.fetch_sub(1, Relaxed).wrapping_sub(1);
+        if let Some(evidence) = self.evidence.get() {
+            evidence.settle(&attempt.request, end, left);
+        }
     }
 
     /// An attempt ended. `unit` is uniform in [0, 1).
@@ -183,63 +192,148 @@ impl TargetCell {
         outlier: &Outlier,
         unit: f64,
     ) {
+        let took = ms_between(attempt.sent, now).clamp(MIN_MS, MAX_MS);
+        if outcome == Outcome::Success {
+            self.distance.responded(took, now);
+        }
+        let service_ms = (took - self.distance.ms()).max(MIN_SERVICE_MS);
+        let end = match outcome {
+            Outcome::Success => End::Answered(service_ms),
+            Outcome::ServerFailure { .. } => End::Withdrawn,
+            Outcome::TimedOut | Outcome::CutShort | Outcome::Aborted => End::GivenUp(service_ms),
+        };
         if attempt.due {
-            self.settle(&attempt);
+            self.settle(&attempt, end);
         } else {
             self.ejection.sending.fetch_sub(1, Relaxed);
         }
-        let took = millis(now.since(attempt.sent)).clamp(MIN_MS, MAX_MS);
-        let late = || self.snapshot(now).late(&selector.typical());
+        let request = &attempt.request;
+        let evidence = self.evidence.get().map(Box::as_ref);
+        if evidence.is_some_and(|evidence| evidence.is_outdated(request)) {
+            return;
+        }
+        if attempt.due || outcome == Outcome::Success {
+            self.learn(request, end, selector, now);
+        }
+        let explored = evidence.is_some_and(|evidence| evidence.is_exploration(request.begun));
+        let is_lost = evidence.is_some_and(|evidence| evidence.is_lost(request));
         let failed = |retry_after| {
-            self.move_err(1.0, now);
-            // The client gets a response from another target soon.
-            let pay = || late().is_some_and(|late| took <= 2.0 * late) && selector.spend();
+            self.errors.add(true, now);
+            if is_lost && self.ejection.state(now) == State::HalfOpen {
+                // A later request decides the trial.
+                return;
+            }
+            let pay = || explored || selector.spend_on_trial();
             let Attempt { witness, spared, .. } = attempt;
             let failure = Failure { retry_after, outlier, unit, witness, spared, pay: &pay };
             self.ejection.failed(&failure, now);
         };
         match outcome {
-            Outcome::Success => {
-                self.move_err(0.0, now);
-                if self.ejection.succeeded(now) {
-                    self.forgive_errors();
-                }
-                self.sample(took, selector, now);
-            }
+            // A late response does not show that the target works again.
+            Outcome::Success if is_lost && self.is_stalled(now) => self.add_to_mean(took, now),
+            Outcome::Success => self.succeeded(took, explored, now),
             Outcome::ServerFailure { retry_after } => failed(retry_after),
-            Outcome::Aborted => self.aborted(&attempt, took, selector, now),
-            Outcome::CutShort if late().is_none_or(|late| took <= late) => {
-                self.aborted(&attempt, took, selector, now);
-            }
+            Outcome::Aborted => {}
+            Outcome::CutShort if self.late_ms(selector).is_none_or(|late| took <= late) => {}
             Outcome::TimedOut | Outcome::CutShort => {
-                // The response would have taken longer: never a reason to expect it sooner.
-                let least = self.usual(selector, now);
                 failed(None);
-                self.sample(took.max(least), selector, now);
+                // The response would have taken longer: never a reason to expect it sooner.
+                self.add_to_mean(took.max(self.mean_ms.load()), now);
             }
         }
     }
 
-    /// The client did not wait for the response.
-    fn aborted(&self, attempt: &Attempt, took: f64, selector: &Selector, now: Moment) {
-        if !attempt.due {
-            // Nor did it for the target: it had not sent all of its request.
-        } else if self.is_sampled(now) {
-            if took > self.usual(selector, now) {
-                self.fast.store(self.fast.load().max(took));
-            }
-        } else if self.snapshot(now).is_late(took, &selector.typical()) && self.net_ms().is_some() {
-            // A target that hangs would stay unknown, and be tried first, for as long as its clients
-            // have less patience than the rule. Without a connection it would be taken for far, and
-            // never come near.
-            self.sample(took, selector, now);
-        }
+    fn is_stalled(&self, now: Moment) -> bool {
+        self.estimate(&Profile::default(), now).is_stalled()
     }
 
-    /// What a response is expected to take, in ms; nothing while nothing is known.
-    fn usual(&self, selector: &Selector, now: Moment) -> f64 {
-        let known = self.samples.load(Relaxed) > 0;
-        if known { self.snapshot(now).est(&selector.typical()) } else { 0.0 }
+    /// Adds a service time to what is known of the rule and of the target.
+    fn learn(&self, request: &Request, end: End, selector: &Selector, now: Moment) {
+        let evidence = self.evidence.get();
+        let service_ms = match end {
+            End::Answered(ms) => ms,
+            // The target has answered later requests, so the rule has requests that take this long.
+            End::GivenUp(ms) if evidence.is_some_and(|it| it.is_long_request(request, ms)) => ms,
+            End::GivenUp(_) | End::Withdrawn => return,
+        };
+        if !request.is_measured {
+            return;
+        }
+        let Some(evidence) = evidence else { return selector.sample(service_ms, now) };
+        let is_exceptional = evidence.is_exceptional(request, self.distance.ms(), now);
+        evidence.sample(request, service_ms, selector.moments(), is_exceptional, now);
+        if !is_exceptional {
+            selector.sample(service_ms, now);
+        }
+        evidence.set_last_profile(selector.profile());
+    }
+
+    fn succeeded(&self, took: f64, explored: bool, now: Moment) {
+        self.errors.add(false, now);
+        let was_on_trial = self.ejection.succeeded(now);
+        if was_on_trial || explored || self.sampled.age_ms(now) > RECOVERY_PAUSE_MS {
+            self.errors.forgive();
+        }
+        self.add_to_mean(took, now);
+    }
+
+    fn add_to_mean(&self, took: f64, now: Moment) {
+        if !self.is_sampled(now) {
+            // What was known too long ago counts no more.
+            self.samples.store(0, Relaxed);
+            self.ejection.slow_start(2);
+        }
+        let idle = ms_between(self.sampled.load(), now) / 1e3;
+        self.mean_ms.blend(took, Snapshot::weight(idle, self.samples.fetch_add(1, Relaxed)));
+        self.sampled.store(now);
+        self.imported.store(false, Relaxed);
+    }
+
+    /// A response that takes longer than this has something wrong with the target.
+    fn late_ms(&self, selector: &Selector) -> Option<f64> {
+        let (net, profile) = (self.distance.ms(), selector.profile());
+        Snapshot::late_after(net, profile.median()).map(|ms| ms.max(net + profile.longest_usual()))
+    }
+
+    /// What a request of a rule with this profile is expected to take.
+    pub(super) fn estimate(&self, profile: &Profile, now: Moment) -> Estimate {
+        let (net, usual, in_flight) = (self.distance.ms(), profile.median(), self.waiting());
+        let errors = self.errors.share() * self.errors.decay(now);
+        let mut estimate = Estimate { net, usual, errors, in_flight, ..Estimate::USUAL };
+        if let Some(evidence) = self.evidence.get() {
+            evidence.weigh(&mut estimate, now);
+        }
+        if self.imported.load(Relaxed) && usual > 0.0 {
+            // A peer's mean may be that of other kinds of requests: the first response replaces it.
+            estimate.price = ((self.mean_ms.load() - net) / usual).max(1.0);
+        }
+        estimate
+    }
+
+    /// The profile of the rule that had the last sample.
+    pub(super) fn last_profile(&self) -> Profile {
+        self.evidence.get().map(|evidence| evidence.last_profile()).unwrap_or_default()
+    }
+
+    /// What its requests have shown; collected from the first call on.
+    pub(super) fn evidence(&self) -> &Evidence {
+        self.evidence.get_or_init(Box::default)
+    }
+
+    /// Whether it has been without requests for long enough that another one finds something out.
+    pub(super) fn is_worth_exploring(&self, selector: &Selector, now: Moment) -> bool {
+        let interval = self.evidence().exploration_interval_ms(&selector.profile(), now);
+        self.measured.age_ms(now) >= interval.max(selector.exploration_pause_ms())
+    }
+
+    /// The next request goes there to find out whether the target is better than its estimate.
+    pub(super) fn explore(&self, estimate: &Estimate, now: Moment) {
+        let restarts = estimate.is_stalled() || self.ejection.state(now) == State::HalfOpen;
+        self.evidence().explore(restarts, self.in_flight(), now);
+        if estimate.is_stalled() {
+            // This limits the damage if the target only seems to have recovered.
+            self.ejection.slow_start(4);
+        }
     }
 
     /// Whether it may be sent to.
@@ -272,17 +366,21 @@ impl TargetCell {
         self.ejection.confirm();
     }
 
+    /// Whether the next request for the doubted path should go to another target, to find out
+    /// whether the path works there. True once for every few errors that do not count yet.
+    pub fn claim_comparison(&self, outlier: &Outlier) -> bool {
+        self.ejection.claim_comparison(outlier)
+    }
+
     /// How long the next request waits there, if another target can answer it afterwards and this
-    /// one has to show that it is well: on trial after an ejection, or, paid for as an exploration,
-    /// after a pause where it was late.
+    /// one has to show that it is well: on trial after an ejection, or explored after it was late.
     pub fn trial(&self, selector: &Selector, now: Moment) -> Option<Duration> {
         let ejected = matches!(self.ejection.state(now), State::Ejected | State::HalfOpen);
-        if !ejected && !explores(self.idle(now)) {
+        if !ejected && !self.evidence.get().is_some_and(|it| it.is_exploration(now)) {
             return None;
         }
-        let (snapshot, typical) = (self.snapshot(now), selector.typical());
-        let late = snapshot.late(&typical)?;
-        let tried = ejected || snapshot.est(&typical) > late && selector.spend();
+        let late = self.late_ms(selector)?;
+        let tried = ejected || self.estimate(&selector.profile(), now).cost().est > late;
         tried.then(|| Duration::from_secs_f64(late / 1e3))
     }
 
@@ -301,14 +399,19 @@ impl TargetCell {
         self.in_flight.load(Relaxed)
     }
 
+    /// The same without those that the target seems to have lost while it hung.
+    fn waiting(&self) -> u32 {
+        self.in_flight().saturating_sub(self.evidence.get().map_or(0, |evidence| evidence.lost()))
+    }
+
     /// Whether a target that is unknown or on trial may get a request.
     pub(super) fn is_free(&self) -> bool {
-        self.ejection.is_free(self.in_flight())
+        self.ejection.is_free(self.waiting())
     }
 
     /// Whether it has as many requests as it may during its slow start.
     pub(super) fn is_full(&self) -> bool {
-        self.cap().is_some_and(|cap| self.in_flight() >= cap)
+        self.cap().is_some_and(|cap| self.waiting() >= cap)
     }
 
     /// Attempts, bodies and tunnels: what least_requests, limits and drain count.
@@ -319,26 +422,24 @@ impl TargetCell {
 
     /// A connection took this long to open: the wire alone.
     pub fn observe_connect(&self, rtt: Duration, now: Moment) {
-        self.rotate(now);
-        self.distance(millis(rtt).clamp(MIN_MS, MAX_MS));
+        self.distance.connected(millis(rtt).clamp(MIN_MS, MAX_MS), now);
     }
 
     /// Whether there is an estimate that is not too old, or a hint.
     pub fn is_known(&self, now: Moment) -> bool {
-        self.is_sampled(now) || self.hinted_ms().is_some()
+        self.is_sampled(now) || self.distance.hinted().is_some()
     }
 
     /// Whether there is an estimate that is not too old; else peers are asked for theirs.
     pub fn is_sampled(&self, now: Moment) -> bool {
-        self.samples.load(Relaxed) > 0
-            && now.since(Moment::from_nanos(self.last.load(Relaxed))) < TTL
+        self.samples.load(Relaxed) > 0 && now < self.sampled.load() + TTL
     }
 
     /// Whether its distance may have changed unnoticed: it has had no request for long, though it
     /// is not forgotten yet.
     pub fn is_unvisited(&self, now: Moment) -> bool {
-        let long_ago = |at: &AtomicU64| now.since(Moment::from_nanos(at.load(Relaxed))) >= TTL / 2;
-        self.is_sampled(now) && long_ago(&self.last) && long_ago(&self.window)
+        let is_idle = now.since(self.sampled.load()) >= TTL / 2;
+        self.is_sampled(now) && is_idle && self.distance.is_old(now)
     }
 
     /// How many may be in flight during its slow start; none after it.
@@ -346,46 +447,26 @@ impl TargetCell {
         self.ejection.limit()
     }
 
-    /// Seconds since the last sample, and the re-trial interval.
-    pub(super) fn idle(&self, now: Moment) -> (f64, f64) {
-        let last = Moment::from_nanos(self.last.load(Relaxed));
-        (now.since(last).as_secs_f64(), self.retrial_interval.load())
-    }
-
-    /// The numbers now, as the formulas want them.
+    /// The numbers now.
     pub fn snapshot(&self, now: Moment) -> Snapshot {
-        let fresh_at = self.cached_at.load(Relaxed);
-        let at = now.as_nanos();
-        if fresh_at == 0 || at.saturating_sub(fresh_at) > CACHE_NANOS || fresh_at > at {
-            let (idle, interval) = self.idle(now);
-            let err_age = now.since(Moment::from_nanos(self.err_at.load(Relaxed))).as_secs_f64();
-            self.decay.store((-idle / interval).exp2());
-            self.err_decay.store((-err_age / (2.0 * interval)).exp2());
-            self.cached_at.store(at.max(1), Relaxed);
-        }
-        let in_flight = self.in_flight();
-        let outstanding_ms = if in_flight == 0 {
-            0.0
-        } else {
-            let mean = self.started.load(Relaxed) / i64::from(in_flight);
-            ((micros(now) - mean) as f64 / 1e3).max(0.0)
-        };
-        let sampled = self.samples.load(Relaxed) > 0;
-        let net = self.net_ms().or_else(|| self.hinted_ms()).unwrap_or(0.0);
-        let (fast, slow) = if sampled { (self.fast.load(), self.slow.load()) } else { (net, net) };
-        let [newer, older] = &self.uncongested_service_ms;
-        let uncongested = newer.load().min(older.load());
+        let Estimate { net, stall, .. } = self.estimate(&Profile::default(), now);
+        let slow = if self.samples.load(Relaxed) > 0 { self.mean_ms.load() } else { net };
         Snapshot {
             net,
-            sb: uncongested.is_finite().then_some(uncongested),
-            fast,
+            sb: None,
+            fast: slow + (slow - net).max(0.0) * (stall - 1.0),
             slow,
-            err: self.err.load(),
-            decay: self.decay.load(),
-            err_decay: self.err_decay.load(),
-            in_flight,
-            outstanding_ms,
+            err: self.errors.share(),
+            decay: 1.0,
+            err_decay: self.errors.decay(now),
+            in_flight: self.in_flight(),
+            outstanding_ms: self.evidence.get().map_or(0.0, |it| it.waiting_ms(now)),
         }
+    }
+
+    /// The network round trip in milliseconds: measured, reported or hinted, and else 0.
+    pub fn net_ms(&self) -> f64 {
+        self.distance.ms()
     }
 
     /// Begins with what peers say, unless there are samples of one's own.
@@ -394,18 +475,12 @@ impl TargetCell {
             return false;
         }
         let reported = now - prior.age.min(TTL);
-        self.net[0].store(prior.net_ms);
-        self.net[1].store(f64::INFINITY);
-        self.net_imported.store(true, Relaxed);
-        self.window.store(now.as_nanos(), Relaxed);
-        self.fast.store(prior.net_ms + prior.svc_ms);
-        self.slow.store(prior.net_ms + prior.svc_ms);
-        self.err.store(prior.err.min(0.5));
-        self.err_at.store(reported.as_nanos(), Relaxed);
-        self.last.store(reported.as_nanos(), Relaxed);
+        self.distance.import(prior.net_ms, now);
+        self.mean_ms.store(self.distance.ms() + prior.svc_ms);
+        self.errors.set(prior.err.min(0.5), reported);
+        self.sampled.store(reported);
         self.ejection.more_at_once.store(3, Relaxed);
         self.imported.store(true, Relaxed);
-        self.cached_at.store(0, Relaxed);
         self.samples.store(IMPORTED_SAMPLES, Relaxed);
         true
     }
@@ -416,166 +491,40 @@ impl TargetCell {
         if samples == 0 {
             return None;
         }
-        let (idle, _) = self.idle(now);
-        let net_ms = self.net_ms().unwrap_or(0.0);
-        let latency_ms = self.slow.load();
+        let net_ms = self.distance.measured().unwrap_or(0.0);
+        let latency_ms = self.mean_ms.load();
         Some(Readings {
             latency_ms,
             net_ms,
             svc_ms: (latency_ms - net_ms).max(MIN_MS),
-            err: self.err.load(),
+            err: self.errors.share(),
             samples,
-            age: Duration::from_secs_f64(idle),
+            age: now.since(self.sampled.load()),
             source: match self.imported.load(Relaxed) {
                 true => LatencySource::Peer,
                 false => LatencySource::Measured,
             },
         })
     }
-
-    fn hinted_ms(&self) -> Option<f64> {
-        let hint = self.hint.load();
-        (!hint.is_nan()).then_some(hint)
-    }
-
-    fn net_ms(&self) -> Option<f64> {
-        let net = self.net[0].load().min(self.net[1].load());
-        net.is_finite().then_some(net)
-    }
-
-    fn move_err(&self, towards: f64, now: Moment) {
-        let at = Moment::from_nanos(self.err_at.load(Relaxed));
-        let age = now.since(at).as_secs_f64();
-        let decayed = self.err.load() * (-age / (2.0 * self.retrial_interval.load())).exp2();
-        let weight = 1.0 - (-(age / 5.0 + 0.125)).exp2();
-        self.err.store(decayed + weight * (towards - decayed));
-        self.err_at.store(now.as_nanos(), Relaxed);
-        self.cached_at.store(0, Relaxed);
-    }
-
-    fn forgive_errors(&self) {
-        self.err.store(self.err.load() / FORGIVEN_ERR);
-    }
-
-    /// A response took so long, or would have taken longer.
-    fn sample(&self, took: f64, selector: &Selector, now: Moment) {
-        let typical = selector.typical();
-        // What was known too long ago counts no more.
-        let samples = if self.is_sampled(now) { self.samples.load(Relaxed) } else { 0 };
-        let idle = self.idle(now);
-        self.rotate(now);
-        self.distance(took);
-        self.cached_at.store(0, Relaxed);
-        let old = self.snapshot(now);
-        selector.sample(took - old.net, (old.slow - old.net).max(0.1), samples);
-        let (fast, slow) = self.next_means(took, samples, idle, &old, &typical);
-        self.fast.store(fast);
-        self.slow.store(slow);
-        self.samples.fetch_add(1, Relaxed);
-        self.last.store(now.as_nanos(), Relaxed);
-        self.imported.store(false, Relaxed);
-        self.cached_at.store(0, Relaxed);
-        if samples + 1 >= UNCONGESTED_SAMPLES {
-            let uncongested = self.snapshot(now).uncongested(&selector.typical());
-            lower(&self.uncongested_service_ms[0], uncongested);
-        }
-    }
-
-    /// The short-term and the long-term mean after a sample. Sees whether the target has recovered.
-    fn next_means(
-        &self,
-        took: f64,
-        samples: u64,
-        (idle, interval): (f64, f64),
-        old: &Snapshot,
-        typical: &Typical,
-    ) -> (f64, f64) {
-        let (svc, usual) = (took - old.net, typical.svcbar.max(0.5));
-        let is_fast = svc < 2.0 * usual;
-        if is_fast {
-            self.retrial_interval.store(RETRIAL_MIN);
-        }
-        if samples == 0 {
-            self.samples.store(0, Relaxed);
-            self.ejection.slow_start(2);
-            return (took, took);
-        }
-        if svc > 3.0 * usual && idle - took / 1e3 > 1.0 {
-            // Still slow after a pause: the next one is longer.
-            self.retrial_interval.store((interval * 2.0).min(RETRIAL_MAX));
-        }
-        let (fast, slow) = old.means(took, idle, samples, typical);
-        let was_late = old.is_late(old.est(typical), typical);
-        let was_slow = was_late || interval > RETRIAL_MIN;
-        if !is_fast || !was_slow && idle <= 2.0 {
-            return (fast, slow);
-        }
-        // It has recovered. The slow start limits the damage if it has not.
-        self.forgive_errors();
-        if was_slow || self.in_flight() == 0 {
-            self.ejection.slow_start(4);
-        }
-        let fast = if was_late { old.base(fast, typical) } else { fast };
-        (fast, fast)
-    }
-
-    /// An upper bound of the network's part. The first measured one replaces what peers reported: a
-    /// distance that is too short would make every later sample look like waiting, and last as long
-    /// as the window.
-    fn distance(&self, ms: f64) {
-        if self.net_imported.swap(false, Relaxed) {
-            self.net[0].store(ms);
-        } else {
-            lower(&self.net[0], ms);
-        }
-    }
-
-    /// Rotates both minima by the first sample after the window.
-    fn rotate(&self, now: Moment) {
-        let begun = self.window.load(Relaxed);
-        let over = now.since(Moment::from_nanos(begun)) >= WINDOW;
-        let mine =
-            over && self.window.compare_exchange(begun, now.as_nanos(), Relaxed, Relaxed).is_ok();
-        if mine && begun != 0 {
-            for pair in [&self.net, &self.uncongested_service_ms] {
-                pair[1].store(pair[0].load());
-                pair[0].store(f64::INFINITY);
-            }
-        }
-    }
 }
 
-/// Whether a request after so many idle seconds finds something out, by the re-trial interval.
-pub(super) fn explores((idle, interval): (f64, f64)) -> bool {
-    idle >= 0.9 * interval
-}
-
-fn lower(cell: &Float, to: f64) {
-    if to < cell.load() {
-        cell.store(to);
+/// Whether a request that begins now is measured, and if so, notes that. Under load only some are:
+/// the estimates then cover a useful time, and most requests cost next to nothing. The choice is
+/// made before the duration is known, so it favours neither short nor long requests.
+fn is_sample_due(last: &SharedMoment, profile: &Profile, now: Moment) -> bool {
+    let interval = MIN_SAMPLE_INTERVAL_MS.max(profile.median() / SAMPLES_PER_REQUEST);
+    let is_due = last.age_ms(now) >= interval;
+    if is_due {
+        last.store(now);
     }
+    is_due
 }
 
-fn millis(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
-}
-
-fn micros(at: Moment) -> i64 {
-    i64::try_from(at.as_nanos() / 1_000).unwrap_or(i64::MAX)
-}
-
-/// Re-trial interval, in seconds.
-const RETRIAL_MIN: f64 = 2.0;
-/// The longest one.
-const RETRIAL_MAX: f64 = 8.0;
-/// What the errors of a target that has recovered are divided by.
-const FORGIVEN_ERR: f64 = 8.0;
-/// Samples before the uncongested service time counts.
-const UNCONGESTED_SAMPLES: u64 = 32;
-/// What a prior counts as: after four samples of one's own it weighs a fifth of the long-term mean
+/// So many requests are measured at the most during a rule's median service time.
+const SAMPLES_PER_REQUEST: f64 = 16.0;
+const MIN_SAMPLE_INTERVAL_MS: f64 = 2.0;
+/// A success after so long without one shows that a target has recovered from its errors.
+const RECOVERY_PAUSE_MS: f64 = 2_000.0;
+/// What a prior counts as: after four samples of one's own it weighs a fifth of the mean
 /// (1/2 * 2/3 * 3/4 * 4/5). Counted as two it would still weigh a third.
 const IMPORTED_SAMPLES: u64 = 1;
-/// The minima are of the last one to two of these.
-const WINDOW: Duration = Duration::from_secs(60);
-/// How long the exponentials are good for.
-const CACHE_NANOS: u64 = 50_000_000;

@@ -12,8 +12,8 @@
 //! A failure with `Retry-After` also ejects those again that are out. A half-open target gets one
 //! request at a time; an aborted one decides nothing. Errors of the application count once more than
 //! one client or path has met them, or the path works elsewhere: a single visitor with a broken page
-//! must not move all others. Knows no latencies. Traffic threads share this without a lock: the state
-//! is one atomic word.
+//! must not move all others. If such errors go on without any success, the path is tried elsewhere.
+//! Knows no latencies. Traffic threads share this without a lock: the state is one atomic word.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -50,6 +50,8 @@ pub(super) struct Ejection {
     /// Errors of the application since the last success that do not count yet, and their witness:
     /// `NOBODY`, one, or `SEVERAL`.
     doubted: AtomicU32,
+    /// How many of them there were when the path was last tried at another target.
+    compared: AtomicU32,
     witness: AtomicU64,
 }
 
@@ -75,8 +77,7 @@ pub(super) struct Failure<'a> {
     pub(super) witness: Option<Witness>,
     /// Whether the target stays in service: another of its addresses serves requests.
     pub(super) spared: bool,
-    /// Whether an exploration pays for this trial, which took its client little time: the pause may
-    /// then grow slowly.
+    /// Whether an exploration pays for this trial: the pause then grows slowly, and stays short.
     pub(super) pay: &'a dyn Fn() -> bool,
 }
 
@@ -97,6 +98,7 @@ impl Ejection {
         if self.witness.load(Relaxed) != NOBODY {
             self.witness.store(NOBODY, Relaxed);
             self.doubted.store(0, Relaxed);
+            self.compared.store(0, Relaxed);
         }
         if self.backoff.load(Relaxed) > 0 && !self.is_recent(now) {
             self.backoff.store(0, Relaxed);
@@ -167,6 +169,18 @@ impl Ejection {
         (witness != NOBODY && witness != SEVERAL).then_some(witness as u32)
     }
 
+    /// Whether enough errors are in doubt to try their path at another target; then not again until
+    /// there are as many more. A visitor who reloads a page a few times does not get that far.
+    pub(super) fn claim_comparison(&self, outlier: &Outlier) -> bool {
+        let doubted = self.doubted.load(Relaxed);
+        let since = doubted.saturating_sub(self.compared.load(Relaxed));
+        let is_due = since >= MIN_DOUBTED.max(outlier.consecutive);
+        if is_due {
+            self.compared.store(doubted, Relaxed);
+        }
+        is_due
+    }
+
     /// Errors that were in doubt count, as do those that follow.
     pub(super) fn confirm(&self) {
         self.witness.store(SEVERAL, Relaxed);
@@ -174,8 +188,14 @@ impl Ejection {
     }
 
     fn next_pause(&self, unit: f64, paid: bool) -> Duration {
-        let backoff = self.backoff.fetch_add(if paid { 1 } else { DOUBLING }, Relaxed);
-        let doubled = (backoff / DOUBLING).saturating_sub(u32::from(paid)).min(MAX_DOUBLED);
+        let backoff = self.backoff.load(Relaxed);
+        let (doubled, next) = if paid {
+            let backoff = backoff.min((MAX_DOUBLED_IF_PAID + 1) * DOUBLING);
+            ((backoff / DOUBLING).saturating_sub(1), backoff + 1)
+        } else {
+            ((backoff / DOUBLING).min(MAX_DOUBLED), backoff.saturating_add(DOUBLING))
+        };
+        self.backoff.store(next, Relaxed);
         Duration::from_secs_f64(f64::from(1u32 << doubled) * (0.75 + unit / 2.0))
     }
 
@@ -297,6 +317,10 @@ const NEEDS_SUCCESS: u64 = 1;
 const DOUBLING: u32 = 8;
 /// How often the pause of an ejection is doubled at most.
 const MAX_DOUBLED: u32 = 5;
+/// The same after a trial that an exploration paid for: the budget keeps such trials rare.
+const MAX_DOUBLED_IF_PAID: u32 = 2;
+/// Errors in a row of one client at one path, after which that path is tried at another target.
+const MIN_DOUBTED: u32 = 15;
 /// Pauses are as short as the first again this long after the last one.
 const BACKOFF_KEPT: Duration = Duration::from_secs(30);
 /// With so many besides the first there is no limit any more.

@@ -81,6 +81,10 @@ impl<'a> Eligible<'a> {
         }
     }
 
+    pub(super) fn weight(&self, index: usize) -> f64 {
+        f64::from(self.candidates[index].weight)
+    }
+
     pub(super) fn allows(&self, index: usize) -> bool {
         let candidate = &self.candidates[index];
         if !candidate.counts_in(self.set) || !self.again && self.tried.contains(&index) {
@@ -99,7 +103,7 @@ impl<'a> Eligible<'a> {
     }
 
     /// Whether this one is on trial, with a request under way that decides.
-    fn is_tried_out(&self, index: usize) -> bool {
+    pub(super) fn is_tried_out(&self, index: usize) -> bool {
         let candidate = &self.candidates[index];
         candidate.counts_in(self.set)
             && candidate.standing(self.now) == Standing::HalfOpen

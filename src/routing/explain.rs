@@ -3,10 +3,11 @@
 //!
 //! Chooses no target and changes nothing.
 
+use super::by_latency::Cheapest;
 use super::cell::Standing;
 use super::eligible::Eligible;
 use super::estimate::Cost;
-use super::pick::{Candidate, Criteria, limit};
+use super::pick::{Candidate, Criteria};
 use super::selector::Selector;
 use super::sets::Sets;
 use crate::model::moment::Moment;
@@ -35,15 +36,18 @@ pub fn explain(
     selector: &Selector,
     now: Moment,
 ) -> Vec<Explained> {
-    let typical = selector.typical();
+    let profile = selector.profile();
+    let compares_costs = matches!(criteria.balance, Balance::Latency) && candidates.len() > 1;
     let explained = |candidate: &Candidate<'_>| {
-        let snapshot = candidate.cell.snapshot(now);
+        let estimate = candidate.cell.estimate(&profile, now);
+        // Other rules collect no evidence, so the mean says more about their targets.
+        let mean_cost = || candidate.cell.snapshot(now).cost(&selector.typical());
         Explained {
             standing: candidate.standing(now),
             share: 0.0,
-            cost: snapshot.cost(&typical),
-            net_ms: snapshot.net,
-            in_flight: snapshot.in_flight,
+            cost: if compares_costs { estimate.cost() } else { mean_cost() },
+            net_ms: estimate.net,
+            in_flight: candidate.cell.in_flight(),
         }
     };
     let mut all: Vec<Explained> = candidates.iter().map(explained).collect();
@@ -78,9 +82,9 @@ fn preferred(balance: &Balance, eligible: &Eligible<'_>, all: &[Explained]) -> V
     let known: Vec<usize> = usable.iter().copied().filter(|index| !gets_one(index)).collect();
     let mut preferred = if known.is_empty() { usable } else { known };
     if by_latency {
-        let cost = |index: &usize| all[*index].cost.total;
-        let most = limit(preferred.iter().map(cost).fold(f64::INFINITY, f64::min));
-        preferred.retain(|index| cost(index) <= most);
+        let cost = |index: &usize| (all[*index].cost.total, all[*index].net_ms);
+        let cheapest = Cheapest::of(preferred.iter().map(cost));
+        preferred.retain(|index| cheapest.equals(cost(index)));
     }
     preferred
 }

@@ -7,12 +7,15 @@ pub mod matcher;
 pub mod table;
 
 pub mod budget;
+mod by_latency;
 mod candidate;
 pub mod cell;
+mod draw;
 mod ejection;
 mod eligible;
 pub mod estimate;
 pub mod explain;
+pub mod handicap;
 pub mod hash;
 pub mod outcome;
 pub(crate) mod path_prefix;

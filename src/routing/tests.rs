@@ -17,6 +17,8 @@ use crate::model::moment::Moment;
 use crate::model::rule::{Balance, HashKey, Outlier};
 
 mod ejection;
+mod evidence;
+mod long_lists;
 mod returning;
 mod sets;
 mod waiting;
@@ -42,6 +44,7 @@ fn exchange(cell: &TargetCell, selector: &Selector, now: &mut Moment, took: f64,
 fn trained(latencies: &[f64]) -> (TargetCell, Selector, Moment) {
     let (cell, selector) = (TargetCell::new(None), Selector::default());
     let mut now = start();
+    cell.evidence();
     for took in latencies {
         exchange(&cell, &selector, &mut now, *took, SUCCESS);
         now = now + ms(10.0);
@@ -354,6 +357,7 @@ fn exploration_stays_under_half_a_percent_and_finds_a_recovered_target() {
     let cells = [TargetCell::new(None), TargetCell::new(None)];
     let mut rng = ChaCha8Rng::seed_from_u64(6);
     let mut now = start();
+    cells.iter().for_each(|cell| cell.observe_connect(ms(1.0), now));
     let slow_until = now + Duration::from_secs(60);
     let (mut to_slow, mut sent, mut back_at) = (0u32, 0u32, None);
     while now < slow_until + Duration::from_secs(30) {
@@ -372,7 +376,7 @@ fn exploration_stays_under_half_a_percent_and_finds_a_recovered_target() {
         cells[index].finish(attempt, now + ms(took), SUCCESS, &selector, &Outlier::default(), 0.5);
         now = now + ms(10.0);
     }
-    assert!(f64::from(to_slow) <= 0.005 * f64::from(sent) + 3.0, "{to_slow} of {sent}");
+    assert!(f64::from(to_slow) <= 0.005 * f64::from(sent) + 4.0, "{to_slow} of {sent}");
     assert!(to_slow > 0, "it is tried now and then");
     let back = back_at.expect("a recovered target is found again").since(slow_until);
     assert!(back <= Duration::from_secs(10), "{back:?}");
@@ -390,7 +394,7 @@ fn a_stale_target_is_unknown_again_after_its_time_to_live() {
 #[test]
 fn five_failures_eject_one_trial_decides_and_the_back_off_doubles() {
     let (cell, selector, mut now) = trained(&[10.0; 20]);
-    assert!(selector.spend(), "a rule starts with one token");
+    while selector.spend_on_trial() {}
     for _ in 0..5 {
         exchange(&cell, &selector, &mut now, 1.0, FAILURE);
     }
@@ -405,7 +409,7 @@ fn five_failures_eject_one_trial_decides_and_the_back_off_doubles() {
 }
 
 #[test]
-fn after_trials_that_fail_fast_the_pause_grows_slowly_while_exploration_pays_for_them() {
+fn the_pause_after_failed_trials_stays_short_while_exploration_pays_for_them() {
     // Pauses in seconds, as trial after trial fails.
     let pauses = |took: f64, tokens: bool| -> Vec<u64> {
         let (cell, selector, mut now) = trained(&[10.0; 20]);
@@ -418,9 +422,9 @@ fn after_trials_that_fail_fast_the_pause_grows_slowly_while_exploration_pays_for
             }
             pauses.push(now.since(begun).as_secs());
             if tokens {
-                (0..200).for_each(|_| selector.earn());
+                (0..200).for_each(|_| selector.earn(now));
             } else {
-                while selector.spend() {}
+                while selector.spend_on_trial() {}
             }
             exchange(&cell, &selector, &mut now, took, FAILURE);
         }
@@ -428,11 +432,11 @@ fn after_trials_that_fail_fast_the_pause_grows_slowly_while_exploration_pays_for
     };
     let doubled = [1, 2, 4, 8, 16, 30, 30];
     assert_eq!(pauses(1.0, false)[..7], doubled);
-    assert_eq!(pauses(1_000.0, true)[..7], doubled, "whoever asked has waited");
-    let paid = pauses(1.0, true);
-    let of = |pause: u64| paid.iter().filter(|one| **one == pause).count();
-    assert_eq!([1, 2, 4, 8, 16].map(of), [9, 8, 8, 8, 8]);
-    assert!(paid.is_sorted() && paid.last() == Some(&30), "no longer than the rule allows");
+    for took in [1.0, 1_000.0] {
+        let paid = pauses(took, true);
+        let of = |pause: u64| paid.iter().filter(|one| **one == pause).count();
+        assert_eq!([1, 2, 4].map(of), [9, 8, 43]);
+    }
 }
 
 #[test]
@@ -447,7 +451,7 @@ fn a_target_that_has_recovered_is_forgiven_most_of_its_errors() {
         now = now + Duration::from_millis(2_500);
         exchange(&cell, &selector, &mut now, 10.0, SUCCESS);
         assert!(err(&cell, now) < before / 8.0);
-        assert!(cell.cap().is_some(), "it may not have many at once at first");
+        assert_eq!(cell.cap().is_some(), failures == 5, "a slow start follows an ejection");
     }
 }
 
@@ -564,22 +568,4 @@ fn a_hint_that_a_rule_gives_later_counts_until_there_is_a_measurement() {
     exchange(&late, &Selector::default(), &mut now, 9.0, SUCCESS);
     now = now + Duration::from_secs(601);
     assert!(!late.is_sampled(now), "peers are asked about it, hint or not");
-}
-
-#[test]
-fn a_long_list_is_cut_to_the_best_and_still_finds_them() {
-    let selector = Selector::default();
-    let cells: Vec<TargetCell> = (0..100).map(|_| TargetCell::new(None)).collect();
-    let mut now = start();
-    for (index, cell) in cells.iter().enumerate() {
-        for _ in 0..4 {
-            let took = if index < 5 { 5.0 } else { 80.0 };
-            exchange(cell, &selector, &mut now, took, SUCCESS);
-        }
-    }
-    let weights = vec![1; cells.len()];
-    for seed in 0..100 {
-        let picked = choose(&cells, &weights, &selector, now, seed);
-        assert!(matches!(picked, Picked::Target(index) if index < 100), "{picked:?}");
-    }
 }

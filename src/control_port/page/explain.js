@@ -36,6 +36,9 @@ function answer(found) {
       : "No rule matches."),
     found.why ? h("p", { class: "note" }, visible(found.why)) : null,
     rule ? destinations(found) : null,
+    (found.targets ?? []).filter((target) => target.handicap).map((target) =>
+      h("p", { class: "note" },
+        `Requests go farther than ${visible(shortUrl(target.url))}: ${visible(target.handicap)}.`)),
     rejected.length === 0 ? null : [
       h("h3", {}, "Rules that do not match"),
       h("dl", {}, rejected.slice(0, REJECTED).map((one) =>

@@ -115,6 +115,9 @@ fn target_json(server: &PeerState, target: &ExplainedTarget) -> Value {
         json["relays"] = json!(server.relays.count(&target.region));
         json["behindRelayMs"] = json!(target.behind_relay_ms.map(round));
     }
+    if let Some(handicap) = target.handicap {
+        json["handicap"] = json!(handicap.to_string());
+    }
     if !target.addresses.is_empty() {
         json["addresses"] = target.addresses.iter().map(address).collect();
     }

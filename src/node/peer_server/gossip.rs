@@ -82,11 +82,11 @@ pub(super) async fn latency_info(State(server): State<Arc<PeerState>>) -> Respon
     let rows = || {
         let routes = server.routes.lock().unwrap_or_else(PoisonError::into_inner);
         let now = server.clock.now();
-        (routes.latency_rows(now), routes.address_rows(now))
+        (routes.latency_rows(now), routes.address_rows(now), routes.handicaps(now))
     };
     let json = || {
-        let (rows, addresses) = rows();
-        peer_json::latency_info_to_json(&rows, &addresses)
+        let (rows, addresses, handicaps) = rows();
+        peer_json::latency_info_to_json(&rows, &addresses, &handicaps)
     };
     json_bytes(server.make(json).await)
 }

@@ -72,7 +72,8 @@ impl<'r> TargetAttempt<'r> {
         progress: &'r Rc<Progress>,
         now: Moment,
     ) -> TargetAttempt<'r> {
-        let measured = Some(route.payload.upstreams[index].known.cell.begin(now));
+        let cell = &route.payload.upstreams[index].known.cell;
+        let measured = Some(cell.begin_for(&route.payload.stats.selector, now));
         let (longest, cut_short) = (Duration::MAX, false);
         let (address, way, spares_target) = (None, Way::Direct, false);
         TargetAttempt {
@@ -99,7 +100,7 @@ impl<'r> TargetAttempt<'r> {
     /// a connection which it was not using is no failure of its own.
     pub(super) fn begin_again(&mut self, now: Moment) {
         self.end(AttemptEnd::Failure, Outcome::Aborted, now);
-        self.measured = Some(self.target().cell.begin(now));
+        self.measured = Some(self.target().cell.begin_for(&self.route.payload.stats.selector, now));
     }
 
     /// The request goes to this address now.
@@ -225,7 +226,7 @@ impl<'r> TargetAttempt<'r> {
             Some(self.worker.clock.at(self.progress.moved().into_std()))
         };
         if let Some(last) = last.filter(|last| *last > measured.last_sent()) {
-            let net = self.target().cell.snapshot(now).net.clamp(0.0, 6e4);
+            let net = self.target().cell.net_ms().clamp(0.0, 6e4);
             measured.sent(now - now.since(last).max(Duration::from_secs_f64(net / 1e3)));
         }
         measured

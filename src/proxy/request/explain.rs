@@ -19,6 +19,7 @@ use crate::proxy::rules::active::{ActiveRule, Upstream};
 use crate::proxy::rules::sites::Routes;
 use crate::proxy::transport::failure::Failure;
 use crate::routing::explain::{self, Explained};
+use crate::routing::handicap::Handicap;
 use crate::routing::matcher::MatchInput;
 use crate::routing::pick::{Candidate, Criteria};
 use crate::routing::rejected::rejected;
@@ -58,6 +59,8 @@ pub(crate) struct ExplainedTarget {
     pub(crate) set: Option<String>,
     pub(crate) region: String,
     pub(crate) now: Explained,
+    /// Why its traffic goes to a farther target.
+    pub(crate) handicap: Option<Handicap>,
     /// For how long relays waited for it lately, in milliseconds; none where it is reached directly.
     pub(crate) behind_relay_ms: Option<f64>,
     /// Those that the target's name has, where they differ.
@@ -89,6 +92,11 @@ pub(crate) fn explain(
     let policy = &running.policy;
     let how = Criteria { balance: &policy.balance, outlier: &policy.outlier, key: None };
     let explained = explain::explain(how, &candidates, &running.stats.selector, now);
+    let is_rival = |own: usize, other: usize| {
+        let (own, other) = (&candidates[own], &candidates[other]);
+        policy.balance == Balance::Latency && own.weight > 0 && own.set == other.set
+    };
+    let handicaps = Handicap::of_rule(&explained, is_rival);
     let has_sets = |upstream: &Upstream| {
         upstream.set.is_some() && upstream.weight > 0 && policy.balance != Balance::First
     };
@@ -96,13 +104,14 @@ pub(crate) fn explain(
         .upstreams
         .iter()
         .zip(matched.route.rule.targets())
-        .zip(explained)
-        .map(|((upstream, target), explained)| ExplainedTarget {
+        .zip(explained.into_iter().zip(handicaps))
+        .map(|((upstream, target), (explained, handicap))| ExplainedTarget {
             address: upstream.known.endpoint.address.clone(),
             weight: upstream.weight,
             set: has_sets(upstream).then(|| SetName::of(target).to_string()),
             region: target.region.clone(),
             now: explained,
+            handicap,
             behind_relay_ms: upstream.known.endpoint.learned.behind_relay.milliseconds(),
             addresses: upstream.known.endpoint.learned.addresses.differences(now),
         })

@@ -9,6 +9,7 @@ use http_body::Body;
 use tokio::time::Instant;
 
 use crate::model::moment::Moment;
+use crate::model::rule::Balance;
 use crate::proxy::request::attempt::{TargetAttempt, TargetResponse};
 use crate::proxy::request::context::RequestContext;
 use crate::proxy::request::keep_alive;
@@ -16,6 +17,7 @@ use crate::proxy::request::recorder::RequestRecorder;
 use crate::proxy::request::response;
 use crate::proxy::request::response_body::ProxyBody;
 use crate::proxy::request::retry::{self, Retries};
+use crate::proxy::request::witness;
 use crate::proxy::request::worker::Worker;
 use crate::proxy::rules::active::ActiveRoute;
 use crate::proxy::transport::body::{BodyTimeouts, Progress, RequestBody};
@@ -131,8 +133,14 @@ impl Worker {
         context: &RequestContext<'_>,
         now: Moment,
     ) -> Option<usize> {
-        let logged_in = logged_in_at(route, context, now);
-        logged_in.or_else(|| self.pick(route, context.hash_key, &[], now))
+        if let Some(logged_in) = logged_in_at(route, context, now) {
+            return Some(logged_in);
+        }
+        let chosen = self.pick(route, context.hash_key, &[], now)?;
+        let Some(avoided) = witness::compare_elsewhere(route, context, chosen) else {
+            return Some(chosen);
+        };
+        self.pick(route, context.hash_key, &avoided, now).or(Some(chosen))
     }
 
     /// The target for another attempt, after the pause that this takes; none where no time, no
@@ -174,15 +182,23 @@ impl Worker {
         let rng = &mut *self.rng.borrow_mut();
         let last = upstreams.len().checked_sub(1)?;
         let how = Criteria { balance: &rule.policy.balance, outlier: &rule.policy.outlier, key };
+        let selector = &rule.stats.selector;
+        let mut among = |candidates: &[Candidate<'_>]| {
+            let picked = pick::pick(how, candidates, selector, now, rng, tried);
+            if let (Balance::Latency, Picked::Target(chosen)) = (how.balance, picked) {
+                for index in pick::unmeasured(candidates, chosen, selector, now) {
+                    self.measure_distance(&upstreams[index]);
+                }
+            }
+            picked
+        };
         let picked = if last == 0 {
-            pick::pick(how, &[of(0)], &rule.stats.selector, now, rng, tried)
+            pick::pick(how, &[of(0)], selector, now, rng, tried)
         } else if upstreams.len() <= ON_STACK {
             let few: [Candidate<'_>; ON_STACK] = std::array::from_fn(|at| of(at.min(last)));
-            let few = &few[..=last];
-            pick::pick(how, few, &rule.stats.selector, now, rng, tried)
+            among(&few[..=last])
         } else {
-            let many: Vec<Candidate<'_>> = (0..=last).map(of).collect();
-            pick::pick(how, &many, &rule.stats.selector, now, rng, tried)
+            among(&(0..=last).map(of).collect::<Vec<_>>())
         };
         match picked {
             Picked::Target(index) => Some(index),

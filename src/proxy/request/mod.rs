@@ -30,6 +30,7 @@ pub(in crate::proxy) mod url_template;
 
 pub(in crate::proxy) mod attempt;
 pub(in crate::proxy) mod by_relay;
+mod distances;
 pub(in crate::proxy) mod forward;
 pub(in crate::proxy) mod outgoing_head;
 mod relayed;

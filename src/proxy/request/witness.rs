@@ -9,6 +9,7 @@ use crate::model::moment::Moment;
 use crate::proxy::request::attempt::TargetAttempt;
 use crate::proxy::request::context::RequestContext;
 use crate::proxy::request::{forwarded, grpc, response};
+use crate::proxy::rules::active::{ActiveRoute, ActiveRule};
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::routing::cell::{TargetCell, Witness};
 use crate::routing::hash;
@@ -57,6 +58,32 @@ impl TargetAttempt<'_> {
         }
         left
     }
+}
+
+/// The targets that a request shall avoid this once, instead of going to `chosen`: its path has
+/// failed there for long, and only another target can show whether the path or the target is broken.
+pub(super) fn compare_elsewhere(
+    route: &ActiveRoute,
+    context: &RequestContext<'_>,
+    chosen: usize,
+) -> Option<Vec<usize>> {
+    let ActiveRule { upstreams, stats, policy, .. } = &route.payload;
+    if !stats.doubts.load(Relaxed) || upstreams.len() < 2 {
+        return None;
+    }
+    let cell = &upstreams[chosen].known.cell;
+    let doubted = cell.doubted_path()?;
+    if doubted != path(context) || !cell.claim_comparison(&policy.outlier) {
+        return None;
+    }
+    let is_useless = |index: &usize| {
+        let upstream = &upstreams[*index];
+        let fails_too = upstream.known.cell.doubted_path() == Some(doubted);
+        fails_too || upstream.weight == 0 || upstream.is_down()
+    };
+    let useless: Vec<usize> = (0..upstreams.len()).filter(is_useless).collect();
+    // Where it has failed at all targets, one of them may have been repaired since.
+    Some(if useless.len() < upstreams.len() { useless } else { vec![chosen] })
 }
 
 fn path(context: &RequestContext<'_>) -> u32 {

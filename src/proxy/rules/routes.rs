@@ -23,6 +23,7 @@ use crate::proxy::rules::policy::RecentPolicies;
 use crate::proxy::rules::sites::Routes;
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::routing::cell::{Standing, TargetCell};
+use crate::routing::handicap::Handicap;
 use crate::routing::hash;
 use crate::routing::prior::Prior;
 use crate::routing::sets::{self};
@@ -208,6 +209,15 @@ impl RoutesState {
             (known.endpoint.address.to_string(), known.endpoint.learned.addresses.differences(now))
         });
         rows.filter(|(_, addresses)| !addresses.is_empty()).collect()
+    }
+
+    /// What speaks against targets, in plain words, by the target.
+    pub(crate) fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
+        let described = |known: Arc<TargetState>| {
+            let handicap = Handicap::of_target(&known.cell, now)?;
+            Some((known.endpoint.address.to_string(), handicap.to_string()))
+        };
+        self.targets.values().filter_map(Weak::upgrade).filter_map(described).collect()
     }
 
     /// The targets that are ejected or on trial after that; in order, once per address.

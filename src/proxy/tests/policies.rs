@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
-use super::bed::{Bed, Origin, closed_port, field, forward, status};
+use super::bed::{Bed, Origin, closed_port, eventually, field, forward, status};
 use crate::model::rule::{Action, Balance, HashKey, Rule};
 
 /// Says which of the origins it is, by its port.
@@ -148,4 +148,45 @@ fn a_visitor_with_a_broken_page_moves_nobody() {
         assert_eq!(status(&bed.raw("GET /broken HTTP/1.0\r\nhost: a\r\n\r\n")), 500);
     }
     assert!(second.is_left_alone(), "all others stay");
+}
+
+fn always_500(_: &str, stream: &mut TcpStream) -> bool {
+    stream.write_all(b"HTTP/1.1 500 Oh\r\ncontent-length: 0\r\n\r\n").is_ok()
+}
+
+#[test]
+fn targets_that_fail_the_only_path_of_the_only_client_are_ejected() {
+    let origins = [always_500, always_500, named, named].map(Origin::start);
+    let mut rule = balanced(&origins.each_ref().map(|origin| origin.address), Balance::First);
+    rule.health.outlier.consecutive = 1;
+    let bed = Bed::start(rule);
+    let ask = |_| status(&bed.raw("GET /graphql HTTP/1.0\r\nhost: a\r\n\r\n"));
+    let answers: Vec<u16> = (0..60).map(ask).collect();
+    // One trial of each target may fall into the last twenty.
+    let failed = answers[40..].iter().filter(|status| **status != 200).count();
+    assert!(answers[..15] == [500; 15] && failed <= 2, "{answers:?}");
+}
+
+#[test]
+fn a_page_that_is_broken_everywhere_ejects_nobody() {
+    let origins = [Origin::start(always_500), Origin::start(always_500)];
+    let bed = Bed::start(balanced(&[origins[0].address, origins[1].address], Balance::First));
+    for _ in 0..100 {
+        assert_eq!(status(&bed.raw("GET /broken HTTP/1.0\r\nhost: a\r\n\r\n")), 500);
+    }
+    assert!(bed.state.ejected(bed.clock.now()).is_empty());
+}
+
+#[test]
+fn the_distance_to_a_target_without_requests_is_measured() {
+    let (near, far) = (Origin::start(named), Origin::start(named));
+    let mut rule = balanced(&[near.address, far.address], Balance::Latency);
+    let Action::Forward(targets) = &mut rule.action else { panic!("it forwards") };
+    targets[1].latency_hint = Some(std::time::Duration::from_secs(50));
+    let bed = Bed::start(rule);
+    assert_eq!(port(&bed, ""), near.address.port());
+    let routes = bed.state.published().load_full();
+    let cell = &routes.routes().next().unwrap().payload.upstreams[1].known.cell;
+    eventually("the guess is replaced", || cell.net_ms() < 5_000.0);
+    assert!(cell.readings(bed.clock.now()).is_none(), "without a request");
 }

@@ -43,27 +43,24 @@ fn clients_that_sent_before_an_ejection_and_still_do_are_no_reason_to_put_off_a_
 #[test]
 fn who_has_to_show_that_it_is_well_gets_the_time_of_a_late_answer() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
-    assert_eq!(
-        cell.trial(&selector, now + Duration::from_secs(9)),
-        None,
-        "nothing speaks against it"
-    );
+    let explore = |now| cell.explore(&cell.estimate(&selector.profile(), now), now);
+    explore(now);
+    assert_eq!(cell.trial(&selector, now), None, "nothing speaks against it");
     for _ in 0..4 {
         exchange(&cell, &selector, &mut now, 2_000.0, Outcome::TimedOut);
     }
     assert_eq!(cell.trial(&selector, now), None, "that is no exploration");
-    now = now + Duration::from_secs(9);
+    explore(now);
     let late = ms(200.0);
-    let given = cell.trial(&selector, now).expect("the token of the start pays for it");
+    let given = cell.trial(&selector, now).expect("it was late, and is explored");
     assert!(given >= late && given < 2 * late, "{given:?}");
-    assert_eq!(cell.trial(&selector, now), None, "there is no other token");
     exchange(&cell, &selector, &mut now, 200.0, Outcome::TimedOut);
     now = now + Duration::from_secs(2);
     assert_eq!(cell.standing(now), Standing::HalfOpen);
-    assert!(cell.trial(&selector, now).is_some(), "a trial costs none");
+    assert!(cell.trial(&selector, now).is_some(), "after an ejection");
 
     exchange(&cell, &selector, &mut now, 20.0, SUCCESS);
-    let est = cell.snapshot(now).est(&selector.typical());
+    let est = cell.estimate(&selector.profile(), now).cost().est;
     assert!(est < 40.0, "what it took while it hung is forgotten: {est}");
     assert_eq!(cell.cap(), Some(2), "and it has to prove that");
 }

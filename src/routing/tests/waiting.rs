@@ -6,7 +6,7 @@ use super::*;
 fn a_request_that_is_still_sent_says_nothing_of_its_target() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
     let outlier = Outlier::default();
-    let cost = |now| cell.snapshot(now).cost(&selector.typical()).total;
+    let cost = |now| cell.estimate(&selector.profile(), now).cost().total;
     let later = begun + Duration::from_secs(60);
     let before = cost(begun);
     let mut upload = cell.begin(begun);
@@ -35,17 +35,19 @@ fn a_target_that_hangs_is_known_for_it_also_where_its_clients_leave_before_the_t
     cells[1].observe_connect(ms(2.0), now);
     let choose = |now| choose(&cells, &[1, 1], &selector, now, 1);
     let leave = |now, after| {
-        let attempt = cells[1].begin(now);
+        let attempt = cells[1].begin_for(&selector, now);
         let left = now + after;
         cells[1].finish(attempt, left, Outcome::Aborted, &selector, &Outlier::default(), 0.5);
         left
     };
     assert_eq!(choose(now), Picked::Target(1), "who is unknown is tried first");
-    let now = leave(now, ms(50.0));
+    let now = leave(now, ms(2.0));
     assert_eq!(choose(now), Picked::Target(1), "whoever leaves at once says nothing");
-    let now = leave(now, Duration::from_secs(5));
+    let now = (0..3).fold(now, |now, _| leave(now, Duration::from_secs(5)));
+    // What the rule has saved for explorations is not the subject.
+    while selector.spend() {}
     assert_eq!(choose(now), Picked::Target(0));
-    assert_eq!(cells[1].standing(now), Standing::Ready, "not ejected: only a client says so");
+    assert_eq!(cells[1].standing(now), Standing::Unknown, "not ejected: only a client says so");
 }
 
 #[test]

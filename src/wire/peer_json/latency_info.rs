@@ -32,6 +32,9 @@ struct RowJson {
     /// For people; peers do not read it.
     #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<AddressJson>,
+    /// For people, too.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    handicap: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -43,14 +46,16 @@ struct AddressJson {
 }
 
 /// Latency rows as JSON; at most `limits::LATENCY_ROWS`. `addresses` are those of targets whose
-/// addresses differ.
+/// addresses differ, and `handicaps` say what speaks against targets.
 pub(crate) fn latency_info_to_json(
     rows: &[LatencyInfoRow],
     addresses: &BTreeMap<String, Vec<AddressLatency>>,
+    handicaps: &BTreeMap<String, String>,
 ) -> Vec<u8> {
     let rows = rows.iter().take(limits::LATENCY_ROWS).map(|row| {
         let addresses = addresses.get(&row.target).into_iter().flatten().map(address_json);
-        (row.target.clone(), RowJson { addresses: addresses.collect(), ..row_json(row) })
+        let handicap = handicaps.get(&row.target).cloned();
+        (row.target.clone(), RowJson { addresses: addresses.collect(), handicap, ..row_json(row) })
     });
     write(&TableJson { targets: rows.collect() })
 }
@@ -82,6 +87,7 @@ fn row_json(row: &LatencyInfoRow) -> RowJson {
         age_ms: row.age_ms,
         source: row.source.as_str().to_owned(),
         addresses: Vec::new(),
+        handicap: None,
     }
 }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tradewind::model::moment::Moment;
 
-use super::world::{Done, Policy, World, mean_and_p99};
+use super::node::Policy;
+use super::world::{Done, World, mean_and_p99};
 
 /// Requests a second that the targets can serve, all together.
 const CAPACITY: f64 = 8.0 * 2.0 / SERVICE_MS * 1e3;
@@ -101,7 +102,7 @@ fn healing(lasting: f64, seed: u64) -> (f64, f64) {
 #[test]
 #[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
 fn a_target_that_failed_at_once_has_its_traffic_back_soon_after_it_has_healed() {
-    for (lasting, most) in [(5.0, 2.0), (10.0, 3.0), (20.0, 4.0), (40.0, 10.0)] {
+    for (lasting, most) in [(5.0, 2.0), (10.0, 3.0), (20.0, 4.0), (40.0, 6.0)] {
         let all: Vec<(f64, f64)> = (1..=20).map(|seed| healing(lasting, seed)).collect();
         let back = all.iter().fold(0.0f64, |most, one| most.max(one.0));
         let failed = all.iter().map(|one| one.1).sum::<f64>() / all.len() as f64;
@@ -186,4 +187,20 @@ fn what_a_peer_tells_makes_a_cold_node_as_good_as_a_settled_one() {
     println!("with {with:.1} of {settled:.1}, without {without:.1} of {alone:.1}");
     assert!(with <= 1.15 * settled, "seeds 0 to 29: {with:.1} beside {settled:.1}");
     assert!(without > 1.1 * with, "seeds 0 to 29: {without:.1} without a peer, {with:.1} with one");
+}
+
+#[test]
+fn where_connections_show_no_distance_the_mean_is_below_least_connections_still() {
+    for seed in [1, 2, 3] {
+        let [ours, theirs] = [Policy::Latency, Policy::LeastConn].map(|policy| {
+            let mut world = world(policy, 0.5, seed);
+            world.hides_distance = true;
+            world.run(5.0);
+            world.done.clear();
+            world.run(25.0);
+            mean_and_p99(&world.done)
+        });
+        println!("seed {seed}: ours {ours:.1?}, theirs {theirs:.1?}");
+        assert!(ours.0 < theirs.0, "seed {seed}: {ours:?} beside {theirs:?}");
+    }
 }

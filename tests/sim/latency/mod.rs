@@ -1,8 +1,12 @@
 //! Choosing targets by latency in a world of seeds and virtual time.
 //!
-//! `world` has regions, targets with queues and service times, and nodes that send; `steering`
-//! holds what is promised of the latency policy there, beside baselines in the same world.
+//! `world` has regions and targets with queues, `node` chooses between them, and `traffic` describes
+//! the requests. The other files hold what is promised of the latency policy: `steering` with
+//! requests of one kind, `beside` in comparison with other proxies, `mixed` with real traffic.
 
 mod beside;
+mod mixed;
+mod node;
 mod steering;
+mod traffic;
 mod world;

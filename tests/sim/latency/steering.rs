@@ -1,6 +1,7 @@
 //! What is promised of the latency policy, in worlds with and without trouble.
 
-use super::world::{Done, Policy, World, mean_and_p99};
+use super::node::Policy;
+use super::world::{Done, World, mean_and_p99};
 
 /// Five regions, as far apart as continents are.
 fn five_regions() -> Vec<Vec<f64>> {

@@ -1,6 +1,7 @@
 //! Nodes that send requests, targets that take their time, and the distance between them.
 //!
-//! Each target has a number of servers and log-normal service times; what does not fit waits.
+//! Each target has a number of servers; what does not fit waits. A target goes on working on a
+//! request that its node has given up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,36 +9,22 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind::model::moment::Moment;
-use tradewind::model::rule::{Balance, Outlier};
-use tradewind::routing::cell::{Attempt, TargetCell};
+use tradewind::model::rule::Outlier;
+use tradewind::routing::cell::Attempt;
 use tradewind::routing::outcome::Outcome;
-use tradewind::routing::pick::{Candidate, Criteria, Picked, pick};
+use tradewind::routing::pick::unmeasured;
 use tradewind::routing::prior::{PeerReport, triangulate};
-use tradewind::routing::selector::Selector;
 
-/// How a node chooses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Policy {
-    /// The real thing.
-    Latency,
-    /// Peak-EWMA of the latency times the queue, the better of two drawn from all.
-    PeakEwma,
-    /// The least estimate of all, by exponentially weighted mean and queue.
-    LeastTime,
-    /// The one with fewer requests outstanding of two drawn: nginx's `random two least_conn`.
-    RandomTwo,
-    /// The one with the fewest requests outstanding: HAProxy's `leastconn`.
-    LeastConn,
-    /// Everybody in turn.
-    RoundRobin,
-}
+use super::node::{Node, Policy};
+use super::traffic::{Request, Traffic};
 
 pub struct Target {
     pub region: usize,
-    pub mean_ms: f64,
     pub servers: usize,
     /// Times the service takes.
     pub slowness: f64,
+    /// The share of the requests that `slowness` applies to.
+    pub slow_share: f64,
     /// Milliseconds added to every service.
     pub added_ms: f64,
     /// Answers 500 after a tenth of a millisecond.
@@ -48,19 +35,12 @@ pub struct Target {
     waiting: VecDeque<Job>,
 }
 
-struct Node {
-    region: usize,
-    cells: Vec<TargetCell>,
-    selector: Selector,
-    ewma: Vec<(f64, u32)>,
-    turn: usize,
-}
-
+#[derive(Clone, Copy)]
 struct Job {
+    id: u64,
     node: usize,
-    attempt: Attempt,
-    /// How long this attempt may take.
-    patience: Duration,
+    target: usize,
+    request: Request,
     /// When the request came, be it sent for the first time or again.
     sent: Moment,
 }
@@ -75,35 +55,30 @@ pub struct Done {
 
 enum Happening {
     Send(usize),
-    Arrive(usize, Job),
-    Served(usize, Job, bool),
-    Answered(usize, Job, bool),
-    GivenUp(usize, Job),
+    Connected { node: usize, target: usize },
+    Uploaded(Job),
+    Arrive(Job),
+    Served(Job),
+    Ended(Job, Outcome),
 }
 
 pub struct World {
     pub now: Moment,
     pub targets: Vec<Target>,
     pub done: Vec<Done>,
+    /// The target of each attempt, in their order.
+    pub chosen: Vec<usize>,
+    pub traffic: Traffic,
+    pub per_second: f64,
+    /// Whether connections end at a load balancer next to the node, and so show no distance.
+    pub hides_distance: bool,
     rtt_ms: Vec<Vec<f64>>,
     nodes: Vec<Node>,
     policy: Policy,
-    pub per_second: f64,
+    attempts: BTreeMap<u64, Attempt>,
     queue: BTreeMap<(Moment, u64), Happening>,
     sequence: u64,
     rng: ChaCha8Rng,
-}
-
-impl Node {
-    fn new(region: usize, targets: usize, turn: usize) -> Node {
-        Node {
-            region,
-            cells: (0..targets).map(|_| TargetCell::new(None)).collect(),
-            selector: Selector::default(),
-            ewma: vec![(0.0, 0); targets],
-            turn,
-        }
-    }
 }
 
 fn ms(milliseconds: f64) -> Duration {
@@ -136,6 +111,15 @@ impl World {
         World::with_nodes(policy, rtt_ms, (vec![0], 2), per_second, service, seed)
     }
 
+    /// One node, and a target with 200 servers in each of three regions: its own, and those at 90
+    /// and 170 ms. The rule names the regions.
+    pub fn three_regions(policy: Policy, traffic: Traffic, per_second: f64, seed: u64) -> World {
+        let rtt_ms = vec![vec![0.5, 90.0, 170.0]; 3];
+        let world = World::with_nodes(policy, rtt_ms, (vec![0], 1), per_second, (0.0, 200), seed);
+        world.nodes[0].guess_distances(world.targets.iter().map(|target| target.region));
+        World { traffic, ..world }
+    }
+
     fn with_nodes(
         policy: Policy,
         rtt_ms: Vec<Vec<f64>>,
@@ -149,9 +133,9 @@ impl World {
         let targets = (0..count)
             .map(|index| Target {
                 region: index / targets_per_region,
-                mean_ms: service.0,
                 servers: service.1,
                 slowness: 1.0,
+                slow_share: 1.0,
                 added_ms: 0.0,
                 failing: false,
                 hanging: false,
@@ -168,10 +152,14 @@ impl World {
             now: Moment::START + Duration::from_secs(1),
             targets,
             done: Vec::new(),
+            chosen: Vec::new(),
+            traffic: Traffic::of_benchmark(service.0),
+            per_second,
+            hides_distance: false,
             rtt_ms,
             nodes,
             policy,
-            per_second,
+            attempts: BTreeMap::new(),
             queue: BTreeMap::new(),
             sequence: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -199,7 +187,7 @@ impl World {
             }
         }
         if !typical.is_empty() {
-            new.selector.import(typical.iter().sum::<f64>() / typical.len() as f64);
+            new.selectors[0].import(typical.iter().sum::<f64>() / typical.len() as f64);
         }
         self.nodes.push(new);
         let first = self.pause();
@@ -217,10 +205,19 @@ impl World {
         self.now = until;
     }
 
-    /// Requests of one second on average apart, as independent clients send them.
+    /// Runs, and returns the share of the attempts that went to this target meanwhile.
+    pub fn share(&mut self, target: usize, seconds: f64) -> f64 {
+        self.chosen.clear();
+        self.run(seconds);
+        let hits = self.chosen.iter().filter(|chosen| **chosen == target).count();
+        hits as f64 / self.chosen.len().max(1) as f64
+    }
+
+    /// The time until a node's next request.
     fn pause(&mut self) -> Duration {
         let unit: f64 = self.rng.random_range(1e-9..1.0);
-        Duration::from_secs_f64(-unit.ln() / self.per_second)
+        let intervals = if self.traffic.regular { 1.0 } else { -unit.ln() };
+        Duration::from_secs_f64(intervals / self.per_second)
     }
 
     fn happen(&mut self, happening: Happening) {
@@ -228,126 +225,124 @@ impl World {
             Happening::Send(node) => {
                 let next = self.pause();
                 self.at(next, Happening::Send(node));
-                self.send(node, self.now, &[]);
+                let request = self.traffic.draw(&mut self.rng);
+                self.send(node, request, self.now, &[]);
             }
-            Happening::Arrive(target, job) => self.arrive(target, job),
-            Happening::Served(target, job, failed) => {
-                if !failed {
-                    self.targets[target].busy -= 1;
-                    if let Some(next) = self.targets[target].waiting.pop_front() {
-                        self.serve(target, next);
-                    }
+            Happening::Connected { node, target } => {
+                let rtt = self.connect_time(node, target);
+                self.nodes[node].cells[target].observe_connect(rtt, self.now);
+            }
+            Happening::Uploaded(job) => {
+                let attempt = self.attempts.get_mut(&job.id).expect("uploads have no timeout");
+                self.nodes[job.node].cells[job.target].expect(attempt, self.now);
+                attempt.sent(self.now);
+                self.wait(job, self.traffic.timeout);
+            }
+            Happening::Arrive(job) => self.arrive(job),
+            Happening::Served(job) => {
+                self.targets[job.target].busy -= 1;
+                if let Some(next) = self.targets[job.target].waiting.pop_front() {
+                    self.serve(next);
                 }
-                let delay = self.one_way(job.node, target);
-                self.at(delay, Happening::Answered(target, job, failed));
+                self.at(
+                    self.one_way(job.node, job.target),
+                    Happening::Ended(job, Outcome::Success),
+                );
             }
-            Happening::Answered(target, job, failed) => self.answered(target, &job, failed),
-            Happening::GivenUp(target, job) => {
-                self.finish(target, &job, Outcome::TimedOut);
-                self.send(job.node, job.sent, &[target]);
-            }
+            Happening::Ended(job, outcome) => self.end(job, outcome),
         }
     }
 
     /// Sends a request that came at `sent`, and not to those that have had it.
-    fn send(&mut self, node: usize, sent: Moment, tried: &[usize]) {
-        let Some(target) = self.choose(node, tried) else { return };
-        let Node { cells, selector, ewma, .. } = &mut self.nodes[node];
-        let trial = || cells[target].trial(selector, self.now);
-        let trial = tried.is_empty().then(trial).flatten();
-        let patience = trial.unwrap_or(PER_TRY).min(PER_TRY);
-        let attempt = cells[target].begin(self.now);
+    fn send(&mut self, node: usize, request: Request, sent: Moment, tried: &[usize]) {
+        let (now, rng) = (self.now, &mut self.rng);
+        let Some(target) = self.nodes[node].choose(self.policy, request.rule, tried, now, rng)
+        else {
+            return;
+        };
+        self.chosen.push(target);
+        self.connect(node, request.rule, target);
+        let Node { cells, selectors, ewma, .. } = &mut self.nodes[node];
+        let (cell, selector) = (&cells[target], &selectors[request.rule]);
+        let mut attempt = cell.begin_for(selector, now);
+        let may_retry = self.traffic.retries && tried.is_empty();
+        let trial = may_retry.then(|| cell.trial(selector, now)).flatten();
         ewma[target].1 += 1;
-        let job = Job { node, attempt, patience, sent };
-        let delay = self.one_way(node, target);
-        self.at(delay, Happening::Arrive(target, job));
-    }
-
-    fn choose(&mut self, node: usize, tried: &[usize]) -> Option<usize> {
-        let node = &mut self.nodes[node];
-        let count = node.cells.len();
-        match self.policy {
-            Policy::Latency => {
-                let candidates: Vec<Candidate<'_>> = node
-                    .cells
-                    .iter()
-                    .map(|cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false })
-                    .collect();
-                let (balance, outlier) = (&Balance::Latency, &Outlier::default());
-                let criteria = Criteria { balance, outlier, key: None };
-                match pick(criteria, &candidates, &node.selector, self.now, &mut self.rng, tried) {
-                    Picked::Target(index) => Some(index),
-                    Picked::NoneReady(_) => None,
-                }
-            }
-            Policy::RoundRobin => {
-                node.turn += 1;
-                Some(node.turn % count)
-            }
-            Policy::PeakEwma => {
-                let (one, other) =
-                    (self.rng.random_range(0..count), self.rng.random_range(0..count));
-                let load = |at: usize| node.ewma[at].0 * f64::from(node.ewma[at].1 + 1);
-                Some(if load(one) <= load(other) { one } else { other })
-            }
-            Policy::RandomTwo => {
-                let one = self.rng.random_range(0..count);
-                let other = (one + self.rng.random_range(1..count)) % count;
-                Some(if node.ewma[one].1 <= node.ewma[other].1 { one } else { other })
-            }
-            Policy::LeastConn => {
-                node.turn += 1;
-                (0..count).map(|step| (node.turn + step) % count).min_by_key(|at| node.ewma[*at].1)
-            }
-            Policy::LeastTime => (0..count).min_by(|a, b| {
-                let load = |at: usize| node.ewma[at].0 * f64::from(node.ewma[at].1 + 4) / 4.0;
-                load(*a).total_cmp(&load(*b))
-            }),
-        }
-    }
-
-    fn arrive(&mut self, target: usize, job: Job) {
-        if self.targets[target].failing {
-            self.at(ms(0.1), Happening::Served(target, job, true));
-        } else if self.targets[target].hanging {
-            let left = (job.attempt.last_sent() + job.patience).since(self.now);
-            self.at(left, Happening::GivenUp(target, job));
-        } else if self.targets[target].busy < self.targets[target].servers {
-            self.serve(target, job);
+        self.sequence += 1;
+        let job = Job { id: self.sequence, node, target, request, sent };
+        if let Some(upload) = request.upload {
+            cell.postpone(&mut attempt);
+            self.at(upload, Happening::Uploaded(job));
         } else {
-            self.targets[target].waiting.push_back(job);
+            self.wait(job, trial.unwrap_or(Duration::MAX).min(self.traffic.timeout));
+        }
+        self.attempts.insert(job.id, attempt);
+    }
+
+    /// Opens the first connection to the chosen target, and those that only measure a distance.
+    fn connect(&mut self, node: usize, rule: usize, chosen: usize) {
+        let own = &mut self.nodes[node];
+        let mut targets = unmeasured(&own.candidates(), chosen, &own.selectors[rule], self.now);
+        if !std::mem::replace(&mut own.connected[chosen], true) {
+            targets.push(chosen);
+        }
+        for target in targets {
+            self.at(self.connect_time(node, target), Happening::Connected { node, target });
         }
     }
 
-    fn serve(&mut self, target: usize, job: Job) {
-        let unit = |rng: &mut ChaCha8Rng| -> f64 { rng.random_range(1e-9..1.0) };
-        let (a, b) = (unit(&mut self.rng), unit(&mut self.rng));
-        let normal = (-2.0 * a.ln()).sqrt() * (std::f64::consts::TAU * b).cos();
-        let one = &mut self.targets[target];
-        one.busy += 1;
-        let took = one.mean_ms * (SIGMA * normal - SIGMA * SIGMA / 2.0).exp();
-        let took = took * one.slowness + one.added_ms;
-        self.at(ms(took), Happening::Served(target, job, false));
+    /// The node has sent all of the request, and waits for the response.
+    fn wait(&mut self, job: Job, timeout: Duration) {
+        self.at(self.one_way(job.node, job.target), Happening::Arrive(job));
+        match self.traffic.client_timeout.filter(|client| *client < timeout) {
+            Some(client) => self.at(client, Happening::Ended(job, Outcome::Aborted)),
+            None => self.at(timeout, Happening::Ended(job, Outcome::TimedOut)),
+        }
     }
 
-    fn answered(&mut self, target: usize, job: &Job, failed: bool) {
-        let took = self.now.since(job.sent);
-        let took_ms = took.as_secs_f64() * 1e3;
-        let outcome =
-            if failed { Outcome::ServerFailure { retry_after: None } } else { Outcome::Success };
-        self.finish(target, job, outcome);
-        let (mean, _) = &mut self.nodes[job.node].ewma[target];
+    fn arrive(&mut self, job: Job) {
+        let target = &mut self.targets[job.target];
+        if target.failing {
+            let failure = Outcome::ServerFailure { retry_after: None };
+            self.at(ms(0.1) + self.one_way(job.node, job.target), Happening::Ended(job, failure));
+        } else if target.hanging {
+            // The request is lost.
+        } else if target.busy < target.servers {
+            self.serve(job);
+        } else {
+            target.waiting.push_back(job);
+        }
+    }
+
+    fn serve(&mut self, job: Job) {
+        let target = &mut self.targets[job.target];
+        target.busy += 1;
+        let slowness = if self.rng.random_bool(target.slow_share) { target.slowness } else { 1.0 };
+        let took = job.request.service_ms * slowness + target.added_ms;
+        self.at(ms(took), Happening::Served(job));
+    }
+
+    /// Ends an attempt, unless it has ended before.
+    fn end(&mut self, job: Job, outcome: Outcome) {
+        let Some(attempt) = self.attempts.remove(&job.id) else { return };
+        let Job { node, target, request, sent, .. } = job;
+        let unit = self.rng.random_range(0.0..1.0);
+        let Node { cells, selectors, ewma, .. } = &mut self.nodes[node];
+        let (selector, outlier) = (&selectors[request.rule], &Outlier::default());
+        cells[target].finish(attempt, self.now, outcome, selector, outlier, unit);
+        let (mean, outstanding) = &mut ewma[target];
+        *outstanding -= 1;
+        if outcome == Outcome::TimedOut && self.traffic.retries {
+            return self.send(node, request, sent, &[target]);
+        }
+        let took_ms = self.now.since(sent).as_secs_f64() * 1e3;
         // A peak counts at once, and is forgotten slowly.
         *mean = if took_ms > *mean { took_ms } else { *mean + 0.1 * (took_ms - *mean) };
-        self.done.push(Done { node: job.node, target, sent: job.sent, took_ms, failed });
+        self.done.push(Done { node, target, sent, took_ms, failed: outcome != Outcome::Success });
     }
 
-    fn finish(&mut self, target: usize, job: &Job, outcome: Outcome) {
-        let unit = self.rng.random_range(0.0..1.0);
-        let node = &mut self.nodes[job.node];
-        let outlier = Outlier::default();
-        node.cells[target].finish(job.attempt, self.now, outcome, &node.selector, &outlier, unit);
-        node.ewma[target].1 -= 1;
+    fn connect_time(&self, node: usize, target: usize) -> Duration {
+        if self.hides_distance { ms(NEXT_DOOR_MS) } else { 2 * self.one_way(node, target) }
     }
 
     fn one_way(&self, node: usize, target: usize) -> Duration {
@@ -362,15 +357,16 @@ impl World {
 
 /// Mean and p99 of what these took, in ms.
 pub fn mean_and_p99(done: &[Done]) -> (f64, f64) {
-    let mut times: Vec<f64> = done.iter().map(|one| one.took_ms).collect();
-    times.sort_by(f64::total_cmp);
-    let mean = times.iter().sum::<f64>() / times.len() as f64;
-    (mean, times[times.len() * 99 / 100])
+    let mean = done.iter().map(|one| one.took_ms).sum::<f64>() / done.len() as f64;
+    (mean, percentile(done, 99))
 }
 
-/// Spread of the service times: a squared coefficient of variation of about 0.65.
-const SIGMA: f64 = 0.7;
-/// How long an answer is waited for, as in `bench latency`.
-const PER_TRY: Duration = Duration::from_secs(2);
+/// The time within which so many of a hundred ended, in ms.
+pub fn percentile(done: &[Done], percent: usize) -> f64 {
+    let mut times: Vec<f64> = done.iter().map(|one| one.took_ms).collect();
+    times.sort_by(f64::total_cmp);
+    times[times.len() * percent / 100]
+}
+
 /// Between two nodes in the same house.
 const NEXT_DOOR_MS: f64 = 0.5;

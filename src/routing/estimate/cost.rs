@@ -1,0 +1,93 @@
+//! The cost of a target, from plain numbers: the same numbers give the same cost.
+
+use super::snapshot::{Cost, ERROR_MS};
+
+/// The estimate of one target for one rule at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::routing) struct Estimate {
+    pub(in crate::routing) net: f64,
+    /// The rule's median service time.
+    pub(in crate::routing) usual: f64,
+    pub(in crate::routing) price: f64,
+    /// The price by weaker evidence, and at most 1.
+    pub(in crate::routing) hoped_price: f64,
+    pub(in crate::routing) stall: f64,
+    /// The service time beside the requests in progress, relative to the target's usual one.
+    pub(in crate::routing) load: f64,
+    /// None where requests were not seen to queue.
+    pub(in crate::routing) queue: Option<Queue>,
+    /// The share of failures that still counts.
+    pub(in crate::routing) errors: f64,
+    /// Requests in progress, without those that the target seems to have lost.
+    pub(in crate::routing) in_flight: u32,
+}
+
+/// How requests queue at a target.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::routing) struct Queue {
+    /// The service time is proportional to the concurrency to this power.
+    pub(super) growth: f64,
+    /// So many requests in progress are no queue.
+    pub(super) spare: f64,
+    /// The usual concurrency.
+    pub(super) usual: f64,
+}
+
+impl Estimate {
+    /// A target without evidence for or against it.
+    pub(in crate::routing) const USUAL: Estimate = Estimate {
+        net: 0.0,
+        usual: 0.0,
+        price: 1.0,
+        hoped_price: 1.0,
+        stall: 1.0,
+        load: 1.0,
+        queue: None,
+        errors: 0.0,
+        in_flight: 0,
+    };
+
+    /// What it costs to send one more request there.
+    pub(in crate::routing) fn cost(&self) -> Cost {
+        let slowdown = if self.is_stalled() { self.price.max(self.stall) } else { self.price };
+        let svc = self.usual * slowdown * self.load;
+        let q = f64::from(self.in_flight) * svc / (svc + self.net).max(f64::MIN_POSITIVE);
+        let delay_of_others = self.queue.map_or(0.0, |queue| svc * queue.surcharge(q));
+        let err = ERROR_MS * self.errors;
+        let total = self.net + svc + delay_of_others + err;
+        Cost { total, est: self.net + svc, svc, price: self.price, stall: self.stall, q, err }
+    }
+
+    /// The cost if the target has recovered, or is as fast as its few samples suggest.
+    pub(in crate::routing) fn hoped_cost(&self) -> f64 {
+        self.net + self.usual * self.hoped_price * self.load.max(1.0)
+    }
+
+    /// The cost if the target is much faster than the rule's others, which nothing suggests.
+    pub(in crate::routing) fn least_cost(&self) -> f64 {
+        self.net + self.usual * LEAST_PRICE
+    }
+
+    pub(in crate::routing) fn is_stalled(&self) -> bool {
+        self.stall > 1.0
+    }
+}
+
+impl Queue {
+    /// A request that joins a queue also delays those behind it: by so many of its service times,
+    /// with `q` requests at the target. Without this, near targets fill up until they are no better
+    /// than far ones. The constants are fitted in `sim latency::beside`.
+    fn surcharge(&self, q: f64) -> f64 {
+        let waiting = (q - self.spare).max(0.0);
+        let fullness = waiting / (waiting + MIN_HALF_FULL.max(HALF_FULL * self.usual));
+        MAX_SURCHARGE * self.growth * fullness * fullness
+    }
+}
+
+/// The surcharge of an endless queue.
+const MAX_SURCHARGE: f64 = 12.0;
+/// A queue is half full at this share of the usual concurrency, or at `MIN_HALF_FULL` requests.
+const HALF_FULL: f64 = 0.7;
+const MIN_HALF_FULL: f64 = 3.0;
+/// The price that a target about which little is known might have.
+const LEAST_PRICE: f64 = 0.25;

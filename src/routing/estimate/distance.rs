@@ -1,0 +1,127 @@
+//! The network round trip to a target.
+//!
+//! It is the shortest time that a connection took to open lately. A response can only lower it,
+//! since a response includes the service time. Before the first connection, responses stand in for
+//! connections, and before those a peer's report or the rule's hint.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use super::shared::{Float, SharedMoment, millis};
+use crate::model::moment::Moment;
+
+/// The round trip to one target, in milliseconds.
+#[derive(Debug)]
+pub(in crate::routing) struct Distance {
+    /// The minima of the current window and of the one before it; infinite without a value.
+    minima: [Float; 2],
+    window_begun: SharedMoment,
+    /// When a connection was opened last, or one was requested only to measure it.
+    checked: SharedMoment,
+    is_from_connection: AtomicBool,
+    is_from_peer: AtomicBool,
+    /// Not a number while there is none.
+    hint: Float,
+}
+
+impl Distance {
+    pub(in crate::routing) fn new(hint: Option<Duration>) -> Distance {
+        Distance {
+            minima: [Float::new(f64::INFINITY), Float::new(f64::INFINITY)],
+            window_begun: SharedMoment::default(),
+            checked: SharedMoment::default(),
+            is_from_connection: AtomicBool::new(false),
+            is_from_peer: AtomicBool::new(false),
+            hint: Float::new(hint.map_or(f64::NAN, millis)),
+        }
+    }
+
+    /// The measured or reported round trip, else the hint, else 0.
+    pub(in crate::routing) fn ms(&self) -> f64 {
+        self.measured().or_else(|| self.hinted()).unwrap_or(0.0)
+    }
+
+    pub(in crate::routing) fn measured(&self) -> Option<f64> {
+        let least = self.minima[0].load().min(self.minima[1].load());
+        least.is_finite().then_some(least)
+    }
+
+    pub(in crate::routing) fn hinted(&self) -> Option<f64> {
+        Some(self.hint.load()).filter(|hint| !hint.is_nan())
+    }
+
+    pub(in crate::routing) fn set_hint(&self, hint: Duration) {
+        self.hint.store(millis(hint));
+    }
+
+    /// A connection took this long to open.
+    pub(in crate::routing) fn connected(&self, ms: f64, now: Moment) {
+        self.is_from_connection.store(true, Relaxed);
+        self.checked.store(now);
+        self.rotate(now);
+        self.lower(ms);
+    }
+
+    /// A response took this long.
+    pub(in crate::routing) fn responded(&self, ms: f64, now: Moment) {
+        if !self.is_from_connection.load(Relaxed) {
+            self.rotate(now);
+        }
+        self.lower(ms);
+    }
+
+    /// Uses what peers report, unless a connection has measured the distance.
+    pub(in crate::routing) fn import(&self, ms: f64, now: Moment) {
+        if !self.is_from_connection.load(Relaxed) {
+            self.minima[0].store(ms);
+            self.minima[1].store(f64::INFINITY);
+            self.is_from_peer.store(true, Relaxed);
+            self.window_begun.store(now);
+        }
+    }
+
+    /// Whether the distance may have changed unnoticed.
+    pub(in crate::routing) fn is_old(&self, now: Moment) -> bool {
+        self.window_begun.age_ms(now) >= MAX_AGE_MS
+    }
+
+    /// Whether the caller shall open a connection to measure the distance. After `true` the answer
+    /// is `false` for a while, whether or not the connection succeeds.
+    pub(in crate::routing) fn claim_measurement(&self, now: Moment) -> bool {
+        let has_succeeded = self.is_from_connection.load(Relaxed);
+        let interval = if has_succeeded { MAX_AGE_MS } else { RETRY_INTERVAL_MS };
+        let is_due = self.checked.age_ms(now) >= interval;
+        if is_due {
+            self.checked.store(now);
+        }
+        is_due
+    }
+
+    /// The first measurement replaces what peers reported: a distance that is too short would
+    /// otherwise last as long as the window.
+    fn lower(&self, ms: f64) {
+        if self.is_from_peer.load(Relaxed) {
+            self.is_from_peer.store(false, Relaxed);
+            self.minima[0].store(ms);
+        } else if ms < self.minima[0].load() {
+            self.minima[0].store(ms);
+        }
+    }
+
+    fn rotate(&self, now: Moment) {
+        if self.window_begun.age_ms(now) >= WINDOW_MS {
+            self.window_begun.store(now);
+            if !self.is_from_peer.load(Relaxed) {
+                self.minima[1].store(self.minima[0].load());
+            }
+            self.minima[0].store(f64::INFINITY);
+        }
+    }
+}
+
+/// The distance is the minimum of the last one to two windows with a measurement.
+const WINDOW_MS: f64 = 60_000.0;
+/// A distance is measured again after this time.
+const MAX_AGE_MS: f64 = 300_000.0;
+/// Time between attempts to measure a target that has never accepted a connection.
+const RETRY_INTERVAL_MS: f64 = 30_000.0;

@@ -1,0 +1,142 @@
+//! An estimate as plain numbers, for explanations and for programs that use this crate.
+//!
+//! Nodes do not choose by a [`Snapshot`]: it has means, and lacks the distribution of the rule.
+//! Times are in milliseconds and ages in seconds.
+
+/// The numbers of one target at one moment.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Snapshot {
+    /// The part of the latency that is the wire.
+    pub net: f64,
+    /// The uncongested service time, if it is known.
+    pub sb: Option<f64>,
+    /// The time to the response head lately: higher than `slow` while requests are overdue.
+    pub fast: f64,
+    /// Long-term mean of the time to the response head.
+    pub slow: f64,
+    /// Error share as last written.
+    pub err: f64,
+    /// How much of the excess over the base still counts.
+    pub decay: f64,
+    /// How much of the error share still counts.
+    pub err_decay: f64,
+    /// Attempts without a response head yet.
+    pub in_flight: u32,
+    /// Mean age of the most recent of those, in milliseconds.
+    pub outstanding_ms: f64,
+}
+
+/// What a rule's traffic looks like as a whole.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Typical {
+    /// Mean queue at the chosen targets.
+    pub qbar: f64,
+    /// Median service time; 0 before the first sample.
+    pub svcbar: f64,
+    /// Squared coefficient of variation of the service time.
+    pub cv2: f64,
+}
+
+/// The cost of a target, with what it is made of.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Cost {
+    /// What is compared; lower is better.
+    pub total: f64,
+    /// The expected time to the response head.
+    pub est: f64,
+    /// Service part of the estimate.
+    pub svc: f64,
+    /// Factor for having been slower, or faster, than the rule's other targets for a while.
+    pub price: f64,
+    /// Factor for requests that are overdue together.
+    pub stall: f64,
+    /// The requests in flight that are at the target, and not on the wire.
+    pub q: f64,
+    /// Surcharge for errors, in milliseconds.
+    pub err: f64,
+}
+
+impl Snapshot {
+    /// The expected time to the response head: the higher of the two means.
+    pub fn est(&self, _typical: &Typical) -> f64 {
+        self.slow.max(self.fast)
+    }
+
+    /// What a number decays towards: the wire plus a typical service time, or less.
+    pub fn base(&self, x: f64, typical: &Typical) -> f64 {
+        self.net + (x - self.net).min(typical.svcbar).max(MIN_SVC)
+    }
+
+    /// The number after its age: the network part never decays.
+    pub fn eff(&self, x: f64, typical: &Typical) -> f64 {
+        let base = self.base(x, typical);
+        base + (x - base) * self.decay
+    }
+
+    /// The short-term and the long-term mean after another sample, so many seconds after the last
+    /// of those before it.
+    pub fn means(&self, took: f64, idle: f64, samples: u64, typical: &Typical) -> (f64, f64) {
+        let slow_weight = Snapshot::weight(idle, samples);
+        let mean = |old: f64, weight: f64| {
+            let old = self.eff(old, typical);
+            old + weight * (took - old)
+        };
+        (mean(self.fast, (8.0 * slow_weight).min(1.0)), mean(self.slow, slow_weight))
+    }
+
+    /// What it costs to send one more request there, by the means alone.
+    pub fn cost(&self, typical: &Typical) -> Cost {
+        let latency = self.eff(self.est(typical), typical);
+        self.priced(latency, ERROR_MS * self.err * self.err_decay, typical)
+    }
+
+    /// The same as if it had recovered, from being slow and from failing.
+    pub fn optimistic_cost(&self, typical: &Typical) -> Cost {
+        self.priced(self.base(self.est(typical), typical), 0.0, typical)
+    }
+
+    /// What takes longer than this, in ms, has something wrong with the target. Nothing while no
+    /// service time is known.
+    pub fn late(&self, typical: &Typical) -> Option<f64> {
+        Snapshot::late_after(self.net, typical.svcbar.max(self.sb.unwrap_or(0.0)))
+    }
+
+    /// Whether this is longer, in ms.
+    pub fn is_late(&self, took: f64, typical: &Typical) -> bool {
+        self.late(typical).is_some_and(|late| took > late)
+    }
+
+    /// The long-term mean of the service time.
+    pub fn uncongested(&self, _typical: &Typical) -> f64 {
+        (self.slow - self.net).max(MIN_SVC)
+    }
+
+    /// The weight of a new sample in the long-term mean, so many seconds after the last one.
+    pub(in crate::routing) fn weight(idle: f64, samples: u64) -> f64 {
+        (1.0 / MEAN_SAMPLES + idle / (idle + MEAN_SECONDS)).clamp(1.0 / (samples as f64 + 1.0), 1.0)
+    }
+
+    /// After which time a response is late, for this round trip and usual service time.
+    pub(in crate::routing) fn late_after(net: f64, svc: f64) -> Option<f64> {
+        (svc > 0.0).then(|| LATE_MS.max(LATE * (net + svc)))
+    }
+
+    fn priced(&self, latency: f64, err: f64, typical: &Typical) -> Cost {
+        let svc = (latency - self.net).max(MIN_SVC);
+        let q = f64::from(self.in_flight) * svc / (svc + self.net);
+        let total = self.net + svc * (1.0 + q) / (1.0 + typical.qbar) + err;
+        Cost { total, est: self.net + svc, svc, price: 1.0, stall: 1.0, q, err }
+    }
+}
+
+/// What an error share of 1 costs, in milliseconds.
+pub(super) const ERROR_MS: f64 = 500.0;
+/// The long-term mean is of about so many samples, or so many seconds.
+const MEAN_SAMPLES: f64 = 92.0;
+const MEAN_SECONDS: f64 = 14.0;
+/// Service times below this many milliseconds are noise.
+const MIN_SVC: f64 = 0.1;
+/// An answer that takes so many times what it usually does is late.
+const LATE: f64 = 10.0;
+/// One that takes no longer is not, in ms: a pause of the machine may be to blame.
+const LATE_MS: f64 = 100.0;

@@ -1,0 +1,285 @@
+//! The latency policy under real traffic: pages beside reports, long polls, uploads and long calls;
+//! few requests, and clients that give up. Target 0 is in the node's region.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::node::Policy;
+use super::traffic::{Service, Traffic};
+use super::world::{World, mean_and_p99, percentile};
+
+const PAGES: Service = Service::LogNormal { mean: 20.0, sigma: 0.3 };
+const SEEDS: Range<u64> = 0..4;
+
+fn about(mean: f64) -> Service {
+    Service::LogNormal { mean, sigma: 0.05 }
+}
+
+/// Pages of 20 ms, and what comes beside them.
+fn mixes() -> Vec<(&'static str, Traffic)> {
+    let beside = |share, ms| Traffic { others: Some((share, about(ms))), ..Traffic::of(PAGES) };
+    let uploads = Some((0.2, Duration::from_secs(20)));
+    let varied = Service::LogNormal { mean: 20.0, sigma: 0.7 };
+    vec![
+        ("pages alone", Traffic::of(PAGES)),
+        ("1 % reports", beside(0.01, 1_500.0)),
+        ("10 % reports", beside(0.1, 1_500.0)),
+        ("10 % reports, varied pages", Traffic { usual: varied, ..beside(0.1, 1_500.0) }),
+        ("3 % long polls", beside(0.03, 10_000.0)),
+        ("reports in their own rule", Traffic { own_rule: true, ..beside(0.1, 1_500.0) }),
+        ("long polls in their own rule", Traffic { own_rule: true, ..beside(0.03, 10_000.0) }),
+        ("20 % of 300 ms", beside(0.2, 300.0)),
+        ("20 % uploads", Traffic { uploads, ..Traffic::of(PAGES) }),
+    ]
+}
+
+/// Calls of 1 to 30 s.
+fn long_calls() -> Vec<(&'static str, Traffic)> {
+    vec![
+        ("long calls, mostly short", Traffic::of(Service::LogUniform(1_000.0, 30_000.0))),
+        ("long calls, evenly spread", Traffic::of(Service::Uniform(1_000.0, 30_000.0))),
+    ]
+}
+
+/// A world whose targets have servers enough.
+fn idle(policy: Policy, traffic: &Traffic, per_second: f64, seed: u64) -> World {
+    let mut world = World::three_regions(policy, traffic.clone(), per_second, seed);
+    world.targets.iter_mut().for_each(|target| target.servers = 10_000);
+    world
+}
+
+/// Collects the figures of a test, so that a failure shows all of them.
+#[derive(Default)]
+struct Findings(Vec<String>);
+
+impl Findings {
+    /// Requires the figures of all seeds to be in a range.
+    fn require(&mut self, what: &str, figures: impl Iterator<Item = f64>, range: Range<f64>) {
+        let figures: Vec<f64> = figures.collect();
+        let least = figures.iter().copied().fold(f64::INFINITY, f64::min);
+        let most = figures.iter().copied().fold(0.0, f64::max);
+        let wrong = SEEDS.zip(&figures).filter(|(_, figure)| !range.contains(figure));
+        let wrong: Vec<u64> = wrong.map(|(seed, _)| seed).collect();
+        println!("{what}: {least:.3} to {most:.3}");
+        if !wrong.is_empty() {
+            self.0.push(format!("{what}: {least:.3} to {most:.3}, seeds {wrong:?}"));
+        }
+    }
+
+    fn assert_none(self) {
+        assert!(self.0.is_empty(), "\n{}", self.0.join("\n"));
+    }
+}
+
+/// The share that stays in the region, and the median beside that of always staying.
+fn staying(traffic: &Traffic, per_second: f64, seconds: (f64, f64), seed: u64) -> (f64, f64) {
+    let [ours, near] = [Policy::Latency, Policy::First].map(|policy| {
+        let mut world = idle(policy, traffic, per_second, seed);
+        world.run(seconds.0);
+        world.done.clear();
+        (world.share(0, seconds.1), percentile(&world.done, 50))
+    });
+    (ours.0, ours.1 / near.1)
+}
+
+fn require_staying(cases: &[(&str, Traffic)], rates: &[(f64, (f64, f64))]) {
+    let mut findings = Findings::default();
+    for (name, traffic) in cases {
+        for &(rate, seconds) in rates {
+            let all: Vec<_> = SEEDS.map(|seed| staying(traffic, rate, seconds, seed)).collect();
+            let what = format!("{name}, {rate} a second");
+            findings.require(&format!("{what}, share"), all.iter().map(|one| one.0), 0.95..1.01);
+            findings.require(&format!("{what}, median"), all.iter().map(|one| one.1), 0.0..1.1);
+        }
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn slow_requests_beside_pages_send_no_traffic_away() {
+    require_staying(&mixes(), &[(0.2, (0.0, 7_200.0)), (20.0, (5.0, 120.0))]);
+}
+
+#[test]
+fn long_calls_stay_in_the_region() {
+    require_staying(&long_calls(), &[(0.2, (120.0, 14_400.0)), (20.0, (120.0, 300.0))]);
+}
+
+#[test]
+#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
+fn many_requests_in_progress_are_no_queue_where_there_are_workers_for_them() {
+    require_staying(&mixes(), &[(1_000.0, (5.0, 40.0))]);
+    require_staying(&long_calls(), &[(200.0, (120.0, 200.0))]);
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Slow,
+    Hanging,
+    Failing,
+}
+
+fn set(world: &mut World, fault: Fault, on: bool) {
+    let near = &mut world.targets[0];
+    match fault {
+        Fault::Slow => near.slowness = if on { 10.0 } else { 1.0 },
+        Fault::Hanging => near.hanging = on,
+        Fault::Failing => near.failing = on,
+    }
+}
+
+/// Requires a faulty target to have lost its traffic `left` seconds after the fault began, and to
+/// have half of it `back` seconds after the fault ended.
+fn require_failover(cases: &[(&str, Traffic)], lasting: &[f64], left: f64, back: f64) {
+    let mut findings = Findings::default();
+    for (name, traffic) in cases {
+        for fault in [Fault::Slow, Fault::Hanging, Fault::Failing] {
+            for &lasting in lasting {
+                let run = |seed| {
+                    let mut world = idle(Policy::Latency, traffic, 20.0, seed);
+                    world.run(2.0 * back);
+                    set(&mut world, fault, true);
+                    world.run(left);
+                    let during = world.share(0, lasting - left);
+                    set(&mut world, fault, false);
+                    world.run(back);
+                    (during, world.share(0, left))
+                };
+                let all: Vec<(f64, f64)> = SEEDS.map(run).collect();
+                let what = format!("{name}, {fault:?} for {lasting} s");
+                findings.require(&format!("{what}, during"), all.iter().map(|it| it.0), 0.0..0.1);
+                findings.require(&format!("{what}, after"), all.iter().map(|it| it.1), 0.5..1.01);
+            }
+        }
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn a_faulty_target_is_left_within_5_s_and_used_again_within_15_s() {
+    require_failover(&mixes(), &[15.0, 100.0], 5.0, 15.0);
+}
+
+#[test]
+fn with_long_calls_a_faulty_target_is_left_within_60_s_and_used_again_within_120_s() {
+    require_failover(&long_calls(), &[180.0], 60.0, 120.0);
+}
+
+#[test]
+fn an_overloaded_region_spills_over_and_stays_in_use() {
+    let [reports, calls] = [mixes().remove(2).1, long_calls().remove(0).1];
+    // Each load is one and a half times what the near target can serve.
+    let cases = [
+        ("pages, 2 workers", Traffic::of(PAGES), 2, 150.0, 20.0, 150.0),
+        ("pages, 20 workers", Traffic::of(PAGES), 20, 1_500.0, 5.0, 150.0),
+        ("reports, 2 workers", reports.clone(), 2, 18.0, 120.0, 600.0),
+        ("reports, 200 workers", reports, 200, 1_800.0, 10.0, 400.0),
+        ("long calls, 200 workers", calls, 200, 35.0, 240.0, 17_000.0),
+    ];
+    let mut findings = Findings::default();
+    for (name, traffic, servers, rate, seconds, most_ms) in cases {
+        let run = |seed| {
+            let mut world = idle(Policy::Latency, &traffic, rate / 5.0, seed);
+            world.targets[0].servers = servers;
+            world.run(seconds);
+            world.per_second = rate;
+            world.run(seconds / 2.0);
+            world.done.clear();
+            (world.share(0, seconds), mean_and_p99(&world.done).0)
+        };
+        let all: Vec<(f64, f64)> = SEEDS.map(run).collect();
+        findings.require(&format!("{name}, share"), all.iter().map(|one| one.0), 0.3..0.72);
+        findings.require(&format!("{name}, mean"), all.iter().map(|one| one.1), 0.0..most_ms);
+    }
+    findings.assert_none();
+}
+
+/// A request every two seconds, from clients that give up after seven.
+fn sparse(traffic: &Traffic, seed: u64) -> World {
+    let client_timeout = Some(Duration::from_secs(7));
+    idle(Policy::Latency, &Traffic { regular: true, client_timeout, ..traffic.clone() }, 0.5, seed)
+}
+
+#[test]
+fn clients_that_give_up_lead_away_from_a_hanging_target() {
+    let mut findings = Findings::default();
+    // A report of 1.5 s is hardly overdue after 2 s, so it takes one more where reports are common.
+    let cases = [(0, 8.0, 3.5), (0, 600.0, 3.5), (1, 600.0, 3.5), (2, 600.0, 4.5), (7, 600.0, 3.5)];
+    for (mix, before, most_in_a_row) in cases {
+        let (name, traffic) = &mixes()[mix];
+        let run = |seed| {
+            let mut world = sparse(traffic, seed);
+            world.run(before);
+            world.targets[0].hanging = true;
+            world.share(0, 20.0);
+            let in_a_row = world.chosen.iter().take_while(|target| **target == 0).count();
+            let later = world.share(0, 1_800.0);
+            let farthest = world.chosen.iter().filter(|target| **target == 2).count();
+            world.targets[0].hanging = false;
+            world.run(180.0);
+            [in_a_row as f64, later, farthest as f64 / 900.0, world.share(0, 120.0)]
+        };
+        let all: Vec<[f64; 4]> = SEEDS.map(run).collect();
+        let ranges = [1.0..most_in_a_row, 0.0..0.05, 0.0..0.02, 0.9..1.01];
+        let figures = ["in a row", "later", "farthest", "recovered"].iter().zip(ranges);
+        for (at, (figure, range)) in figures.enumerate() {
+            let what = format!("{name}, after {before} s, {figure}");
+            findings.require(&what, all.iter().map(|one| one[at]), range);
+        }
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn with_little_traffic_failover_goes_to_the_nearest_remaining_region() {
+    for seed in 0..20 {
+        let mut world = sparse(&Traffic::of(PAGES), seed);
+        world.run(10.0);
+        world.targets[0].failing = true;
+        let second = world.share(1, 300.0);
+        assert!(second > 0.75 && !world.chosen.contains(&2), "seed {seed}: {:?}", world.chosen);
+    }
+}
+
+#[test]
+fn a_near_target_that_was_always_slow_or_is_often_slow_is_left() {
+    let mut findings = Findings::default();
+    for (name, traffic) in &mixes()[..3] {
+        let always = |seed| {
+            let mut world = idle(Policy::Latency, traffic, 20.0, seed);
+            world.targets[0].slowness = 15.0;
+            world.run(60.0);
+            world.share(0, 120.0)
+        };
+        findings.require(&format!("{name}, always"), SEEDS.map(always), 0.0..0.1);
+        let often = |seed| {
+            let mut world = idle(Policy::Latency, traffic, 20.0, seed);
+            world.run(60.0);
+            world.targets[0].slowness = 100.0;
+            world.targets[0].slow_share = 0.6;
+            world.run(30.0);
+            world.share(0, 120.0)
+        };
+        findings.require(&format!("{name}, often"), SEEDS.map(often), 0.0..0.5);
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn traffic_stays_where_the_near_target_is_still_the_best() {
+    let mut findings = Findings::default();
+    for (name, traffic) in &mixes()[..4] {
+        for (slowed, slowness) in [(1, 2.0), (3, 10.0)] {
+            let run = |seed| {
+                let mut world = idle(Policy::Latency, traffic, 20.0, seed);
+                world.run(60.0);
+                world.targets[..slowed].iter_mut().for_each(|target| target.slowness = slowness);
+                world.run(60.0);
+                world.share(0, 120.0)
+            };
+            let what = format!("{name}, {slowed} targets {slowness} times as slow");
+            findings.require(&what, SEEDS.map(run), 0.75..1.01);
+        }
+    }
+    findings.assert_none();
+}

@@ -1,0 +1,113 @@
+//! A simulated node: its estimates, and the policies by which it may choose a target.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+use tradewind::model::moment::Moment;
+use tradewind::model::rule::{Balance, Outlier};
+use tradewind::routing::cell::TargetCell;
+use tradewind::routing::pick::{Candidate, Criteria, Picked, pick};
+use tradewind::routing::selector::Selector;
+
+/// How a node chooses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Policy {
+    /// The real thing.
+    Latency,
+    /// Peak-EWMA of the latency times the queue, the better of two drawn from all.
+    PeakEwma,
+    /// The least estimate of all, by exponentially weighted mean and queue.
+    LeastTime,
+    /// The one with fewer requests outstanding of two drawn: nginx's `random two least_conn`.
+    RandomTwo,
+    /// The one with the fewest requests outstanding: HAProxy's `leastconn`.
+    LeastConn,
+    /// Everybody in turn.
+    RoundRobin,
+    /// Always the first target.
+    First,
+}
+
+pub struct Node {
+    pub region: usize,
+    pub cells: Vec<TargetCell>,
+    /// One for each rule; both rules have all targets.
+    pub selectors: [Selector; 2],
+    /// For the other policies: the mean latency and the requests outstanding of each target.
+    pub ewma: Vec<(f64, u32)>,
+    /// The targets to which a connection was opened. Connections are kept for ever.
+    pub connected: Vec<bool>,
+    turn: usize,
+}
+
+impl Node {
+    pub fn new(region: usize, targets: usize, turn: usize) -> Node {
+        Node {
+            region,
+            cells: (0..targets).map(|_| TargetCell::new(None)).collect(),
+            selectors: Default::default(),
+            ewma: vec![(0.0, 0); targets],
+            connected: vec![false; targets],
+            turn,
+        }
+    }
+
+    /// Guesses distances as a node does where the rule names the regions of its targets.
+    pub fn guess_distances(&self, regions: impl Iterator<Item = usize>) {
+        for (cell, region) in self.cells.iter().zip(regions) {
+            if region != self.region {
+                cell.hint(Duration::from_millis(250));
+            }
+        }
+    }
+
+    pub fn choose(
+        &mut self,
+        policy: Policy,
+        rule: usize,
+        tried: &[usize],
+        now: Moment,
+        rng: &mut ChaCha8Rng,
+    ) -> Option<usize> {
+        let count = self.cells.len();
+        match policy {
+            Policy::Latency => {
+                let (balance, outlier) = (&Balance::Latency, &Outlier::default());
+                let criteria = Criteria { balance, outlier, key: None };
+                match pick(criteria, &self.candidates(), &self.selectors[rule], now, rng, tried) {
+                    Picked::Target(index) => Some(index),
+                    Picked::NoneReady(_) => None,
+                }
+            }
+            Policy::First => Some(0),
+            Policy::RoundRobin => {
+                self.turn += 1;
+                Some(self.turn % count)
+            }
+            Policy::PeakEwma => {
+                let (one, other) = (rng.random_range(0..count), rng.random_range(0..count));
+                let load = |at: usize| self.ewma[at].0 * f64::from(self.ewma[at].1 + 1);
+                Some(if load(one) <= load(other) { one } else { other })
+            }
+            Policy::RandomTwo => {
+                let one = rng.random_range(0..count);
+                let other = (one + rng.random_range(1..count)) % count;
+                Some(if self.ewma[one].1 <= self.ewma[other].1 { one } else { other })
+            }
+            Policy::LeastConn => {
+                self.turn += 1;
+                (0..count).map(|step| (self.turn + step) % count).min_by_key(|at| self.ewma[*at].1)
+            }
+            Policy::LeastTime => (0..count).min_by(|a, b| {
+                let load = |at: usize| self.ewma[at].0 * f64::from(self.ewma[at].1 + 4) / 4.0;
+                load(*a).total_cmp(&load(*b))
+            }),
+        }
+    }
+
+    pub fn candidates(&self) -> Vec<Candidate<'_>> {
+        let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
+        self.cells.iter().map(candidate).collect()
+    }
+}

@@ -1,0 +1,91 @@
+//! The requests of a simulation: how long they take, which rule they belong to, and how long the
+//! rule and the clients wait for them.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+
+/// What clients send.
+#[derive(Clone, Debug)]
+pub struct Traffic {
+    /// The service time of most requests.
+    pub usual: Service,
+    /// The share of other requests, and their service time.
+    pub others: Option<(f64, Service)>,
+    /// Whether the other requests have a rule of their own, with the same targets.
+    pub own_rule: bool,
+    /// The share of requests whose clients send a body, and how long that takes.
+    pub uploads: Option<(f64, Duration)>,
+    /// Whether requests come at equal intervals, and not from independent clients.
+    pub regular: bool,
+    /// How long the rule waits for a response.
+    pub timeout: Duration,
+    /// Whether the rule sends a request to another target after a timeout.
+    pub retries: bool,
+    /// After this time clients give up.
+    pub client_timeout: Option<Duration>,
+}
+
+/// A distribution of service times, in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub enum Service {
+    LogNormal { mean: f64, sigma: f64 },
+    Uniform(f64, f64),
+    LogUniform(f64, f64),
+}
+
+/// One request.
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    pub rule: usize,
+    pub service_ms: f64,
+    pub upload: Option<Duration>,
+}
+
+impl Traffic {
+    /// Requests of one kind, with the default settings of a rule.
+    pub fn of(usual: Service) -> Traffic {
+        Traffic {
+            usual,
+            others: None,
+            own_rule: false,
+            uploads: None,
+            regular: false,
+            timeout: Duration::from_secs(60),
+            retries: false,
+            client_timeout: None,
+        }
+    }
+
+    /// As in `bench latency`: a squared coefficient of variation of about 0.65, and a retry after
+    /// two seconds.
+    pub fn of_benchmark(mean: f64) -> Traffic {
+        let usual = Service::LogNormal { mean, sigma: 0.7 };
+        Traffic { timeout: Duration::from_secs(2), retries: true, ..Traffic::of(usual) }
+    }
+
+    pub fn draw(&self, rng: &mut ChaCha8Rng) -> Request {
+        let other = self.others.filter(|(share, _)| rng.random_bool(*share));
+        let upload = self.uploads.filter(|(share, _)| rng.random_bool(*share));
+        Request {
+            rule: usize::from(other.is_some() && self.own_rule),
+            service_ms: other.map_or(self.usual, |(_, service)| service).draw(rng),
+            upload: upload.map(|(_, time)| time),
+        }
+    }
+}
+
+impl Service {
+    fn draw(self, rng: &mut ChaCha8Rng) -> f64 {
+        match self {
+            Service::LogNormal { mean, sigma } => {
+                let [a, b] = [(); 2].map(|()| rng.random_range(1e-9..1.0f64));
+                let normal = (-2.0 * a.ln()).sqrt() * (std::f64::consts::TAU * b).cos();
+                mean * (sigma * normal - sigma * sigma / 2.0).exp()
+            }
+            Service::Uniform(least, most) => rng.random_range(least..most),
+            Service::LogUniform(least, most) => rng.random_range(least.ln()..most.ln()).exp(),
+        }
+    }
+}
