@@ -178,7 +178,7 @@ impl TargetCell {
     fn settle(&self, attempt: &Attempt, end: End) {
         let left = self.in_flight.fetch_sub(1, Relaxed).wrapping_sub(1);
         if let Some(evidence) = self.evidence.get() {
-            evidence.settle(&attempt.request, end, left);
+            evidence.settle(&attempt.request, end, left, self.distance.ms());
         }
     }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use super::cost::{Estimate, Queue};
 use super::durations::{Moments, Profile, SharedProfile};
 use super::queueing::Queueing;
-use super::recent::{End, Recent};
+use super::recent::{End, ROUND_TRIPS, Recent};
 use super::shared::{SharedMoment, ms_between};
 use super::speed::Speed;
 use crate::model::moment::Moment;
@@ -58,7 +58,7 @@ impl Evidence {
     }
 
     /// A request has ended, and so many others are still in progress.
-    pub(in crate::routing) fn settle(&self, request: &Request, end: End, in_flight: u32) {
+    pub(in crate::routing) fn settle(&self, request: &Request, end: End, in_flight: u32, net: f64) {
         if self.lost() > 0 {
             let was_lost = u32::from(self.is_lost(request));
             let left = |lost: u32| Some(lost.saturating_sub(was_lost).min(in_flight));
@@ -68,8 +68,11 @@ impl Evidence {
         let ended_since = self.ended.fetch_add(1, Relaxed).wrapping_sub(request.ended_before);
         if request.is_measured {
             self.recent.end(request.begun, end);
-            if matches!(end, End::Answered(_)) {
-                self.queueing.overtook(request.others.saturating_sub(ended_since));
+            if let End::Answered(ms) = end {
+                // Earlier requests may have waited for a connection, and not been at the target.
+                let at_target = ms / (ms + ROUND_TRIPS * net);
+                let earlier = f64::from(request.others.saturating_sub(ended_since));
+                self.queueing.overtook(earlier * at_target);
             }
         }
         if matches!(end, End::Answered(ms) if request.profile.is_quick(ms)) {

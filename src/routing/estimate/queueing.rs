@@ -55,8 +55,8 @@ impl Queueing {
 
     /// A response came while so many requests that had begun earlier were still in progress. A target
     /// that takes requests in their order has more workers than that.
-    pub(super) fn overtook(&self, earlier: u32) {
-        self.workers.store((self.workers.load() * WORKERS_DECAY).max(f64::from(earlier) + 1.0));
+    pub(super) fn overtook(&self, earlier: f64) {
+        self.workers.store((self.workers.load() * WORKERS_DECAY).max(earlier + 1.0));
     }
 
     /// So many requests in progress are no queue. Jitter lets a request overtake one other even at a

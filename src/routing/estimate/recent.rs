@@ -214,7 +214,7 @@ const THRESHOLD: f64 = 8.5;
 /// A slow target is taken for at most this much slower than its last response.
 const CAUTION: f64 = 1.5;
 /// A request in progress may have needed a connection: TCP, TLS 1.2, and then the request itself.
-const ROUND_TRIPS: f64 = 4.0;
+pub(super) const ROUND_TRIPS: f64 = 4.0;
 /// The least time between new requests that replace those in progress.
 const MIN_PAUSE_MS: f64 = 200.0;
 /// How long a result is used while no request ends.

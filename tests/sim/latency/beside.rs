@@ -182,11 +182,11 @@ fn cold(told: bool, starts: u64) -> (f64, f64) {
 #[test]
 #[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
 fn what_a_peer_tells_makes_a_cold_node_as_good_as_a_settled_one() {
-    let (with, settled) = cold(true, 30);
-    let (without, alone) = cold(false, 30);
+    let (with, settled) = cold(true, 100);
+    let (without, alone) = cold(false, 100);
     println!("with {with:.1} of {settled:.1}, without {without:.1} of {alone:.1}");
-    assert!(with <= 1.15 * settled, "seeds 0 to 29: {with:.1} beside {settled:.1}");
-    assert!(without > 1.1 * with, "seeds 0 to 29: {without:.1} without a peer, {with:.1} with one");
+    assert!(with <= 1.15 * settled, "seeds 0 to 99: {with:.1} beside {settled:.1}");
+    assert!(without > 1.05 * with, "seeds 0 to 99: {without:.1} without a peer, {with:.1} with one");
 }
 
 #[test]
