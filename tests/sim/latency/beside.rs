@@ -186,7 +186,10 @@ fn what_a_peer_tells_makes_a_cold_node_as_good_as_a_settled_one() {
     let (without, alone) = cold(false, 100);
     println!("with {with:.1} of {settled:.1}, without {without:.1} of {alone:.1}");
     assert!(with <= 1.15 * settled, "seeds 0 to 99: {with:.1} beside {settled:.1}");
-    assert!(without > 1.05 * with, "seeds 0 to 99: {without:.1} without a peer, {with:.1} with one");
+    assert!(
+        without > 1.05 * with,
+        "seeds 0 to 99: {without:.1} without a peer, {with:.1} with one"
+    );
 }
 
 #[test]
