@@ -18,6 +18,7 @@ use crate::identity::tls::Peer;
 use crate::model::expiry::Expiry;
 use crate::model::ids::{ClusterId, RuleId};
 use crate::model::key::PublicKey;
+use crate::model::marks::retirement_of_key;
 use crate::model::moment::WallTime;
 
 /// What a control port requires: the cluster's token, a certificate or token that the cluster key has
@@ -86,6 +87,14 @@ impl Token {
         at.is_some_and(|at| at >= identity.issued)
     }
 
+    /// Whether a certificate was revoked, or the cluster key that certified its CA was retired. A TLS
+    /// handshake does not replace this check: connections outlast a retirement.
+    pub(crate) fn is_certificate_revoked(&self, identity: &Identity, key: &PublicKey) -> bool {
+        let retirement = self.cluster.as_ref().zip(retirement_of_key(key));
+        self.is_revoked(identity)
+            || retirement.is_some_and(|(state, id)| state.written(&id).is_some())
+    }
+
     /// Who sends a request with these credentials, or why they do not count. `is_exposed` says that
     /// others may have read them on the way.
     pub(crate) fn caller(
@@ -102,8 +111,8 @@ impl Token {
             let grant = self.grant(token, is_exposed).map_err(BadToken::as_str)?;
             return Ok(Caller::Known(grant.identity));
         }
-        let Some(Peer { identity, expired, .. }) = peer else { return Err(REQUIRED) };
-        if self.is_revoked(identity) {
+        let Some(Peer { identity, expired, key }) = peer else { return Err(REQUIRED) };
+        if self.is_certificate_revoked(identity, key) {
             return Err(REVOKED_CERTIFICATE);
         }
         let identity = identity.clone();

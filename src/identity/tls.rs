@@ -332,8 +332,8 @@ mod tests {
             vec![self.0]
         }
 
-        fn written(&self, _: &RuleId) -> Option<WallTime> {
-            self.2
+        fn written(&self, id: &RuleId) -> Option<WallTime> {
+            if id.as_str().contains(".node.") { self.2 } else { None }
         }
 
         fn heard(&self) -> WallTime {

@@ -119,7 +119,8 @@ impl NodeIdentity for Certificates {
         let identity = caller.certificate()?.clone();
         let (name, region) = (identity.name.clone(), identity.region.clone());
         let token = self.token.clone();
-        Some(NodePeer { name, region, counts: Box::new(move || !token.is_revoked(&identity)) })
+        let counts = Box::new(move || !token.is_certificate_revoked(&identity, &peer.key));
+        Some(NodePeer { name, region, counts })
     }
 }
 

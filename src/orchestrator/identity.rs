@@ -164,11 +164,11 @@ pub(super) async fn renew(shared: Arc<Shared>, data: PathBuf) {
     let revocation = revocation(Role::Operator, LOCAL);
     let mut issued = shared.issue_time();
     loop {
+        tls.trust(shared.counting_keys());
         tokio::select! {
             () = tokio::time::sleep(LOOK) => {}
             () = shared.stopping.cancelled() => return,
         }
-        tls.trust(shared.counting_keys());
         let now = shared.clock.wall();
         let revoked = revocation.as_ref().and_then(|id| {
             Some(shared.published.load().ledger.record(id)?.created).filter(|at| *at >= issued)

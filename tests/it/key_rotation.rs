@@ -141,3 +141,26 @@ fn a_restarted_node_accepts_a_former_key_until_it_is_retired() {
     node.serves("rule-2");
     assert_eq!(node.status(&former, "GET", "/v1/status", None), 401);
 }
+
+#[test]
+fn a_certificate_of_a_retired_key_is_refused_from_the_first_moment_of_a_start() {
+    let mut cluster = Cluster::start();
+    let mut node = Node::join(&cluster, "a");
+    write(&cluster, "rule-0");
+    node.serves("rule-0");
+    node.stop();
+    let former = node.cluster_key();
+    cluster.stop_orchestrator();
+    rotate(&cluster);
+    cluster.start_orchestrator();
+    cluster.ok(&["keys", "retire", "--yes"]);
+    write(&cluster, "rule-1");
+    cluster.stop_orchestrator();
+
+    cluster.start_orchestrator();
+    node.restart();
+    let log = || node.process.as_ref().unwrap().log();
+    eventually(WAIT, "the node is told why", || log().contains("retired its").then_some(()));
+    assert!(!cluster.live("a") && node.cluster_key() == former);
+    assert_eq!(http(node.traffic, "GET", "/rule-1", None).unwrap().status, 404);
+}

@@ -131,7 +131,7 @@ impl Session {
         };
         let (words, mut spoken) = mpsc::channel(1);
         self.shared.orders.open(following.stream, words.clone());
-        let revoked = revoked(&self.shared, self.certified.as_ref());
+        let revoked = revoked(&self.shared, self.certified.as_ref().zip(self.certified_by));
         tokio::select! {
             () = revoked => Err(Status::unauthenticated(REVOKED_CERTIFICATE)),
             ended = following.listen(&mut self.inbound, &mut self.reader, &words) => ended,
@@ -152,10 +152,10 @@ impl Session {
 }
 
 /// Waits until a certificate is revoked.
-async fn revoked(shared: &Shared, certified: Option<&Identity>) {
-    let Some(identity) = certified else { return std::future::pending().await };
+async fn revoked(shared: &Shared, certified: Option<(&Identity, PublicKey)>) {
+    let Some((identity, key)) = certified else { return std::future::pending().await };
     let mut changed = shared.published.subscribe();
-    while !shared.token.is_revoked(identity) {
+    while !shared.token.is_certificate_revoked(identity, &key) {
         if changed.changed().await.is_err() {
             return std::future::pending().await;
         }
