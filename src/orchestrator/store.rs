@@ -22,6 +22,7 @@ use super::node_table::{NodeChange, StoredNodes, read_nodes, write_nodes};
 use super::store_error::StoreError;
 use crate::engine::commits::{Commits, Filed, FiledKind};
 use crate::engine::fence::Fence;
+use crate::engine::recovery::named_ledger;
 use crate::engine::write_memory::Remembered;
 use crate::model::delta::{Basis, Delta};
 use crate::model::head::SignedHead;
@@ -408,10 +409,13 @@ fn read_ledger(
         branches.push(coding::decode_branch(branch.value()).map_err(damaged("a branch point"))?);
     }
     let delta = Delta { basis: Basis::Nothing, to: *head, branches, records };
-    // A backup is read without a key.
-    let trust = keys.map_or_else(|| Trust::configured(vec![head.key]), |(_, trust)| trust.clone());
-    Ledger::from_replace(&delta, &trust)
-        .map_err(|refusal| StoreError::Damaged(format!("its ledger {refusal}")))
+    let ledger = match keys {
+        Some((_, trust)) if head.head.revision.0 > 0 => Ledger::from_replace(&delta, trust),
+        // A backup is read without a key. The empty ledger that replaces a lost store is in the first
+        // epoch, whichever key has signed it.
+        _ => named_ledger(&delta),
+    };
+    ledger.map_err(|refusal| StoreError::Damaged(format!("its ledger {refusal}")))
 }
 
 fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), redb::Error> {

@@ -175,3 +175,28 @@ async fn a_new_key_takes_over_with_the_next_start() {
     assert_eq!(orchestrator.fenced(), None);
     orchestrator.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_store_that_was_lost_after_rotations_is_recovered_after_any_number_of_starts() {
+    let home = tempfile::tempdir().unwrap();
+    let mut ledger = stopped(home.path()).await;
+    for revision in [3, 4] {
+        rotate_keys(home.path()).unwrap();
+        let orchestrator = start(home.path()).await;
+        let mut node = Node::join(&orchestrator, "n1", None).await;
+        node.reach(revision).await;
+        ledger = node.ledger.unwrap();
+        orchestrator.shutdown().await;
+    }
+    fs::remove_file(home.path().join("store.redb")).unwrap();
+    for _ in 0..2 {
+        let orchestrator = start(home.path()).await;
+        assert!(orchestrator.fenced().is_some());
+        orchestrator.shutdown().await;
+    }
+    let report = recover(options(home.path(), vec![peer(&ledger).await])).await.unwrap();
+    assert_eq!(report.rules, 2);
+    let orchestrator = start(home.path()).await;
+    assert_eq!(orchestrator.fenced(), None);
+    orchestrator.shutdown().await;
+}
