@@ -9,6 +9,7 @@ use super::connection::{FleetArguments, HERE, ORCHESTRATOR};
 use super::values::entries;
 use crate::console::client::Client;
 use crate::console::clusters::{Cluster, Clusters};
+use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::token;
@@ -101,7 +102,12 @@ async fn check_shared(token: &str, urls: &[String]) -> Result<(), Failure> {
         let cause = "this is no token of `tradewind token`: copy it as a whole";
         return Err(Failure::usage(cause));
     }
-    Client::connect_any(urls, Some(token)).await?.propagation(0, "").await.map(drop)
+    let checked = Client::connect_any(urls, Some(token)).await?.propagation(0, "").await;
+    checked.map(drop).map_err(|failure| {
+        Failure::failed(format!("{} did not accept this token", urls.join(", ")))
+            .evidence(failure.reason())
+            .next(GET_A_TOKEN)
+    })
 }
 
 /// `tradewind logout [NAME]`.

@@ -130,10 +130,16 @@ pub(crate) fn connector(token: Option<&str>) -> Connector {
 
 /// What to do after a server has refused a command with this token, or without one.
 pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
-    if token.and_then(Grant::parse).is_some() {
-        "give another token: --token-file FILE; operators make one with `tradewind token NAME`"
-    } else {
-        GET_A_TOKEN
+    match token.map(Grant::parse) {
+        None => GET_A_TOKEN,
+        Some(Some(_)) => {
+            "give another token: --token-file FILE; operators make one with `tradewind token NAME`"
+        }
+        Some(None) => {
+            "this server does not accept the cluster token of your login or of --token-file. Log in \
+             with the right one; or, for another cluster, see `tradewind cluster list` and run \
+             `tradewind logout`"
+        }
     }
 }
 

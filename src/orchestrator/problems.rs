@@ -65,7 +65,8 @@ pub(super) fn problems_with(
     problems.extend(shared.never_matching.problems());
     problems.extend(maintenance(shared));
     problems.extend(shared.refusals.recent(now));
-    problems.extend(shared.token.refused_lately().map(without_token));
+    let has_authority = shared.authority.is_some();
+    problems.extend(shared.token.refused_lately().map(|from| without_token(from, has_authority)));
     problems.extend(archived(shared));
     problems.sort_by_key(|problem| problem.severity);
     let more = problems.len().saturating_sub(PROBLEMS);
@@ -137,12 +138,15 @@ fn store_trouble(shared: &Shared, why: String) -> Problem {
 }
 
 /// Calls without the cluster's token: their senders are not known by name.
-fn without_token(from: Option<IpAddr>) -> Problem {
+fn without_token(from: Option<IpAddr>, has_authority: bool) -> Problem {
     let from = from.map_or(String::new(), |from| format!(", the last from {from}"));
     let text = format!("refused calls without credentials of this cluster{from}");
-    let next =
-        "if it is a node of this fleet, let it join: tradewind join-token --id NAME".to_owned();
-    Problem::new(Severity::Notice, "call_refused", text, next)
+    let next = if has_authority {
+        "if it is a node of this fleet, let it join: tradewind join-token --id NAME"
+    } else {
+        "if it is a node of this fleet, give it the cluster's token: --token-file FILE"
+    };
+    Problem::new(Severity::Notice, "call_refused", text, next.to_owned())
 }
 
 /// Hosts whose rules do not serve.
