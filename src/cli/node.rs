@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
             biased;
             // A process that ends before it serves does not replace the running one.
             () = signals.ended() => return Ok(()),
-            started = Node::start_with(options, inherited, before.as_ref()) => started,
+            started = Node::start_with(options, inherited, before.as_ref(), async {}) => started,
         };
         let running = running.map_err(|error| match error {
             NodeError::Settings(_) => Failure::configuration(error.to_string()),

@@ -103,12 +103,9 @@ impl Driver {
                 self.activator.acknowledge(&activated);
                 activated.input()
             }
-            Message::RulesFileFailed(why) => {
-                // Rules that were loaded earlier stay active.
-                if self.problems.rules_missing.is_some() {
-                    self.problems.rules_missing = Some(why);
-                    self.publish();
-                }
+            Message::RulesFileFailed(why) => return self.rules_file_failed(why),
+            Message::Alarm(alarm) => {
+                self.problems.of_process = alarm;
                 return;
             }
             Message::StreamEnded { ticket, failure } => {
@@ -176,6 +173,14 @@ impl Driver {
         // Publish before effects run: a reader notified by one must see the new state.
         self.publish();
         self.metrics.observe_propagation(before, &self.view.load().status, self.clock.wall());
+    }
+
+    fn rules_file_failed(&mut self, why: Arc<str>) {
+        // Rules that were loaded earlier stay active.
+        if self.problems.rules_missing.is_some() {
+            self.problems.rules_missing = Some(why);
+            self.publish();
+        }
     }
 
     fn publish(&self) {
@@ -324,7 +329,8 @@ impl Driver {
     fn local_alarm(&self) -> Option<String> {
         let missing =
             self.problems.rules_missing.as_ref().map(|why| format!("rules are missing: {why}"));
-        missing.or_else(|| Some(format!("cannot store its state: {}", self.disk.trouble()?)))
+        let disk = || Some(format!("cannot store its state: {}", self.disk.trouble()?));
+        missing.or_else(disk).or_else(|| self.problems.of_process.clone())
     }
 }
 

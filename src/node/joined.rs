@@ -77,12 +77,12 @@ impl Joined {
                     .map_err(|error| format!("{} is damaged: {error}", path.display()))?;
                 let joined = Joined::of(stored, path)?;
                 match token.filter(|token| joined.is_older_than(token)) {
-                    Some(token) => Joined::join(data, token, None).await.map(Some),
+                    Some(token) => Joined::join(data, token).await.map(Some),
                     None => Ok(Some(joined)),
                 }
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => match token {
-                Some(token) => Joined::join(data, token, None).await.map(Some),
+                Some(token) => Joined::join(data, token).await.map(Some),
                 None => Ok(None),
             },
             Err(error) => Err(format!("{}: {error}", path.display())),
@@ -98,8 +98,7 @@ impl Joined {
         })
     }
 
-    /// Joins at this address, or else at the one in the token. Replaces an earlier membership.
-    pub(crate) async fn join(data: &Path, token: &str, at: Option<&str>) -> Result<Joined, String> {
+    async fn join(data: &Path, token: &str) -> Result<Joined, String> {
         let grant = Grant::parse(token).ok_or(NO_TOKEN)?;
         if !grant.is_for_joining() {
             return Err(format!("this is the token of {}, and no join token", grant.identity));
@@ -107,9 +106,24 @@ impl Joined {
         let pair = KeyPair::generate().map_err(|error| error.to_string())?;
         // The token goes only to a server that this cluster key has certified.
         let tls = ControlTls::new(vec![grant.key], None).map_err(|error| error.to_string())?;
-        let address = at.map_or(grant.address, str::to_owned);
-        let chain = joining::join(&address, tls, token, pair.der_bytes()).await?;
-        let stored = Stored::new(address, grant.key, &pair, &chain);
+        let chain = joining::join(&grant.address, tls, token, pair.der_bytes()).await?;
+        Joined::create(data, Stored::new(grant.address, grant.key, &pair, &chain))
+    }
+
+    /// Replaces the membership in this directory, without a token: `certify` makes the certificate for a
+    /// public key. For a node whose orchestrator runs in the same process, at this address.
+    pub(crate) fn certified_by(
+        data: &Path,
+        address: String,
+        cluster_key: PublicKey,
+        certify: impl FnOnce(&[u8]) -> Result<Vec<CertificateDer<'static>>, String>,
+    ) -> Result<Joined, String> {
+        let pair = KeyPair::generate().map_err(|error| error.to_string())?;
+        let chain = certify(pair.der_bytes())?;
+        Joined::create(data, Stored::new(address, cluster_key, &pair, &chain))
+    }
+
+    fn create(data: &Path, stored: Stored) -> Result<Joined, String> {
         let path = data.join(MEMBERSHIP);
         store(&path, &stored)?;
         Joined::of(stored, path)

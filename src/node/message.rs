@@ -24,6 +24,8 @@ pub(crate) enum Message {
     Activated(Activated),
     /// The rules file cannot be loaded, for this reason.
     RulesFileFailed(Arc<str>),
+    /// A problem of the process around the node, for `tradewind check`; none when it is over.
+    Alarm(Option<String>),
     /// The follow stream has ended.
     StreamEnded { ticket: Ticket, failure: FollowFailure },
     /// The time to connect to an orchestrator, or why that failed.

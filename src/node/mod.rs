@@ -85,6 +85,13 @@ impl Node {
         self.proxy.addresses()
     }
 
+    /// A function that sets or clears an alarm, which the node reports to its orchestrator.
+    pub(crate) fn alarm(&self) -> impl AsyncFn(Option<String>) + use<> {
+        let messages = self.messages.clone();
+        // The driver may have ended.
+        async move |alarm| drop(messages.send(Message::Alarm(alarm)).await)
+    }
+
     /// The address of its peer port.
     pub(crate) fn peer_addr(&self) -> SocketAddr {
         self.peer

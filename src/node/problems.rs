@@ -9,6 +9,8 @@ use crate::model::moment::Moment;
 pub(crate) struct Problems {
     /// Why the rules of the rules file are missing; none once they were loaded, or without a file.
     pub(super) rules_missing: Option<Arc<str>>,
+    /// What the process around the node has reported.
+    pub(super) of_process: Option<String>,
     logged_alarm: Option<(String, Moment)>,
 }
 
@@ -16,7 +18,11 @@ impl Problems {
     /// At the start of a node.
     pub(super) fn new(has_rules_file: bool) -> Problems {
         let not_loaded = || Arc::from("the rules file is not loaded yet");
-        Problems { rules_missing: has_rules_file.then(not_loaded), logged_alarm: None }
+        Problems {
+            rules_missing: has_rules_file.then(not_loaded),
+            of_process: None,
+            logged_alarm: None,
+        }
     }
 
     /// Logs an alarm of the engine, and the same one again once a minute at most: the engine raises

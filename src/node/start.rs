@@ -66,21 +66,23 @@ use crate::telemetry::tracer::Tracer;
 impl Node {
     /// Starts a node on the caller's runtime. Traffic runs on threads of its own.
     pub(crate) async fn start(options: NodeOptions) -> Result<Node, NodeError> {
-        Node::start_with(options, Inherited::default(), None).await
+        Node::start_with(options, Inherited::default(), None, async {}).await
     }
 
     /// Starts a node with inherited listening sockets. Closes those for addresses that it does not
-    /// use. Fails without rules if the `old` process, which it would replace, has some.
+    /// use. Fails without rules if the `old` process, which it would replace, has some. Clients wait
+    /// until `prepared` has ended, which begins when the node follows its fleet.
     pub(crate) async fn start_with(
         options: NodeOptions,
         inherited: Inherited,
         old: Option<&OldProcess>,
+        prepared: impl Future<Output = ()>,
     ) -> Result<Node, NodeError> {
         options.check()?;
         let ports = Ports::open(&options, inherited).await?;
         let channel = mpsc::channel(MAILBOX);
         let opened = open_disk(options.data.clone(), channel.0.clone()).await?;
-        Node::assemble(options, ports, opened, channel, old).await
+        Node::assemble(options, ports, opened, channel, old, prepared).await
     }
 
     async fn assemble(
@@ -89,6 +91,7 @@ impl Node {
         opened: disk::Opened,
         (messages, mailbox): (mpsc::Sender<Message>, mpsc::Receiver<Message>),
         old: Option<&OldProcess>,
+        prepared: impl Future<Output = ()>,
     ) -> Result<Node, NodeError> {
         let Ports { listener, peer, peer_socket, sockets, http3, inherited } = ports;
         let (clock, disk, (ended, over)) = (Clock::new(), opened.disk, watch::channel(false));
@@ -154,7 +157,7 @@ impl Node {
             summary_interval: Duration::ZERO,
         };
         let driver = background::spawn(driver.run());
-        let rules_active = rules_active(file_read, &messages, &server.routes);
+        let rules_active = rules_active(prepared, file_read, &messages, &server.routes);
         open(inherited, peers, rules_active, old.zip(Some(&*server.published))).await?;
         let proxy = ProxyHandle::start(proxy).map_err(NodeError::Traffic)?;
         Ok(Node { peer, peer_socket, messages, ended, server, disk, proxy, driver, _served })
@@ -313,10 +316,12 @@ async fn open(
 /// Waits until the rules from the rules file and from the disk are active, and for the first
 /// results of their health checks, if there are any.
 async fn rules_active(
+    prepared: impl Future<Output = ()>,
     file_read: oneshot::Receiver<()>,
     messages: &mpsc::Sender<Message>,
     routes: &Mutex<RoutesState>,
 ) {
+    prepared.await;
     // Without a rules file the sender is already dropped.
     let _ = file_read.await;
     let (done, settled) = oneshot::channel();

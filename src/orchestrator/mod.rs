@@ -21,6 +21,7 @@ mod fetches;
 mod fleet_document;
 mod history;
 mod identity;
+mod in_process;
 mod key_file;
 mod ledger_index;
 mod log_reading;

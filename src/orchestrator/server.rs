@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use super::acme_settings::AcmeSettings;
 use super::certificate_records::{CertificateRecords, OlderNodes};
 use super::certificates::keeper;
-use super::certificates::names;
 use super::command::Command;
 use super::deciding::State;
 use super::dependencies::{self, Dependencies};
@@ -57,7 +56,6 @@ use crate::control_port::connections;
 use crate::engine::fence::Fence;
 use crate::engine::followers::Followers;
 use crate::engine::relays::announced;
-use crate::model::certificate::NameOrigin;
 use crate::model::head::SignedHead;
 use crate::model::ids::ClusterId;
 use crate::model::key::PublicKey;
@@ -256,18 +254,6 @@ impl Orchestrator {
     /// Why it accepts no writes, if so.
     pub fn fenced(&self) -> Option<String> {
         self.shared.published.load().fence.as_ref().map(ToString::to_string)
-    }
-
-    /// Orders certificates for these hosts of rules now, and renews them while a rule has the host.
-    /// A wildcard is renewed until an operator removes it.
-    pub(crate) async fn order_certificates(&self, hosts: Vec<String>) -> Result<(), String> {
-        let (wildcards, exact): (Vec<String>, Vec<String>) =
-            hosts.into_iter().partition(|host| host.starts_with('*'));
-        for (hosts, origin) in [(exact, NameOrigin::Rule), (wildcards, NameOrigin::Operator)] {
-            let added = names::add(&self.shared, &hosts, origin, "").await;
-            added.map_err(|error| error.to_string())?;
-        }
-        Ok(())
     }
 
     /// The state that its tasks share.

@@ -164,11 +164,13 @@ fn a_rules_file_is_followed_and_only_its_targets_are_allowed() {
     machine.user.ok(&["apply", &machine.file("own.json", &rule("own")), "--wait"]);
 
     machine.file("rules.yaml", "id: [");
-    eventually(WAIT, "it is logged", || process.log().contains("cannot load").then_some(()));
+    let check = || all(&machine.user.run(&["check"]));
+    eventually(WAIT, "it is a problem", || check().contains("cannot be loaded").then_some(()));
     assert_eq!(machine.status("/a"), 200);
     machine.file("rules.yaml", &forwarding("b", &other.application));
     eventually(WAIT, "the new rule is in force", || (machine.status("/b") == 200).then_some(()));
     assert_eq!((machine.status("/a"), machine.status("/own")), (404, 200));
+    eventually(WAIT, "the problem is over", || check().contains("all well").then_some(()));
 
     assert_eq!(process.terminate(), Some(0));
     machine.file("rules.yaml", "id: [");
@@ -214,4 +216,73 @@ fn the_data_directory_becomes_the_first_member_of_a_fleet() {
         all(&machine.user.run(&["check"])).contains("2 nodes, all well").then_some(())
     });
     assert_eq!(authority.state().orders.len(), 1);
+}
+
+#[test]
+fn no_restart_lets_a_request_past_a_site_that_refuses_it() {
+    let machine = Machine::new();
+    let site =
+        "{ id: closed, data: { site: {}, filters: [{ access: { deny: [{ methods: [GET] }] } }] } }";
+    let (file, to) = (machine.file("site.yaml", site), ["--to", &machine.application]);
+    assert_eq!(machine.serve(&to).terminate(), Some(0));
+
+    // The first response of a start already follows its new rules.
+    let first = std::thread::scope(|scope| {
+        let first =
+            scope.spawn(|| eventually(WAIT, "it answers", || http(machine.http, "GET", "/", None)));
+        let process = machine.serve(&[&to[..], &["--rules", &file]].concat());
+        let first = first.join().unwrap();
+        assert_eq!(process.terminate(), Some(0));
+        first
+    });
+    assert_eq!(first.status, 403);
+
+    // Flags that are left out delete nothing, and the target of the kept rule is still allowed.
+    for flags in [&to[..], &[]] {
+        let process = machine.serve(flags);
+        assert_eq!(machine.status("/"), 403);
+        assert_eq!(http(machine.http, "POST", "/", None).unwrap().status, 200);
+        assert!(process.log().contains("stays in force"));
+        assert_eq!(process.terminate(), Some(0));
+    }
+
+    // With a file, the command line has all of its rules.
+    let file = machine.file("other.yaml", &forwarding("a", &machine.application));
+    let process = machine.serve(&["--rules", &file]);
+    assert_eq!((machine.status("/"), machine.status("/a")), (404, 200));
+    assert_eq!(process.log().matches("deleted a rule").count(), 2);
+}
+
+#[test]
+fn a_restart_lets_the_node_in_after_a_revocation_a_rotation_and_a_lost_store() {
+    let machine = Machine::new();
+    let flags = ["--to", &machine.application, "--id", "one", "--data", "data"];
+    let is_well = || {
+        machine.user.ok(&["explain", "http://shop.example.com/"]);
+        eventually(WAIT, "the node follows", || {
+            machine.user.run(&["check"]).status.success().then_some(())
+        });
+    };
+    let process = machine.serve(&flags);
+    eventually(WAIT, "the name is taken", || {
+        (!machine.user.run(&["join-token", "--id", "one"]).status.success()).then_some(())
+    });
+    machine.user.ok(&["revoke", "one"]);
+    machine.user.ok(&["keys", "rotate"]);
+    assert_eq!(process.terminate(), Some(0));
+
+    let process = machine.serve(&flags);
+    machine.user.ok(&["keys", "retire", "--yes"]);
+    is_well();
+    assert_eq!(process.terminate(), Some(0));
+
+    // Only the keys are left.
+    let data = machine.user.0.path().join("data");
+    std::fs::remove_file(data.join("store.redb")).unwrap();
+    std::fs::remove_dir_all(data.join("node")).unwrap();
+    assert_eq!(machine.serve(&flags).terminate(), Some(0));
+    let _process = machine.serve(&flags);
+    machine.user.ok(&["orchestrator", "recover", "--new-fleet"]);
+    eventually(WAIT, "the rule is written again", || (machine.status("/") == 200).then_some(()));
+    is_well();
 }

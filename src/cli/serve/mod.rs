@@ -4,9 +4,11 @@
 //! can become the first member of one. It is that of the orchestrator, and has the node's in `node/`.
 //!
 //! `arguments` reads the command line, `process` starts and stops the servers, `source` says which
-//! rules the command line asks for, and `writer` keeps them in the orchestrator.
+//! rules the command line asks for, `writer` writes them to the orchestrator, and `keeper` does so again
+//! when they change.
 
 mod arguments;
+mod keeper;
 mod process;
 mod source;
 mod writer;

@@ -43,6 +43,10 @@ impl RuleSource {
         Ok(RuleSource { of_flags, file, acme: acme.cloned() })
     }
 
+    pub(super) fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
     /// The rules at the start.
     pub(super) async fn first(&mut self) -> Result<Vec<ParsedRule>, Failure> {
         if self.file.is_some() { self.next().await } else { self.with_flags(Vec::new()) }

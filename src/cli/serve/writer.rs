@@ -3,8 +3,10 @@
 //! Other rules are left alone, and so is a change that somebody made to one of these with a command:
 //! a restart must not remove a password that was added meanwhile. So a file in the data directory has
 //! the hash of each rule as the command line last had it, and a rule is only written when that differs.
+//! For the same reason a start without `--rules` deletes nothing: the flag may have been forgotten.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -26,6 +28,8 @@ pub(super) struct RuleWriter {
     pub(super) data: PathBuf,
     /// The targets on the loopback that the node allows.
     pub(super) local_targets: LocalTargets,
+    /// Whether rules that the command line no longer has are deleted.
+    pub(super) deletes: bool,
 }
 
 /// The hash of each rule as the command line last had it.
@@ -35,34 +39,59 @@ type Written = BTreeMap<RuleId, blake3::Hash>;
 type Held = BTreeMap<RuleId, (u64, Bytes)>;
 
 impl RuleWriter {
-    /// Writes what has changed, and deletes the rules that the command line no longer has.
+    /// Writes what has changed, and deletes or keeps the rules that the command line no longer has.
     pub(super) async fn write(&self, rules: &[ParsedRule]) -> Result<(), Failure> {
         self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
-        let (client, _) = connect(&self.data).await?;
+        let client = connect(&self.data).await?;
         let (written, held) = (self.written(), held_rules(&client).await?);
-        // The node starts with the rules of the last run, and uses them until it has the new ones.
-        let earlier = written.iter().filter_map(|(id, hash)| {
-            let (_, data) = held.get(id).filter(|(_, data)| blake3::hash(data) == *hash)?;
-            decode_rule_data(data).ok()
-        });
-        self.allow(earlier.flat_map(|rule| loopback_targets(&rule)));
-
         let wanted = rules.iter().map(|rule| (rule.id.clone(), rule.data.clone())).collect();
-        let writes = plan(&wanted, &written, &held);
+        let mut writes = plan(&wanted, &written, &held);
+        let mut hashes: Written =
+            wanted.iter().map(|(id, data)| (id.clone(), blake3::hash(data))).collect();
+        if !self.deletes {
+            for kept in writes.extract_if(.., |write| write.data.is_none()) {
+                tracing::warn!(
+                    rule = %kept.id,
+                    "this rule of an earlier command line stays in force; remove it with `tradewind \
+                     rule delete`"
+                );
+                hashes.extend(written.get(&kept.id).map(|hash| (kept.id, *hash)));
+            }
+        }
         if !writes.is_empty() {
             let note = CommitNote::new("", "the command line of tradewind serve");
-            client.with_note(note).apply(&writes, false).await?;
+            for rule in client.with_note(note).apply(&writes, false).await?.rules {
+                if rule.outcome == "retired" {
+                    tracing::warn!(
+                        rule = rule.id,
+                        "deleted a rule that the command line no longer has"
+                    );
+                }
+            }
             tracing::info!(rules = writes.len(), "wrote the rules of the command line");
         }
-        let lines = wanted.iter().map(|(id, data)| format!("{id} {}\n", blake3::hash(data)));
+        let lines = hashes.iter().map(|(id, hash)| format!("{id} {hash}\n"));
         let path = self.data.join(WRITTEN);
         private_file::replace(&path, lines.collect::<String>().as_bytes()).map_err(|error| {
             Failure::failed(format!("{} cannot be written: {error}", path.display()))
         })
     }
 
+    /// Allows the targets of these rules, and those of earlier command lines that the orchestrator still
+    /// has: the node starts with them.
+    pub(super) async fn allow_targets(&self, rules: &[ParsedRule]) -> Result<(), Failure> {
+        self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
+        let held = held_rules(&connect(&self.data).await?).await?;
+        let earlier = self.written().into_iter().filter_map(|(id, hash)| {
+            let (_, data) = held.get(&id).filter(|(_, data)| blake3::hash(data) == hash)?;
+            decode_rule_data(data).ok()
+        });
+        self.allow(earlier.flat_map(|rule| loopback_targets(&rule)));
+        Ok(())
+    }
+
     /// Allows these targets until the process ends.
-    pub(super) fn allow(&self, targets: impl IntoIterator<Item = std::net::SocketAddr>) {
+    pub(super) fn allow(&self, targets: impl IntoIterator<Item = SocketAddr>) {
         let mut allowed = (**self.local_targets.load()).clone();
         allowed.extend(targets);
         self.local_targets.store(allowed.into());
@@ -79,14 +108,13 @@ impl RuleWriter {
     }
 }
 
-/// Connects to the orchestrator of a data directory as its operator; returns its address, too. The
-/// orchestrator replaces the token each day, so it is read each time.
-pub(super) async fn connect(data: &Path) -> Result<(Client, String), Failure> {
+/// Connects to the orchestrator of a data directory as its operator. The orchestrator replaces the
+/// token each day, so it is read each time.
+pub(super) async fn connect(data: &Path) -> Result<Client, Failure> {
     let token = token::read(Some(&data.join(OPERATOR_TOKEN)))?;
     let grant = token.as_deref().and_then(Grant::parse);
     let grant = grant.ok_or_else(|| Failure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
-    let client = Client::connect(&format!("http://{}", grant.address), token.as_deref()).await?;
-    Ok((client, grant.address))
+    Client::connect(&format!("http://{}", grant.address), token.as_deref()).await
 }
 
 async fn held_rules(client: &Client) -> Result<Held, Failure> {

@@ -314,7 +314,7 @@ fn author<T>(request: &Request<T>) -> String {
 }
 
 /// How long the certificate of a node is valid; it is renewed after two thirds.
-const NODE_CERTIFICATE: Duration = Duration::from_secs(7 * 86_400);
+pub(in crate::orchestrator) const NODE_CERTIFICATE: Duration = Duration::from_secs(7 * 86_400);
 /// Between two log messages about nodes that may not join.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest life of a token.

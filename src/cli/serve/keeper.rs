@@ -1,0 +1,77 @@
+//! Keeps the orchestrator of `tradewind serve` in line with the command line while the process runs.
+//!
+//! What fails is logged with its cause, and is an alarm of the node, so that `tradewind check` shows
+//! it. An alarm has no details: every reader sees it, and the lines of a file may have secrets.
+
+use std::time::Duration;
+
+use super::source::RuleSource;
+use super::writer::RuleWriter;
+use crate::identity::name::Identity;
+use crate::orchestrator::Orchestrator;
+use crate::wire::rule_document::ParsedRule;
+
+/// The time after a failed write until the next attempt.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const NOT_WRITTEN: &str = "the rules of `tradewind serve` cannot be written; its log says why";
+const NOT_LOADED: &str = "the file of --rules cannot be loaded, so its last valid rules stay; \
+                          `tradewind validate FILE` says why";
+
+pub(super) struct Keeper<'o> {
+    pub(super) source: RuleSource,
+    pub(super) writer: RuleWriter,
+    pub(super) orchestrator: &'o Orchestrator,
+    /// That of the node.
+    pub(super) identity: Identity,
+}
+
+impl Keeper<'_> {
+    /// Begins with these rules, and follows the changes of the rules file. Never returns.
+    pub(super) async fn run(
+        mut self,
+        mut rules: Vec<ParsedRule>,
+        is_written: bool,
+        alarm: impl AsyncFn(Option<String>),
+    ) {
+        let mut is_in_force = self.put_in_force(&rules, is_written).await;
+        let mut is_loaded = true;
+        loop {
+            let problems =
+                [(!is_loaded).then_some(NOT_LOADED), (!is_in_force).then_some(NOT_WRITTEN)];
+            alarm(problems.into_iter().flatten().next().map(str::to_owned)).await;
+            let changed = tokio::select! {
+                changed = self.source.next() => Some(changed),
+                () = tokio::time::sleep(RETRY_INTERVAL), if !is_in_force => None,
+            };
+            match changed {
+                Some(Err(why)) => {
+                    tracing::error!(%why, "cannot load the rules file: its last valid rules stay");
+                    is_loaded = false;
+                    continue;
+                }
+                Some(Ok(changed)) => {
+                    rules = changed;
+                    is_loaded = true;
+                }
+                None => {}
+            }
+            is_in_force = self.put_in_force(&rules, false).await;
+        }
+    }
+
+    /// Writes the rules and orders their certificates; returns whether that has succeeded.
+    async fn put_in_force(&self, rules: &[ParsedRule], is_written: bool) -> bool {
+        let done = async {
+            if !is_written {
+                self.writer.write(rules).await.map_err(|failure| failure.to_string())?;
+            }
+            self.orchestrator.record_join(&self.identity).await?;
+            self.orchestrator.order_certificates(self.source.certified_hosts(rules)).await
+        };
+        let done = done.await;
+        if let Err(why) = &done {
+            tracing::error!(why, "the rules of the command line are not in force; trying again");
+        }
+        done.is_ok()
+    }
+}

@@ -1,0 +1,67 @@
+//! What an orchestrator does for a node in its own process, which needs no credentials for it.
+
+use rustls::pki_types::CertificateDer;
+
+use super::certificates::names;
+use super::server::Orchestrator;
+use super::service::identity::NODE_CERTIFICATE;
+use crate::engine::write::Write;
+use crate::identity::name::{Identity, Role};
+use crate::model::certificate::NameOrigin;
+use crate::model::commit_note::CommitNote;
+use crate::model::ids::{NodeId, RuleId};
+use crate::model::key::PublicKey;
+
+impl Orchestrator {
+    /// The first key of the cluster, from which a node can follow every rotation.
+    pub(crate) fn first_key(&self) -> PublicKey {
+        self.shared().trust.anchors().first().copied().unwrap_or_else(|| self.public_key())
+    }
+
+    /// Issues a certificate for the node with this P-256 key. That writes nothing, so it also works while
+    /// the orchestrator takes no writes.
+    pub(crate) fn certify_node(
+        &self,
+        node: &NodeId,
+        region: &str,
+        key: &[u8],
+    ) -> Result<Vec<CertificateDer<'static>>, String> {
+        let shared = self.shared();
+        let authority = shared.authority.as_ref().ok_or("the cluster has no CA")?;
+        let identity = Identity {
+            cluster: shared.cluster,
+            role: Role::Node,
+            name: node.to_string(),
+            region: region.to_owned(),
+            writes: Vec::new(),
+            hosts: Vec::new(),
+            issued: shared.issue_time(),
+        };
+        authority.certify(&identity, key, &[], NODE_CERTIFICATE).map_err(|error| error.to_string())
+    }
+
+    /// Records that this node has joined, unless the ledger says so, so that no other gets its name.
+    pub(crate) async fn record_join(&self, node: &Identity) -> Result<(), String> {
+        let shared = self.shared();
+        let written =
+            |id: Option<RuleId>| Some(shared.published.load().ledger.record(&id?)?.created);
+        if written(node.joining()) > written(node.revocation()) {
+            return Ok(());
+        }
+        let note = CommitNote::new("", &format!("node {} joined", node.name));
+        let write = Write { marks: node.joining().into_iter().collect(), note, ..Write::default() };
+        shared.write(write).await.map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Orders certificates for these hosts of rules now, and renews them while a rule has the host.
+    /// A wildcard is renewed until an operator removes it.
+    pub(crate) async fn order_certificates(&self, hosts: Vec<String>) -> Result<(), String> {
+        let (wildcards, exact): (Vec<String>, Vec<String>) =
+            hosts.into_iter().partition(|host| host.starts_with('*'));
+        for (hosts, origin) in [(exact, NameOrigin::Rule), (wildcards, NameOrigin::Operator)] {
+            let added = names::add(self.shared(), &hosts, origin, "").await;
+            added.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+}
