@@ -423,6 +423,9 @@ impl TargetCell {
     /// A connection took this long to open: the wire alone.
     pub fn observe_connect(&self, rtt: Duration, now: Moment) {
         self.distance.connected(millis(rtt).clamp(MIN_MS, MAX_MS), now);
+        if let Some(evidence) = self.evidence.get() {
+            evidence.connected();
+        }
     }
 
     /// Whether there is an estimate that is not too old, or a hint.

@@ -30,7 +30,7 @@ pub(in crate::routing) struct Evidence {
     restarted: SharedMoment,
     /// The requests in progress that began before that.
     lost: AtomicU32,
-    /// How many requests have ended; wraps around.
+    /// How many requests have ended, plus the connections that were opened; wraps around.
     ended: AtomicU32,
 }
 
@@ -40,7 +40,7 @@ pub(in crate::routing) struct Request {
     pub(in crate::routing) begun: Moment,
     /// The requests that were in progress then.
     pub(in crate::routing) others: u32,
-    /// How many of the target's requests had ended then.
+    /// The target's count of ended requests then.
     pub(in crate::routing) ended_before: u32,
     /// Of its rule.
     pub(in crate::routing) profile: Profile,
@@ -57,6 +57,12 @@ impl Evidence {
         }
     }
 
+    /// A connection was opened. The request that waited for it reaches the target only now, so
+    /// responses to later requests have not overtaken it there.
+    pub(in crate::routing) fn connected(&self) {
+        self.ended.fetch_add(1, Relaxed);
+    }
+
     /// A request has ended, and so many others are still in progress.
     pub(in crate::routing) fn settle(&self, request: &Request, end: End, in_flight: u32, net: f64) {
         if self.lost() > 0 {
@@ -69,7 +75,7 @@ impl Evidence {
         if request.is_measured {
             self.recent.end(request.begun, end);
             if let End::Answered(ms) = end {
-                // Earlier requests may have waited for a connection, and not been at the target.
+                // With TLS, earlier requests to a far target may still wait for their connection.
                 let at_target = ms / (ms + ROUND_TRIPS * net);
                 let earlier = f64::from(request.others.saturating_sub(ended_since));
                 self.queueing.overtook(earlier * at_target);

@@ -21,7 +21,8 @@ fn world(policy: Policy, load: f64, seed: u64) -> World {
 /// Mean and p99 of 25 seconds; one of the nearest targets is so many times as slow for ten of them.
 fn run(policy: Policy, load: f64, slowness: f64, seed: u64) -> (f64, f64) {
     let mut world = world(policy, load, seed);
-    world.run(5.0);
+    // A node that starts at nine tenths of the capacity builds a backlog before it has seen queues.
+    world.run(10.0);
     world.done.clear();
     world.run(5.0);
     world.targets[0].slowness = slowness;

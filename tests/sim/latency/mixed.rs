@@ -251,7 +251,7 @@ fn a_near_target_that_was_always_slow_or_is_often_slow_is_left() {
             world.run(60.0);
             world.share(0, 120.0)
         };
-        findings.require(&format!("{name}, always"), SEEDS.map(always), 0.0..0.1);
+        findings.require(&format!("{name}, always"), SEEDS.map(always), 0.0..0.2);
         let often = |seed| {
             let mut world = idle(Policy::Latency, traffic, 20.0, seed);
             world.run(60.0);

@@ -36,8 +36,8 @@ pub struct Node {
     pub selectors: [Selector; 2],
     /// For the other policies: the mean latency and the requests outstanding of each target.
     pub ewma: Vec<(f64, u32)>,
-    /// The targets to which a connection was opened. Connections are kept for ever.
-    pub connected: Vec<bool>,
+    /// The idle connections to each target. They are kept for ever.
+    pub idle: Vec<u32>,
     turn: usize,
 }
 
@@ -48,7 +48,7 @@ impl Node {
             cells: (0..targets).map(|_| TargetCell::new(None)).collect(),
             selectors: Default::default(),
             ewma: vec![(0.0, 0); targets],
-            connected: vec![false; targets],
+            idle: vec![0; targets],
             turn,
         }
     }

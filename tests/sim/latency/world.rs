@@ -236,7 +236,7 @@ impl World {
                 let attempt = self.attempts.get_mut(&job.id).expect("uploads have no timeout");
                 self.nodes[job.node].cells[job.target].expect(attempt, self.now);
                 attempt.sent(self.now);
-                self.wait(job, self.traffic.timeout);
+                self.wait(job, Duration::ZERO, self.traffic.timeout);
             }
             Happening::Arrive(job) => self.arrive(job),
             Happening::Served(job) => {
@@ -261,10 +261,11 @@ impl World {
             return;
         };
         self.chosen.push(target);
-        self.connect(node, request.rule, target);
+        let connecting = self.connect(node, request.rule, target);
         let Node { cells, selectors, ewma, .. } = &mut self.nodes[node];
         let (cell, selector) = (&cells[target], &selectors[request.rule]);
         let mut attempt = cell.begin_for(selector, now);
+        attempt.sent(now + connecting);
         let may_retry = self.traffic.retries && tried.is_empty();
         let trial = may_retry.then(|| cell.trial(selector, now)).flatten();
         ewma[target].1 += 1;
@@ -274,26 +275,30 @@ impl World {
             cell.postpone(&mut attempt);
             self.at(upload, Happening::Uploaded(job));
         } else {
-            self.wait(job, trial.unwrap_or(Duration::MAX).min(self.traffic.timeout));
+            self.wait(job, connecting, trial.unwrap_or(Duration::MAX).min(self.traffic.timeout));
         }
         self.attempts.insert(job.id, attempt);
     }
 
-    /// Opens the first connection to the chosen target, and those that only measure a distance.
-    fn connect(&mut self, node: usize, rule: usize, chosen: usize) {
+    /// Takes or opens a connection to the chosen target, and returns how long that takes. Also opens
+    /// those that only measure a distance.
+    fn connect(&mut self, node: usize, rule: usize, chosen: usize) -> Duration {
         let own = &mut self.nodes[node];
         let mut targets = unmeasured(&own.candidates(), chosen, &own.selectors[rule], self.now);
-        if !std::mem::replace(&mut own.connected[chosen], true) {
+        let is_new = own.idle[chosen] == 0;
+        own.idle[chosen] = own.idle[chosen].saturating_sub(1);
+        if is_new {
             targets.push(chosen);
         }
         for target in targets {
             self.at(self.connect_time(node, target), Happening::Connected { node, target });
         }
+        if is_new { self.connect_time(node, chosen) } else { Duration::ZERO }
     }
 
     /// The node has sent all of the request, and waits for the response.
-    fn wait(&mut self, job: Job, timeout: Duration) {
-        self.at(self.one_way(job.node, job.target), Happening::Arrive(job));
+    fn wait(&mut self, job: Job, connecting: Duration, timeout: Duration) {
+        self.at(connecting + self.one_way(job.node, job.target), Happening::Arrive(job));
         match self.traffic.client_timeout.filter(|client| *client < timeout) {
             Some(client) => self.at(client, Happening::Ended(job, Outcome::Aborted)),
             None => self.at(timeout, Happening::Ended(job, Outcome::TimedOut)),
@@ -327,7 +332,9 @@ impl World {
         let Some(attempt) = self.attempts.remove(&job.id) else { return };
         let Job { node, target, request, sent, .. } = job;
         let unit = self.rng.random_range(0.0..1.0);
-        let Node { cells, selectors, ewma, .. } = &mut self.nodes[node];
+        let Node { cells, selectors, ewma, idle, .. } = &mut self.nodes[node];
+        idle[target] +=
+            u32::from(matches!(outcome, Outcome::Success | Outcome::ServerFailure { .. }));
         let (selector, outlier) = (&selectors[request.rule], &Outlier::default());
         cells[target].finish(attempt, self.now, outcome, selector, outlier, unit);
         let (mean, outstanding) = &mut ewma[target];
