@@ -26,7 +26,10 @@ impl TargetAttempt<'_> {
         let outcome = response::outcome(context, head);
         let doubts = &self.route.payload.stats.doubts;
         if outcome == Outcome::Success {
-            if doubts.load(Relaxed) && !self.confirm_errors(path(context)) {
+            // A redirect to a login or a 401 does not show that the path works: this target may only
+            // lack the visitor's session.
+            let works = head.status().is_success();
+            if works && doubts.load(Relaxed) && !self.confirm_errors(path(context)) {
                 doubts.store(false, Relaxed);
             }
         } else if is_of_application(head) {

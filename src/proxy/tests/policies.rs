@@ -178,6 +178,20 @@ fn a_page_that_is_broken_everywhere_ejects_nobody() {
 }
 
 #[test]
+fn a_target_without_the_session_of_a_visitor_is_no_witness_against_the_one_that_has_it() {
+    fn to_login(_: &str, stream: &mut TcpStream) -> bool {
+        let response = b"HTTP/1.1 302 Found\r\nlocation: /login\r\ncontent-length: 0\r\n\r\n";
+        stream.write_all(response).is_ok()
+    }
+    let origins = [Origin::start(always_500), Origin::start(to_login)];
+    let bed = Bed::start(balanced(&[origins[0].address, origins[1].address], Balance::First));
+    let ask = |_| status(&bed.raw("GET /cart HTTP/1.0\r\nhost: a\r\n\r\n"));
+    let compared = (0..100).map(ask).filter(|status| *status == 302).count();
+    assert!((1..=6).contains(&compared), "{compared} requests went to the second target");
+    assert!(bed.state.ejected(bed.clock.now()).is_empty());
+}
+
+#[test]
 fn the_distance_to_a_target_without_requests_is_measured() {
     let (near, far) = (Origin::start(named), Origin::start(named));
     let mut rule = balanced(&[near.address, far.address], Balance::Latency);
