@@ -172,7 +172,7 @@ pub(crate) async fn latency(client: &ClientArguments) -> Result<(), Failure> {
         for (target, row) in targets {
             if let Some(why) = row["handicap"].as_str() {
                 let (target, why) = (one_line(target), one_line(why));
-                text.push_str(&format!("\nother targets are preferred to {target}: {why}"));
+                text.push_str(&format!("\n{target} costs more than its distance: {why}"));
             }
         }
         text

@@ -230,7 +230,9 @@ impl TargetCell {
         };
         match outcome {
             // A late response does not show that the target works again.
-            Outcome::Success if is_lost && self.is_stalled(now) => self.add_to_mean(took, now),
+            Outcome::Success if is_lost && self.estimate(&request.profile, now).is_stalled() => {
+                self.add_to_mean(took, now)
+            }
             Outcome::Success => self.succeeded(took, explored, now),
             Outcome::ServerFailure { retry_after } => failed(retry_after),
             Outcome::Aborted => {}
@@ -241,10 +243,6 @@ impl TargetCell {
                 self.add_to_mean(took.max(self.mean_ms.load()), now);
             }
         }
-    }
-
-    fn is_stalled(&self, now: Moment) -> bool {
-        self.estimate(&Profile::default(), now).is_stalled()
     }
 
     /// Adds a service time to what is known of the rule and of the target.
@@ -301,7 +299,7 @@ impl TargetCell {
         let errors = self.errors.share() * self.errors.decay(now);
         let mut estimate = Estimate { net, usual, errors, in_flight, ..Estimate::USUAL };
         if let Some(evidence) = self.evidence.get() {
-            evidence.weigh(&mut estimate, now);
+            evidence.weigh(&mut estimate, profile, now);
         }
         if self.imported.load(Relaxed) && usual > 0.0 {
             // A peer's mean may be that of other kinds of requests: the first response replaces it.
@@ -322,8 +320,11 @@ impl TargetCell {
 
     /// Whether it has been without requests for long enough that another one finds something out.
     pub(super) fn is_worth_exploring(&self, selector: &Selector, now: Moment) -> bool {
-        let interval = self.evidence().exploration_interval_ms(&selector.profile(), now);
-        self.measured.age_ms(now) >= interval.max(selector.exploration_pause_ms())
+        let (evidence, profile) = (self.evidence(), selector.profile());
+        let interval = evidence.exploration_interval_ms(&profile, now);
+        let measured = evidence.measured_in_stall(&profile, self.distance.ms(), now);
+        measured.unwrap_or(&self.measured).age_ms(now)
+            >= interval.max(selector.exploration_pause_ms())
     }
 
     /// The next request goes there to find out whether the target is better than its estimate.

@@ -17,6 +17,7 @@
 
 use std::time::Duration;
 
+pub(super) mod by_rule;
 mod cost;
 pub(super) mod distance;
 pub(super) mod durations;

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwapOption;
 
 use super::estimate::Typical;
+use super::estimate::by_rule::RuleKey;
 use super::estimate::durations::{Durations, Moments, Profile, SharedProfile};
 use super::estimate::shared::{Float, SharedMoment};
 use crate::model::moment::Moment;
@@ -80,7 +81,8 @@ impl Selector {
 
     /// What its requests usually take.
     pub(super) fn profile(&self) -> Profile {
-        self.profile.load()
+        // A selector stays where it is while its rule has requests.
+        self.profile.load(RuleKey(std::ptr::from_ref(self).addr()))
     }
 
     pub(super) fn moments(&self) -> Moments {

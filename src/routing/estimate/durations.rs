@@ -5,6 +5,7 @@
 
 use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed};
 
+use super::by_rule::RuleKey;
 use super::shared::{Float, SharedMoment};
 use crate::model::moment::Moment;
 
@@ -19,6 +20,8 @@ pub(in crate::routing) struct Profile {
     /// A response within this time shows that its target works well.
     quick: f32,
     limits: Limits,
+    /// The rule, where that is known.
+    pub(in crate::routing) rule: RuleKey,
 }
 
 /// A time for each of `TAILS`, as the upper halves of four `f32`.
@@ -70,6 +73,7 @@ impl Profile {
             median: median as f32,
             quick: quick as f32,
             limits: Limits::new(TAILS.map(limit)),
+            rule: RuleKey::default(),
         }
     }
 
@@ -108,9 +112,9 @@ impl Limits {
 }
 
 impl SharedProfile {
-    pub(in crate::routing) fn load(&self) -> Profile {
+    pub(in crate::routing) fn load(&self, rule: RuleKey) -> Profile {
         let (median, quick) = (self.median.load() as f32, self.quick.load() as f32);
-        Profile { median, quick, limits: Limits(self.limits.load(Relaxed)) }
+        Profile { median, quick, limits: Limits(self.limits.load(Relaxed)), rule }
     }
 
     pub(in crate::routing) fn store(&self, profile: Profile) {

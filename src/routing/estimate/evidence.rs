@@ -6,6 +6,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
+use super::by_rule::{ByRule, OfRule, RuleKey};
 use super::cost::{Estimate, Queue};
 use super::durations::{Moments, Profile, SharedProfile};
 use super::queueing::Queueing;
@@ -18,6 +19,7 @@ use crate::model::moment::Moment;
 #[derive(Debug, Default)]
 pub(in crate::routing) struct Evidence {
     recent: Recent,
+    by_rule: ByRule,
     speed: Speed,
     queueing: Queueing,
     /// When it was last chosen although it was stalled: no other target was better.
@@ -54,6 +56,9 @@ impl Evidence {
         if request.is_measured && request.profile.is_known() {
             let load = self.load(request.others).max(1.0);
             self.recent.add(&request.profile, load, request.begun);
+            if let Some(own) = self.by_rule.begin(request.profile.rule, request.begun) {
+                own.recent().add(&request.profile, load, request.begun);
+            }
         }
     }
 
@@ -72,8 +77,12 @@ impl Evidence {
             let _ = self.lost.fetch_update(Relaxed, Relaxed, left);
         }
         let ended_since = self.ended.fetch_add(1, Relaxed).wrapping_sub(request.ended_before);
+        let own = self.by_rule.find(request.profile.rule).map(OfRule::recent);
         if request.is_measured {
             self.recent.end(request.begun, end);
+            if let Some(own) = own {
+                own.end(request.begun, end);
+            }
             if let End::Answered(ms) = end {
                 // With TLS, earlier requests to a far target may still wait for their connection.
                 let at_target = ms / (ms + ROUND_TRIPS * net);
@@ -83,7 +92,36 @@ impl Evidence {
         }
         if matches!(end, End::Answered(ms) if request.profile.is_quick(ms)) {
             self.recent.answered_quickly(request.begun);
+            if let Some(own) = own {
+                own.answered_quickly(request.begun);
+            }
         }
+    }
+
+    /// When the last request began that was answered quickly: of this rule, if the target has several.
+    fn last_quick(&self, profile: &Profile) -> Moment {
+        self.by_rule.find(profile.rule).map_or(&self.recent, OfRule::recent).last_quick()
+    }
+
+    /// How many times as long as usual the target takes, for all rules or for this one.
+    fn slowdown(&self, profile: &Profile, net: f64, now: Moment) -> f64 {
+        let for_all = self.recent.slowdown(net, now);
+        match self.by_rule.find(profile.rule) {
+            Some(own) => for_all.max(own.recent().slowdown(net, now)),
+            None => for_all,
+        }
+    }
+
+    /// When the last measured request of this rule began, if the target is stalled for it: the requests
+    /// of other rules do not show whether that is over.
+    pub(in crate::routing) fn measured_in_stall(
+        &self,
+        profile: &Profile,
+        net: f64,
+        now: Moment,
+    ) -> Option<&SharedMoment> {
+        let own = self.by_rule.find(profile.rule)?;
+        (own.recent().slowdown(net, now) > 1.0).then_some(&own.measured)
     }
 
     /// Whether the request began before the last exploration of the stalled target.
@@ -93,12 +131,13 @@ impl Evidence {
 
     /// Whether a request belongs to a fault that is over.
     pub(in crate::routing) fn is_outdated(&self, request: &Request) -> bool {
-        self.is_lost(request) && self.restarted.load() <= self.recent.last_quick()
+        self.is_lost(request) && self.restarted.load() <= self.last_quick(&request.profile)
     }
 
     /// Whether a request that was given up was long by nature: later ones were answered quickly.
     pub(in crate::routing) fn is_long_request(&self, request: &Request, service_ms: f64) -> bool {
-        service_ms > request.profile.longest_usual() && self.recent.last_quick() > request.begun
+        service_ms > request.profile.longest_usual()
+            && self.last_quick(&request.profile) > request.begun
     }
 
     /// Whether a sample belongs to a stall that the rule avoids. It must not become the norm.
@@ -108,7 +147,7 @@ impl Evidence {
         net: f64,
         now: Moment,
     ) -> bool {
-        self.tolerated.load() < request.begun && self.recent.slowdown(net, now) > 1.0
+        self.tolerated.load() < request.begun && self.slowdown(&request.profile, net, now) > 1.0
     }
 
     /// The target is chosen although it is stalled.
@@ -136,9 +175,14 @@ impl Evidence {
     }
 
     /// Fills in the factors of an estimate.
-    pub(in crate::routing) fn weigh(&self, estimate: &mut Estimate, now: Moment) {
+    pub(in crate::routing) fn weigh(
+        &self,
+        estimate: &mut Estimate,
+        profile: &Profile,
+        now: Moment,
+    ) {
         (estimate.price, estimate.hoped_price) = self.speed.prices(now);
-        estimate.stall = self.recent.slowdown(estimate.net, now);
+        estimate.stall = self.slowdown(profile, estimate.net, now);
         let growth = self.queueing.growth();
         if growth > 0.0 {
             estimate.load = self.load(estimate.in_flight);
@@ -169,7 +213,7 @@ impl Evidence {
         profile: &Profile,
         now: Moment,
     ) -> f64 {
-        let interval = ms_between(self.recent.last_quick(), now) / 4.0;
+        let interval = ms_between(self.last_quick(profile), now) / 4.0;
         interval.clamp(MIN_INTERVAL_MS, MAX_INTERVAL_MS).max(profile.median() / 4.0)
     }
 
@@ -197,7 +241,7 @@ impl Evidence {
     }
 
     pub(in crate::routing) fn last_profile(&self) -> Profile {
-        self.last_profile.load()
+        self.last_profile.load(RuleKey::default())
     }
 
     /// The mean age of the most recent requests in progress, in ms.

@@ -266,6 +266,48 @@ fn a_near_target_that_was_always_slow_or_is_often_slow_is_left() {
 }
 
 #[test]
+fn a_target_that_hangs_for_one_rule_loses_that_rule_and_keeps_the_other() {
+    let mut findings = Findings::default();
+    let api = Some((0.25, about(100.0)));
+    let traffic = Traffic { others: api, own_rule: true, ..Traffic::of(PAGES) };
+    for (name, hangs, gives_up) in
+        [("clients give up", true, Some(5)), ("clients wait", true, None), ("slow", false, None)]
+    {
+        let client_timeout = gives_up.map(Duration::from_secs);
+        let traffic = Traffic { client_timeout, ..traffic.clone() };
+        let run = |seed| {
+            let mut world = idle(Policy::Latency, &traffic, 20.0, seed);
+            // Of the API's requests that succeed in 60 s, and of the pages, those of the near target.
+            let near = |world: &mut World| {
+                world.done.clear();
+                world.run(60.0);
+                [1, 0].map(|rule| {
+                    let done = world.done.iter().filter(|one| one.rule == rule);
+                    let near = done.clone().filter(|one| one.target == 0).count();
+                    near as f64 / done.count() as f64
+                })
+            };
+            world.run(60.0);
+            world.targets[0].faulty_rule = Some(1);
+            world.targets[0].hanging = hangs;
+            world.targets[0].slowness = 20.0;
+            world.run(10.0);
+            let [api, pages] = near(&mut world);
+            world.targets[0].hanging = false;
+            world.targets[0].slowness = 1.0;
+            world.run(15.0);
+            [api, pages, near(&mut world)[0]]
+        };
+        let runs: Vec<[f64; 3]> = SEEDS.map(run).collect();
+        let figures = |at: usize| runs.iter().map(move |run| run[at]);
+        findings.require(&format!("{name}, API"), figures(0), 0.0..0.1);
+        findings.require(&format!("{name}, pages"), figures(1), 0.9..1.01);
+        findings.require(&format!("{name}, API afterwards"), figures(2), 0.8..1.01);
+    }
+    findings.assert_none();
+}
+
+#[test]
 fn traffic_stays_where_the_near_target_is_still_the_best() {
     let mut findings = Findings::default();
     for (name, traffic) in &mixes()[..4] {

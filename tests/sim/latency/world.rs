@@ -25,6 +25,8 @@ pub struct Target {
     pub slowness: f64,
     /// The share of the requests that `slowness` applies to.
     pub slow_share: f64,
+    /// The only rule that `slowness` and `hanging` apply to; none for all.
+    pub faulty_rule: Option<usize>,
     /// Milliseconds added to every service.
     pub added_ms: f64,
     /// Answers 500 after a tenth of a millisecond.
@@ -48,6 +50,7 @@ struct Job {
 pub struct Done {
     pub node: usize,
     pub target: usize,
+    pub rule: usize,
     pub sent: Moment,
     pub took_ms: f64,
     pub failed: bool,
@@ -83,6 +86,12 @@ pub struct World {
 
 fn ms(milliseconds: f64) -> Duration {
     Duration::from_secs_f64(milliseconds.max(0.0) / 1e3)
+}
+
+impl Target {
+    fn is_faulty_for(&self, job: &Job) -> bool {
+        self.faulty_rule.is_none_or(|rule| rule == job.request.rule)
+    }
 }
 
 impl World {
@@ -136,6 +145,7 @@ impl World {
                 servers: service.1,
                 slowness: 1.0,
                 slow_share: 1.0,
+                faulty_rule: None,
                 added_ms: 0.0,
                 failing: false,
                 hanging: false,
@@ -310,7 +320,7 @@ impl World {
         if target.failing {
             let failure = Outcome::ServerFailure { retry_after: None };
             self.at(ms(0.1) + self.one_way(job.node, job.target), Happening::Ended(job, failure));
-        } else if target.hanging {
+        } else if target.hanging && target.is_faulty_for(&job) {
             // The request is lost.
         } else if target.busy < target.servers {
             self.serve(job);
@@ -322,7 +332,8 @@ impl World {
     fn serve(&mut self, job: Job) {
         let target = &mut self.targets[job.target];
         target.busy += 1;
-        let slowness = if self.rng.random_bool(target.slow_share) { target.slowness } else { 1.0 };
+        let is_slow = self.rng.random_bool(target.slow_share) && target.is_faulty_for(&job);
+        let slowness = if is_slow { target.slowness } else { 1.0 };
         let took = job.request.service_ms * slowness + target.added_ms;
         self.at(ms(took), Happening::Served(job));
     }
@@ -345,7 +356,14 @@ impl World {
         let took_ms = self.now.since(sent).as_secs_f64() * 1e3;
         // A peak counts at once, and is forgotten slowly.
         *mean = if took_ms > *mean { took_ms } else { *mean + 0.1 * (took_ms - *mean) };
-        self.done.push(Done { node, target, sent, took_ms, failed: outcome != Outcome::Success });
+        self.done.push(Done {
+            node,
+            target,
+            rule: request.rule,
+            sent,
+            took_ms,
+            failed: outcome != Outcome::Success,
+        });
     }
 
     fn connect_time(&self, node: usize, target: usize) -> Duration {
