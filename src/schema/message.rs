@@ -61,7 +61,10 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
             }
             (kind, content) => {
                 let value = single(kind, content)?;
-                if !field.repeated {
+                if !field.repeated && !field.optional && is_default(&value) {
+                    // To protobuf this is a field that was left out, and the last value counts.
+                    given.remove(&field.position);
+                } else if !field.repeated {
                     given.insert(field.position, (field, Value::One(value)));
                 } else if let Value::List(items) =
                     &mut held.or_insert_with(|| (field, Value::List(Vec::new()))).1
@@ -182,6 +185,15 @@ fn single(kind: &Kind, content: Content<'_>) -> Result<Tree, Malformed> {
         (Kind::Flag, Content::Number(flag)) => Ok(Tree::Flag(flag != 0)),
         (Kind::Message(inner), Content::Bytes(bytes)) => decode(MESSAGES.at(*inner), bytes),
         _ => Err(Malformed("a field has another type")),
+    }
+}
+
+fn is_default(value: &Tree) -> bool {
+    match value {
+        Tree::Text(text) => text.is_empty(),
+        Tree::Number(number) => number.as_u64() == Some(0),
+        Tree::Flag(flag) => !flag,
+        _ => false,
     }
 }
 
