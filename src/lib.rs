@@ -10,6 +10,8 @@
 //!  import/                     rules from configurations of other proxies
 //!  node/      orchestrator/    tasks, sockets, disk
 //!  proxy/     control_port/    the traffic path; what control ports share
+//!  identity/                   the cluster's own CA, its certificates and tokens
+//!  tls/                        certificates, PEM and TLS configurations
 //!  storage/                    what the stores of nodes and orchestrators share
 //!  wire/                       bytes <-> model: protobuf, JSON
 //!  filters/                    what rules change about requests: a file each
@@ -35,6 +37,7 @@ pub mod proxy;
 mod control_port;
 mod identity;
 mod storage;
+mod tls;
 
 pub mod node;
 pub mod orchestrator;

@@ -16,7 +16,7 @@ use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 use crate::schema::quantity::parse_duration;
-use crate::wire::rule_document::{ParsedRule, rule_data_to_json};
+use crate::wire::rules::document::{ParsedRule, rule_data_to_json};
 
 /// `tradewind validate PATH…`.
 pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {

@@ -15,8 +15,8 @@ use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
-use crate::wire::rule_document::{ParsedRule, rule_data_from_json, rule_data_to_json};
-use crate::wire::yaml::to_yaml;
+use crate::wire::rules::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
+use crate::wire::rules::yaml::to_yaml;
 
 /// Which rules are deleted because no file has them.
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::{ago, propagation_text};
-use crate::wire::yaml::to_yaml;
+use crate::wire::rules::yaml::to_yaml;
 
 /// `tradewind status`.
 pub(crate) async fn status(client: &ClientArguments) -> Result<(), Failure> {

@@ -11,8 +11,8 @@ use crate::console::client::{Changed, Client, RuleChange, Stored, Write};
 use crate::console::failure::Failure;
 use crate::console::output;
 use crate::model::ids::RuleId;
-use crate::wire::rollout_proto::rollout_json;
-use crate::wire::rule_document::rule_data_to_json;
+use crate::wire::rules::document::rule_data_to_json;
+use crate::wire::rules::rollout_proto::rollout_json;
 
 /// `tradewind rule history RULE`.
 pub(super) async fn show(id: &str, client: &FleetArguments) -> Result<(), Failure> {

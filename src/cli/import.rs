@@ -14,8 +14,8 @@ use crate::console::output::{self, Format};
 use crate::import::documents::Documents;
 use crate::import::translation::Import;
 use crate::wire::file_text;
-use crate::wire::other_proxies::OtherProxy;
-use crate::wire::rule_lines::problems_of_file;
+use crate::wire::rules::lines::problems_of_file;
+use crate::wire::rules::other_proxies::OtherProxy;
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {

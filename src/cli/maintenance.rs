@@ -16,7 +16,9 @@ use crate::console::client::{Client, Stored, Write};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
 use crate::schema::quantity::parse_duration;
-use crate::wire::rule_document::{rule_data_from_json, rule_data_to_json, rules_from_yaml_or_json};
+use crate::wire::rules::document::{
+    rule_data_from_json, rule_data_to_json, rules_from_yaml_or_json,
+};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MaintenanceCommand {

@@ -8,7 +8,7 @@ use crate::console::client::Client;
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
 use crate::routing::shadowing::Shadowing;
-use crate::wire::rule_document::{ParsedRule, decode_rule_data};
+use crate::wire::rules::document::{ParsedRule, decode_rule_data};
 
 /// A rule that is in force: its data, and when it began to live, where that is known.
 pub(super) type Held<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);

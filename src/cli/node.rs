@@ -22,16 +22,16 @@ use crate::identity::name::Identity;
 use crate::lab::distances::Distances;
 use crate::model::ids::{NodeId, PeerAddr};
 use crate::model::key::PublicKey;
-use crate::node::hand_over::{self, HandoverSocket, TakeError};
 use crate::node::joined::Joined;
+use crate::node::lifecycle::hand_over::{self, HandoverSocket, TakeError};
 use crate::node::{Node, NodeError, NodeOptions, rules_file};
-use crate::proxy::client::sockets::all_interfaces;
-use crate::proxy::transport::certificates::Certificates;
+use crate::proxy::listener::sockets::all_interfaces;
 use crate::schema::quantity::parse_duration;
 use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::{logs, service};
+use crate::tls::store::Certificates;
 use crate::wire::file_text;
-use crate::wire::rule_schema::can_name_region;
+use crate::wire::rules::schema::can_name_region;
 
 /// `tradewind node`.
 pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {

@@ -12,7 +12,7 @@ use crate::console::runtime::{Signals, run_control, wait_for};
 use crate::console::token;
 use crate::orchestrator::keeping;
 use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::proxy::client::sockets::{Inherited, all_interfaces};
+use crate::proxy::listener::sockets::{Inherited, all_interfaces};
 use crate::telemetry::{logs, service};
 
 /// `tradewind orchestrator`.

@@ -13,10 +13,10 @@ use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::model::ids::RuleId;
 use crate::wire::file_text;
-use crate::wire::other_proxies::OtherProxy;
-use crate::wire::rule_document::{ParsedRule, rules_from_file};
-use crate::wire::rule_lines::problems_of_file;
-use crate::wire::rule_warnings::warnings;
+use crate::wire::rules::document::{ParsedRule, rules_from_file};
+use crate::wire::rules::lines::problems_of_file;
+use crate::wire::rules::other_proxies::OtherProxy;
+use crate::wire::rules::warnings::warnings;
 
 #[derive(Debug, Args)]
 pub(crate) struct RulePaths {

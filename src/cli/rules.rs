@@ -22,8 +22,8 @@ use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
 use crate::model::rollout::Rollout;
 use crate::routing::table::{Route, Table};
-use crate::wire::rule_document::{decode_rule_data, rule_data_to_json, rule_to_yaml};
-use crate::wire::yaml::to_yaml;
+use crate::wire::rules::document::{decode_rule_data, rule_data_to_json, rule_to_yaml};
+use crate::wire::rules::yaml::to_yaml;
 
 /// `tradewind rule …`.
 pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {

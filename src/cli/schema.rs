@@ -2,7 +2,7 @@
 
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
-use crate::wire::rule_json_schema::json_schema;
+use crate::wire::rules::json_schema::json_schema;
 
 /// Prints the schema to standard output.
 pub(super) fn print() -> Result<(), Failure> {

@@ -12,8 +12,8 @@ use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
 use crate::model::rule::{Action, Filter, HostPattern, RULE_FORMAT, Rule};
 use crate::routing::table::{Route, Table};
-use crate::wire::combined_settings::{Level, combined, settings_json};
-use crate::wire::rule_document::{ParsedRule, decode_rule_data, rule_data_to_json};
+use crate::wire::rules::combined_settings::{Level, combined, settings_json};
+use crate::wire::rules::document::{ParsedRule, decode_rule_data, rule_data_to_json};
 
 /// `tradewind rule get RULE --effective`.
 pub(super) async fn show_effective(

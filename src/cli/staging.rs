@@ -6,7 +6,7 @@ use crate::console::client::Staging;
 use crate::console::failure::Failure;
 use crate::model::rollout::Stage;
 use crate::schema::quantity::parse_duration;
-use crate::wire::rollout_proto::read_unclear;
+use crate::wire::rules::rollout_proto::read_unclear;
 
 /// For `apply`.
 #[derive(Debug, Args)]

@@ -11,9 +11,9 @@ use super::traces::TraceArguments;
 use super::values::{entries, listener, paths};
 use crate::model::network::Network;
 use crate::node::{HttpsRedirect, NodeLimits, TrafficOptions};
-use crate::proxy::request::shedding;
-use crate::proxy::transport::certificates::Certificates;
+use crate::proxy::exchange::shedding;
 use crate::schema::quantity::{parse_duration, parse_size};
+use crate::tls::store::Certificates;
 
 #[derive(Debug, Args)]
 pub(crate) struct TrafficArguments {

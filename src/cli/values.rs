@@ -8,7 +8,7 @@ use clap::Command;
 
 use crate::console::failure::Failure;
 use crate::model::ids::RuleId;
-use crate::proxy::client::sockets::all_interfaces;
+use crate::proxy::listener::sockets::all_interfaces;
 
 /// Reads the address of a listener: `ADDRESS:PORT`, `localhost:PORT`, or `:PORT` for all
 /// interfaces.

@@ -17,7 +17,7 @@ use super::{local_data, token};
 use crate::identity::grant::Grant;
 use crate::identity::stream;
 use crate::identity::tls::ControlTls;
-use crate::node::connect::Connector;
+use crate::node::net::connect::Connector;
 
 /// The tokens that a command may use.
 #[derive(Clone, Debug)]

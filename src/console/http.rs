@@ -14,7 +14,7 @@ use super::credential::{after_refusal, connector};
 use super::failure::{Failure, root};
 use super::output;
 use crate::identity::grant::Grant;
-use crate::node::connect::Connector;
+use crate::node::net::connect::Connector;
 use crate::wire::problem_document::ProblemDocument;
 
 /// A client of one server.

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::escape::{one_line, printable};
 use super::failure::Failure;
-use crate::wire::yaml::to_yaml;
+use crate::wire::rules::yaml::to_yaml;
 
 /// Prints a line to standard output, with control characters escaped. If the reader has closed the
 /// pipe (`… | head`), the process ends.

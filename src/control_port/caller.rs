@@ -285,8 +285,8 @@ mod tests {
         }
         let sources = [
             include_str!("page/mod.rs"),
-            include_str!("../orchestrator/http.rs"),
-            include_str!("../orchestrator/page_actions.rs"),
+            include_str!("../orchestrator/http/router.rs"),
+            include_str!("../orchestrator/http/dashboard_actions.rs"),
             include_str!("../node/peer_server/mod.rs"),
         ];
         for source in sources {

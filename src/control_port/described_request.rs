@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::model::ids::RuleId;
-use crate::proxy::request::explain::ClientAddress;
+use crate::proxy::phases::explain::ClientAddress;
 
 /// The request that a query describes:
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201&client=203.0.113.9`.

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, Response, StatusCode};
 
 use super::active_limit::ActiveLimit;
+use super::auth::Login;
 use super::coding::CompressResponse;
 use super::error_response::ReplaceError;
 use super::filter_input::FilterInput;
-use super::login::Login;
 use super::received_request::ReceivedRequest;
 use crate::model::ids::RuleId;
 use crate::model::rule::{Alternative, Filter, Redirect, Rewrite};

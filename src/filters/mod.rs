@@ -1,6 +1,6 @@
 //! The filters of rules: one file for each, with what its settings may be and what it does.
 //!
-//! A filter is a field of `Filter` in `rule.proto`, a file here and a line in `KINDS`. Requests pass
+//! A filter is a field of `Filter` in `rule.proto`, a file in `kinds/` and a line in `KINDS`. Requests pass
 //! the filters of their rule at the stages that `ActiveFilters` has, and at each stage in the order
 //! of `KINDS`, whatever the order in the rule.
 
@@ -13,23 +13,9 @@ mod filter_input;
 mod kind;
 mod received_request;
 
-mod access;
-mod basic_auth;
-mod compression;
-mod cors;
-mod errors;
-mod forward_auth;
-mod header_edits;
-mod jwt;
-mod login;
-pub(crate) mod passwords;
-mod rate_limit;
-mod redirect;
-mod request_headers;
-mod response_headers;
-mod rewrite;
+mod auth;
+pub(crate) mod kinds;
 mod template;
-mod url_templates;
 
 use crate::model::ids::RuleId;
 use crate::model::limits::ALTERNATIVES_PER_RULE;
@@ -41,17 +27,21 @@ use crate::schema::tree::Tree;
 
 pub(crate) use active::{ActiveFilters, Answer, EditHead, Stage};
 pub(crate) use active_limit::ActiveLimit;
+pub(crate) use auth::{BasicAuth, ForwardAuth, Login, TokenAuth};
 pub(crate) use coding::Coding;
 pub(crate) use error_response::{ErrorResponse, ReplaceError};
 pub(crate) use filter_input::FilterInput;
-pub(crate) use header_edits::fixed_headers;
 pub(crate) use kind::{Reading, RuleMatch};
-pub(crate) use login::{BasicAuth, ForwardAuth, Login, TokenAuth};
+pub(crate) use kinds::header_edits::fixed_headers;
+pub(crate) use kinds::redirect::read_redirect;
 pub(crate) use received_request::{ReceivedRequest, cookie};
-pub(crate) use redirect::read_redirect;
 pub(crate) use template::show as shown;
 
 use kind::Kind;
+use kinds::{
+    access, basic_auth, compression, cors, errors, forward_auth, jwt, rate_limit, redirect,
+    request_headers, response_headers, rewrite,
+};
 
 /// Every kind of filter, in the order in which requests pass them.
 const KINDS: [Kind; 12] = [

@@ -78,7 +78,7 @@ mod tests {
     use crate::identity::name::Role;
     use crate::model::ids::ClusterId;
     use crate::model::moment::WallTime;
-    use crate::wire::rule_document::rules_from_yaml_or_json;
+    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     fn refused(hosts: &[&str], rule: &str) -> bool {
         let identity = Identity {

@@ -12,7 +12,7 @@ use super::translation::Translation;
 use super::{compose, containers};
 use crate::schema::problems::{ProblemCode, Problems};
 use crate::schema::tree::Tree;
-use crate::wire::rule_text::parse_text;
+use crate::wire::rules::text::parse_text;
 
 /// What the files hold.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use super::missing::Note;
 use super::{login_services, shared_sites};
 use crate::schema::problems::Problems;
 use crate::wire::invisible::is_invisible;
-use crate::wire::rule_document::{ParsedRule, rule_to_yaml, rules_from_yaml_or_json};
+use crate::wire::rules::document::{ParsedRule, rule_to_yaml, rules_from_yaml_or_json};
 
 /// What was translated so far.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::disk::DiskError;
-use crate::proxy::client::listener::ListenError;
+use crate::proxy::listener::threads::ListenError;
 
 /// A node could not be started.
 #[derive(Debug, thiserror::Error)]

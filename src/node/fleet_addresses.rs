@@ -14,31 +14,31 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::address_policy::PeerPolicy;
-use super::names;
+use super::net::address_policy::PeerPolicy;
 use super::options::NodeOptions;
+use super::peers::names;
 use super::subscriber::writes::Orchestrators;
 use super::view::View;
 
 /// The configured addresses that need no resolver, for the first rules.
-pub(super) fn configured(options: &NodeOptions) -> BTreeSet<SocketAddr> {
+pub(crate) fn configured(options: &NodeOptions) -> BTreeSet<SocketAddr> {
     let urls = [&options.orchestrators, &options.seeds, &options.neighbours];
     let literals = urls.into_iter().flat_map(|urls| names::literals(urls));
     literals.map(|address| canonical(address.0)).collect()
 }
 
 /// What the excluded addresses come from.
-pub(super) struct FleetAddresses {
-    pub(super) orchestrators: Orchestrators,
-    pub(super) peers: Arc<PeerPolicy>,
-    pub(super) view: Arc<ArcSwap<View>>,
+pub(crate) struct FleetAddresses {
+    pub(crate) orchestrators: Orchestrators,
+    pub(crate) peers: Arc<PeerPolicy>,
+    pub(crate) view: Arc<ArcSwap<View>>,
     /// The excluded addresses, as the address policy of targets reads them.
-    pub(super) excluded: Arc<ArcSwap<BTreeSet<SocketAddr>>>,
+    pub(crate) excluded: Arc<ArcSwap<BTreeSet<SocketAddr>>>,
 }
 
 impl FleetAddresses {
     /// Keeps the set current until the node ends.
-    pub(super) async fn run(self, mut ended: watch::Receiver<bool>) {
+    pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
         let mut resolved = BTreeMap::new();
         let mut resolve_at = Instant::now();
         loop {

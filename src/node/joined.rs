@@ -15,10 +15,10 @@ use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
-use super::connect::Connector;
 use super::disk::MEMBERSHIP;
 use super::message::Message;
-use super::names;
+use super::net::connect::Connector;
+use super::peers::names;
 use super::subscriber::joining;
 use super::subscriber::writes::Orchestrators;
 use super::view::View;

@@ -72,7 +72,7 @@ impl Message {
     }
 
     /// Whether the engine may need milliseconds for it, because it contains many rules.
-    pub(super) fn is_long_work(&self) -> bool {
+    pub(crate) fn is_long_work(&self) -> bool {
         let Message::Input(input) = self else { return false };
         let rules = match &**input {
             Input::FileRead { rules, .. } => rules.len(),

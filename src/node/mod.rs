@@ -1,68 +1,47 @@
 //! The proxy process: the tasks, sockets and files around a node's engine.
 //!
-//! `start` assembles a node; `shutdown` and `hand_over` end it. `driver` owns the engine.
-//! `subscriber` and `peer_client` send requests for it, `peer_server` receives them, `disk` stores
-//! its state, `activation` applies its rules to traffic. There is no global state: tests and the
-//! demo run many nodes in one process.
+//! `lifecycle` starts and ends a node, and `driver` owns the engine. `subscriber` and `peers` send
+//! requests for it, `peer_server` receives them, `disk` stores its state, and `activation` applies
+//! its rules to traffic. There is no global state: tests and the demo run many nodes in one process.
+
+pub(crate) mod lifecycle;
 
 mod activation;
-mod address_policy;
-mod announced_address;
-mod any_address;
-mod blocking;
-pub(crate) mod connect;
-mod control_clients;
-mod demanded_names;
+mod certificates;
 mod disk;
 mod driver;
+pub(crate) mod net;
+mod peer_server;
+mod peers;
+mod reports;
+pub(crate) mod subscriber;
+pub(crate) mod traffic;
+
+mod blocking;
 mod error;
 mod fleet_addresses;
-mod fleet_certificates;
-mod fleet_page;
-mod follow;
-mod follow_report;
-pub(crate) mod hand_over;
 pub(crate) mod joined;
-mod limit_reports;
-mod limits;
-mod login_sources;
-mod memory_pressure;
 mod message;
-mod metrics;
-mod names;
 mod options;
-mod own_certificates;
-mod peer_bytes;
-mod peer_client;
-mod peer_server;
-mod priors;
-mod problems;
-mod recent_figures;
-pub(crate) mod relays;
 pub(crate) mod rules_file;
-mod shared_limits;
-mod shutdown;
-mod start;
-pub(crate) mod subscriber;
+mod view;
+
 #[cfg(test)]
 mod tests;
-mod traffic;
-mod traffic_summary;
-mod view;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 
-use crate::proxy::client::listener::ProxyHandle;
+use crate::proxy::listener::threads::ProxyHandle;
 use disk::Disk;
 pub(crate) use error::NodeError;
-pub(crate) use limits::NodeLimits;
 use message::Message;
 pub(crate) use options::{NodeOptions, PeerAuth};
 use peer_server::PeerState;
-pub(crate) use traffic::{HttpsRedirect, TrafficOptions};
+pub(crate) use traffic::limits::NodeLimits;
+pub(crate) use traffic::options::{HttpsRedirect, TrafficOptions};
 
 /// A running node.
 pub(crate) struct Node {

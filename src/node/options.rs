@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use super::connect::ControlDistance;
 use super::error::NodeError;
 use super::joined::Joined;
-use super::names;
-use super::relays::NamedRelay;
-use super::traffic::{NEEDS_CERTIFICATE, TrafficOptions};
+use super::net::connect::ControlDistance;
+use super::peers::names;
+use super::traffic::options::{NEEDS_CERTIFICATE, TrafficOptions};
+use super::traffic::relays::NamedRelay;
 use super::view::View;
 use crate::control_port::access::Access;
 use crate::control_port::own_address::OwnAddress;
@@ -28,7 +28,7 @@ use crate::proxy::upstream::dial::Distance;
 use crate::proxy::upstream::resolve::LocalTargets;
 use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::clock::Clock;
-use crate::wire::orchestrator_url;
+use crate::wire::stream::orchestrator_url;
 
 /// Options of a node.
 #[derive(Clone)]
@@ -128,7 +128,7 @@ impl NodeOptions {
 
     /// The URLs of the configured orchestrators as orchestrators name each other, so that none counts
     /// twice. A node with a certificate uses TLS, whatever the scheme.
-    pub(super) fn orchestrator_urls(&self) -> Vec<String> {
+    pub(crate) fn orchestrator_urls(&self) -> Vec<String> {
         let canonical = |url: &String| {
             let url = url.replacen("https://", "http://", 1);
             orchestrator_url::canonical(&url).unwrap_or(url)
@@ -149,19 +149,19 @@ impl NodeOptions {
     }
 
     /// The addresses of the peer port, which is bound there.
-    pub(super) fn own_address(&self, bound: SocketAddr, only_v6: bool) -> OwnAddress {
+    pub(crate) fn own_address(&self, bound: SocketAddr, only_v6: bool) -> OwnAddress {
         OwnAddress::new(self.peer_advertise.map(|configured| configured.0), bound, only_v6)
     }
 
     /// The access rules of the peer port.
-    pub(super) fn access(&self, view: &Arc<ArcSwap<View>>, clock: Clock) -> Access {
+    pub(crate) fn access(&self, view: &Arc<ArcSwap<View>>, clock: Clock) -> Access {
         let token = self.port_token(view, clock);
         Access::new(token, self.peer_listen.ip(), vec![self.id.to_string()])
             .for_peers(self.peer_auth, self.peer_advertise)
     }
 
     /// What a port requires of others.
-    pub(super) fn port_token(&self, view: &Arc<ArcSwap<View>>, clock: Clock) -> Token {
+    pub(crate) fn port_token(&self, view: &Arc<ArcSwap<View>>, clock: Clock) -> Token {
         let token = Token::new(self.token.as_deref());
         let Some(joined) = self.joined.clone() else { return token };
         token.with_cluster(State { joined, view: view.clone(), clock })

@@ -22,7 +22,7 @@ use crate::engine::port::Input;
 use crate::model::ids::RuleId;
 use crate::telemetry::clock::Clock;
 use crate::wire::file_text;
-use crate::wire::rule_document::{accepted_rules_from_file, rules_from_file};
+use crate::wire::rules::document::{accepted_rules_from_file, rules_from_file};
 
 /// Parses the text of a rules file; returns the rules by id, or all problems.
 ///

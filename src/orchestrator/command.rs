@@ -14,7 +14,7 @@ use crate::model::ids::{NodeId, RuleId};
 use crate::model::overrides::Override;
 
 /// What the driver is asked for.
-pub(super) enum Command {
+pub(crate) enum Command {
     /// A write.
     Write(Write, oneshot::Sender<Result<Answer, DriverError>>),
     /// Overrides from a node; no answer behind a fence.
@@ -45,7 +45,7 @@ pub(super) enum Command {
 }
 
 /// What a command is answered once its group is stored.
-pub(super) enum Reply {
+pub(crate) enum Reply {
     /// Nobody waits, or not for a word.
     Done,
     Write(Result<Answer, DriverError>),
@@ -56,26 +56,26 @@ pub(super) enum Reply {
 }
 
 /// What a recovery led to, or why nothing was touched.
-pub(super) type Recovery = Result<Outcome, RecoverError>;
+pub(crate) type Recovery = Result<Outcome, RecoverError>;
 
 /// How a recovery is asked for.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Request {
-    pub(super) consent: Consent,
+pub(crate) struct Request {
+    pub(crate) consent: Consent,
     /// Only say what would become of it.
-    pub(super) dry_run: bool,
+    pub(crate) dry_run: bool,
 }
 
 /// What a recovery led to.
-pub(super) struct Outcome {
-    pub(super) recovered: Recovered,
-    pub(super) position: Position,
-    pub(super) rules: usize,
+pub(crate) struct Outcome {
+    pub(crate) recovered: Recovered,
+    pub(crate) position: Position,
+    pub(crate) rules: usize,
 }
 
 /// Why the driver did not do as asked.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(super) enum DriverError {
+pub(crate) enum DriverError {
     /// The write was refused; nothing was touched.
     #[error("{0}")]
     Write(WriteError),
@@ -98,7 +98,7 @@ pub(super) enum DriverError {
 
 impl Command {
     /// Answers whoever sent it. Who does not wait any more is not told.
-    pub(super) fn answer(self, reply: Reply) {
+    pub(crate) fn answer(self, reply: Reply) {
         match (self, reply) {
             (Command::Write(_, to), Reply::Write(answer)) => drop(to.send(answer)),
             (Command::HandIn(_, to), Reply::HandIn(settled)) => drop(to.send(settled)),
@@ -111,7 +111,7 @@ impl Command {
     }
 
     /// Says why nothing came of it. A node gets no words, and hands in again.
-    pub(super) fn fail(self, why: &DriverError) {
+    pub(crate) fn fail(self, why: &DriverError) {
         let reply = match &self {
             Command::Write(..) => Reply::Write(Err(why.clone())),
             Command::Forget(..) => Reply::Forget(Err(why.clone())),
@@ -123,7 +123,7 @@ impl Command {
     }
 
     /// Whether its caller has gone, and takes it for failed: nothing may come of it later.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(crate) fn is_abandoned(&self) -> bool {
         match self {
             Command::Write(_, to) => to.is_closed(),
             Command::Forget(_, to) => to.is_closed(),
@@ -134,7 +134,7 @@ impl Command {
     }
 
     /// Whether somebody waits to be told what becomes of it.
-    pub(super) fn has_caller(&self) -> bool {
+    pub(crate) fn has_caller(&self) -> bool {
         matches!(
             self,
             Command::Write(..) | Command::Forget(..) | Command::Discard(..) | Command::Recover(..)
@@ -142,12 +142,12 @@ impl Command {
     }
 
     /// Whether it changes rules, and so waits for everything that may know more.
-    pub(super) fn writes(&self) -> bool {
+    pub(crate) fn writes(&self) -> bool {
         matches!(self, Command::Write(..) | Command::HandIn(..))
     }
 
     /// Whether this orchestrator can do it without the others.
-    pub(super) fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         matches!(
             self,
             Command::Greeted(..) | Command::ShutDown(_) | Command::Saw(..) | Command::CatchUp(_)
@@ -157,7 +157,7 @@ impl Command {
 
 impl Reply {
     /// Whether it stands although nothing was stored.
-    pub(super) fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         match self {
             Reply::Write(answer) => answer.is_err(),
             Reply::Forget(forgetting) => !matches!(forgetting, Ok(Forgetting::Done)),

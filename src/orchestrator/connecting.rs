@@ -9,10 +9,10 @@ use tokio::net::TcpStream;
 use crate::control_port::line::Stream;
 
 /// As tonic takes it from a connector.
-pub(super) type Connected = io::Result<TokioIo<Box<dyn Stream>>>;
+pub(crate) type Connected = io::Result<TokioIo<Box<dyn Stream>>>;
 
 /// Connects to the host and port of a URL; gives the host without brackets, too.
-pub(super) async fn dial(uri: &Uri) -> io::Result<(String, TcpStream)> {
+pub(crate) async fn dial(uri: &Uri) -> io::Result<(String, TcpStream)> {
     let host = uri.host().ok_or(io::ErrorKind::InvalidInput)?;
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let stream = TcpStream::connect((host.as_str(), uri.port_u16().unwrap_or(80))).await?;

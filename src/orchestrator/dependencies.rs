@@ -18,7 +18,7 @@ use crate::engine::problems::Problem;
 use crate::model::moment::Moment;
 
 /// What was found.
-pub(super) struct Dependencies {
+pub(crate) struct Dependencies {
     data: PathBuf,
     /// `HOST:PORT` of each member of etcd; none without a shared store.
     members: Vec<String>,
@@ -34,25 +34,25 @@ struct State {
 }
 
 impl Dependencies {
-    pub(super) fn new(data: &Path, etcd: Option<&EtcdOptions>) -> Dependencies {
+    pub(crate) fn new(data: &Path, etcd: Option<&EtcdOptions>) -> Dependencies {
         let members = etcd.map(|etcd| etcd.members.clone()).unwrap_or_default();
         Dependencies { data: data.to_owned(), members, state: Mutex::default() }
     }
 
     /// Free bytes where the data is.
-    pub(super) fn free_bytes(&self) -> Option<u64> {
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
         self.state().room.map(|(free, _)| free)
     }
 
     /// Each member of etcd, and whether it takes connections.
-    pub(super) fn members(&self) -> Vec<(String, bool)> {
+    pub(crate) fn members(&self) -> Vec<(String, bool)> {
         let state = self.state();
         let shown = |member: &String| (member.clone(), !state.silent.contains_key(member));
         self.members.iter().map(shown).collect()
     }
 
     /// What is wrong with the disk of this orchestrator; none while there is room.
-    pub(super) fn full_disk(&self) -> Option<String> {
+    pub(crate) fn full_disk(&self) -> Option<String> {
         let (free, all) = self.state().room?;
         (free < LEAST_FREE.min(all / 10))
             .then(|| format!("its disk has only {} MiB left", free >> 20))
@@ -60,7 +60,7 @@ impl Dependencies {
 
     /// Members of etcd that do not answer while the others do: without a majority there is another
     /// problem, which names its cause.
-    pub(super) fn silent_members(&self) -> Vec<Problem> {
+    pub(crate) fn silent_members(&self) -> Vec<Problem> {
         let problem = |(member, since): (&String, &Moment)| {
             let text = format!("the member {member} of etcd does not answer");
             let next = "start it again, or replace it before another one fails: docs/OPERATIONS.md, \
@@ -100,7 +100,7 @@ impl Dependencies {
 }
 
 /// Looks until the orchestrator ends.
-pub(super) async fn watch(shared: Arc<Shared>) {
+pub(crate) async fn watch(shared: Arc<Shared>) {
     loop {
         shared.dependencies.look(shared.clock.now()).await;
         tokio::select! {

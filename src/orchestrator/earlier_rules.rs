@@ -1,7 +1,7 @@
 //! What rules said after an earlier revision, from their histories: for `tradewind rollback`.
 
 use super::shared::Shared;
-use super::store_error::StoreError;
+use super::store::error::StoreError;
 use crate::engine::filed::{Filed, FiledKind};
 use crate::model::ids::Revision;
 use crate::model::limits;
@@ -9,24 +9,24 @@ use crate::model::marks::is_mark;
 use crate::model::record::Record;
 
 /// Which rules, and when.
-pub(super) struct Since {
-    pub(super) revision: Revision,
-    pub(super) prefix: String,
+pub(crate) struct Since {
+    pub(crate) revision: Revision,
+    pub(crate) prefix: String,
     /// Only those that the very next commit changed.
-    pub(super) next_only: bool,
+    pub(crate) next_only: bool,
     /// Only ids after this one.
-    pub(super) after: String,
+    pub(crate) after: String,
 }
 
 /// A rule that has changed since.
-pub(super) struct ChangedSince {
-    pub(super) current: Record,
-    pub(super) earlier: Earlier,
+pub(crate) struct ChangedSince {
+    pub(crate) current: Record,
+    pub(crate) earlier: Earlier,
 }
 
 /// What was in force.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Earlier {
+pub(crate) enum Earlier {
     Rule(Record),
     NoRule,
     /// The history does not reach back so far.
@@ -35,7 +35,7 @@ pub(super) enum Earlier {
 
 /// Rules that have changed since, by id: at most `most`, of about so many bytes. Also gives the id from
 /// which the next page goes on.
-pub(super) fn changed_since(
+pub(crate) fn changed_since(
     shared: &Shared,
     since: &Since,
     (most, most_bytes): (usize, usize),

@@ -12,23 +12,23 @@ use crate::model::ledger::Ledger;
 use crate::model::limits;
 use crate::model::record::Body;
 use crate::routing::regex_sizes::{self, RegexSizes};
-use crate::wire::rollout_proto::decode;
-use crate::wire::rule_document::{decode_rule_data, has_expressions};
+use crate::wire::rules::document::{decode_rule_data, has_expressions};
+use crate::wire::rules::rollout_proto::decode;
 
 /// The memory that the path expressions of all rules take.
 #[derive(Clone)]
-pub(super) struct Expressions(RegexSizes);
+pub(crate) struct Expressions(RegexSizes);
 
 /// Why a rule does not fit.
 #[derive(Clone, Debug)]
-pub(super) struct TooLarge {
-    pub(super) rule: RuleId,
-    pub(super) reason: String,
+pub(crate) struct TooLarge {
+    pub(crate) rule: RuleId,
+    pub(crate) reason: String,
 }
 
 impl Expressions {
     /// Of the rules in a ledger.
-    pub(super) fn of(ledger: &Ledger) -> Expressions {
+    pub(crate) fn of(ledger: &Ledger) -> Expressions {
         let mut sizes = RegexSizes::new(limits::REGEX_LEDGER_BYTES);
         for record in ledger.records() {
             sizes.set(&record.id, bytes_of(&record.body));
@@ -37,7 +37,7 @@ impl Expressions {
     }
 
     /// The same with these changes, if they fit one after another.
-    pub(super) fn after(&self, intents: &[Intent]) -> Result<Expressions, TooLarge> {
+    pub(crate) fn after(&self, intents: &[Intent]) -> Result<Expressions, TooLarge> {
         let mut next = self.clone();
         for Intent { id, body, .. } in intents {
             let bytes = bytes_of(body);
@@ -50,7 +50,7 @@ impl Expressions {
     }
 
     /// Takes in what a rule says now.
-    pub(super) fn set(&mut self, id: &RuleId, body: &Body) {
+    pub(crate) fn set(&mut self, id: &RuleId, body: &Body) {
         self.0.set(id, bytes_of(body));
     }
 }

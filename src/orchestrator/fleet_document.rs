@@ -9,8 +9,8 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::problems::problems_with;
-use super::recent_changes::RecentChange;
 use super::shared::Shared;
+use super::store::recent_changes::RecentChange;
 use crate::engine::fleet_traffic::FleetTraffic;
 use crate::engine::followers::{Follower, Followers};
 use crate::engine::node_state::{Observation, node_state};
@@ -21,11 +21,11 @@ use crate::model::marks::is_mark;
 use crate::model::moment::Moment;
 use crate::model::record::Record;
 use crate::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
-use crate::wire::rule_document::decode_rule_data;
+use crate::wire::rules::document::decode_rule_data;
 
 /// The last document, and what the next one is made with.
 #[derive(Default)]
-pub(super) struct FleetDocument {
+pub(crate) struct FleetDocument {
     /// With the time until which it serves all readers.
     last: Mutex<Option<(Moment, Bytes)>>,
     /// The rules that it lists: decoding them anew each second would cost more than the rest.
@@ -34,7 +34,7 @@ pub(super) struct FleetDocument {
 
 impl Shared {
     /// The document as JSON text.
-    pub(super) fn fleet_document(&self) -> Bytes {
+    pub(crate) fn fleet_document(&self) -> Bytes {
         let mut last = self.document.last.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.clock.now();
         match &*last {
@@ -49,7 +49,7 @@ impl Shared {
     }
 
     /// The traffic of the rules that matter now.
-    pub(super) fn overview(&self, now: Moment) -> (Overview, Rules) {
+    pub(crate) fn overview(&self, now: Moment) -> (Overview, Rules) {
         let view = self.published.load();
         let mut kept = self.document.rules.lock().unwrap_or_else(PoisonError::into_inner);
         *kept = choose_rules(&view.ledger, &self.traffic(), &kept, now);

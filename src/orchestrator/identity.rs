@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::key_file::ClusterKeys;
 use super::shared::Shared;
+use super::store::key_file::ClusterKeys;
 use crate::control_port::token::{ClusterState, Token};
 use crate::identity::authority::{Authority, SKEW, Voucher};
 use crate::identity::grant::Grant;
@@ -21,15 +21,15 @@ use crate::model::moment::{WallTime, millis};
 use crate::storage::private_file;
 
 /// What an orchestrator with an authority has.
-pub(super) struct OwnIdentity {
-    pub(super) authority: Arc<Authority>,
-    pub(super) tls: Arc<ControlTls>,
+pub(crate) struct OwnIdentity {
+    pub(crate) authority: Arc<Authority>,
+    pub(crate) tls: Arc<ControlTls>,
 }
 
 impl OwnIdentity {
     /// Opens the authority, or creates it; certifies this orchestrator; and writes the token that
     /// commands on this machine use.
-    pub(super) fn open(
+    pub(crate) fn open(
         (data, keys): (&Path, &Path),
         (advertised, listen): (&str, SocketAddr),
         of: &ClusterKeys,
@@ -112,7 +112,7 @@ impl ClusterState for State {
 }
 
 /// The credentials that count at the ports of this orchestrator.
-pub(super) fn token(
+pub(crate) fn token(
     token: Option<&str>,
     own: Option<&OwnIdentity>,
     shared: &Weak<Shared>,
@@ -126,7 +126,7 @@ pub(super) fn token(
 
 impl Shared {
     /// The cluster keys whose signatures count on credentials, the newest last.
-    pub(super) fn counting_keys(&self) -> Vec<PublicKey> {
+    pub(crate) fn counting_keys(&self) -> Vec<PublicKey> {
         let view = self.published.load();
         let is_retired = |key: &PublicKey| {
             retirement_of_key(key).is_some_and(|id| view.ledger.record(&id).is_some())
@@ -136,7 +136,7 @@ impl Shared {
     }
 
     /// Nodes, people and programs whose certificates and tokens are of a former cluster key.
-    pub(super) fn users_of_former_keys(&self) -> Vec<String> {
+    pub(crate) fn users_of_former_keys(&self) -> Vec<String> {
         let current = self.keys.key.public();
         let followers = self.followers();
         let nodes = followers
@@ -147,19 +147,19 @@ impl Shared {
     }
 
     /// What is issued now comes after every record of the ledger, and before the next one.
-    pub(super) fn issue_time(&self) -> WallTime {
+    pub(crate) fn issue_time(&self) -> WallTime {
         issue_time(&self.published.load().ledger)
     }
 }
 
 /// The same of a ledger that is not published yet.
-pub(super) fn issue_time(ledger: &Ledger) -> WallTime {
+pub(crate) fn issue_time(ledger: &Ledger) -> WallTime {
     WallTime(ledger.newest_time().0.saturating_add(1))
 }
 
 /// Renews the own certificate and the token for this machine each day, once the clock was corrected, and
 /// once the token was revoked, until the orchestrator ends.
-pub(super) async fn renew(shared: Arc<Shared>, data: PathBuf) {
+pub(crate) async fn renew(shared: Arc<Shared>, data: PathBuf) {
     let (Some(authority), Some(tls)) = (&shared.authority, &shared.tls) else { return };
     let revocation = revocation(Role::Operator, LOCAL);
     let mut issued = shared.issue_time();

@@ -10,12 +10,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::command::Request;
-use super::key_file::{ClusterKeys, KeyFile, new_key};
 pub use super::opening::{move_from_etcd, move_to_etcd};
 use super::recover::{self, Failure};
 use super::server::{Orchestrator, OrchestratorError, OrchestratorOptions};
+use super::store::error::StoreError;
+use super::store::key_file::{ClusterKeys, KeyFile, new_key};
 use super::store::{STORE, Store};
-use super::store_error::StoreError;
 use crate::engine::recovery::{Consent, RecoverError};
 use crate::identity::authority::{Voucher, begin_renewal, finish_renewal};
 use crate::model::head::Position;

@@ -10,17 +10,17 @@ use crate::telemetry::histogram::{self, Count, FROM_A_MILLISECOND, Histogram};
 use crate::telemetry::metric_text::{own_expiry, samples, value};
 
 /// What is counted; the driver alone writes the counters.
-pub(super) struct Metrics {
+pub(crate) struct Metrics {
     propagation: Mutex<Histogram<14>>,
-    pub(super) commits: Count,
-    pub(super) frame_bytes: Count,
-    pub(super) refused_writes: Count,
-    pub(super) adopted: Count,
-    pub(super) conflicts: Count,
+    pub(crate) commits: Count,
+    pub(crate) frame_bytes: Count,
+    pub(crate) refused_writes: Count,
+    pub(crate) adopted: Count,
+    pub(crate) conflicts: Count,
 }
 
 impl Metrics {
-    pub(super) fn new() -> Metrics {
+    pub(crate) fn new() -> Metrics {
         Metrics {
             propagation: Mutex::new(Histogram::new(&FROM_A_MILLISECOND)),
             commits: Count::default(),
@@ -32,13 +32,13 @@ impl Metrics {
     }
 
     /// A node reported a commit this long after it was made.
-    pub(super) fn observe_propagation(&self, took: Duration) {
+    pub(crate) fn observe_propagation(&self, took: Duration) {
         self.propagation.lock().unwrap_or_else(PoisonError::into_inner).observe(took);
     }
 }
 
 /// All of them as text.
-pub(super) fn text(shared: &Shared) -> String {
+pub(crate) fn text(shared: &Shared) -> String {
     let (mut text, metrics, view) = (String::new(), &shared.metrics, shared.published.load());
     let is_fenced = u8::from(view.fence.is_some() || shared.trouble().is_some());
     let (states, followers) = {

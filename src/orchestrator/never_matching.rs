@@ -15,14 +15,14 @@ use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
 use crate::model::record::Record;
 use crate::routing::shadowing::Shadowing;
-use crate::wire::rule_document::decode_rule_data;
+use crate::wire::rules::document::decode_rule_data;
 
 /// Rules that can never match, each with the one that takes its requests.
-pub(super) type Pairs = Vec<(RuleId, RuleId)>;
+pub(crate) type Pairs = Vec<(RuleId, RuleId)>;
 
 /// What the rules of the ledger ask for.
 #[derive(Default)]
-pub(super) struct NeverMatching {
+pub(crate) struct NeverMatching {
     state: Mutex<State>,
     found: ArcSwap<Pairs>,
 }
@@ -35,12 +35,12 @@ struct State {
 
 impl NeverMatching {
     /// What was found last.
-    pub(super) fn found(&self) -> Arc<Pairs> {
+    pub(crate) fn found(&self) -> Arc<Pairs> {
         self.found.load_full()
     }
 
     /// What was found, as problems.
-    pub(super) fn problems(&self) -> Vec<Problem> {
+    pub(crate) fn problems(&self) -> Vec<Problem> {
         let problem = |(rule, by): &(RuleId, RuleId)| {
             let text = format!("rule {rule} never matches: rule {by} takes all its requests");
             let next =
@@ -52,7 +52,7 @@ impl NeverMatching {
     }
 
     /// Takes in what has changed, and gives what is found now; may take a second.
-    pub(super) fn update(&self, ledger: &Ledger) -> Arc<Pairs> {
+    pub(crate) fn update(&self, ledger: &Ledger) -> Arc<Pairs> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let position = ledger.position();
         // A reader may come with an older view than the last one.
@@ -84,7 +84,7 @@ impl State {
 }
 
 /// Follows the ledger until the orchestrator ends.
-pub(super) async fn follow(shared: Arc<Shared>) {
+pub(crate) async fn follow(shared: Arc<Shared>) {
     let mut changed = shared.published.subscribe();
     loop {
         if update(&shared).await.is_none() {
@@ -98,7 +98,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
 }
 
 /// Brings what is known up to date, on a thread that may take its time.
-pub(super) async fn update(shared: &Arc<Shared>) -> Option<Arc<Pairs>> {
+pub(crate) async fn update(shared: &Arc<Shared>) -> Option<Arc<Pairs>> {
     let shared = shared.clone();
     let updating = tokio::task::spawn_blocking(move || {
         let view = shared.published.load();

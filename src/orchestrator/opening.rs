@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 
 use super::etcd::address::EtcdOptions;
 use super::etcd::log::{LogError, Place, SharedLog};
-use super::recent_changes::RecentChanges;
+use super::store::error::StoreError;
+use super::store::recent_changes::RecentChanges;
 use super::store::{Opened, STORE, Store};
-use super::store_error::StoreError;
 use crate::engine::fence::Fence;
 use crate::model::moment::WallTime;
 
 /// Where an orchestrator keeps its data.
 #[derive(Clone, Debug)]
-pub(super) struct Places {
+pub(crate) struct Places {
     /// The directory of the store.
-    pub(super) data: PathBuf,
+    pub(crate) data: PathBuf,
     /// The directory of the keys.
-    pub(super) keys: PathBuf,
+    pub(crate) keys: PathBuf,
     /// The log that it shares with others.
-    pub(super) shared: Option<EtcdOptions>,
+    pub(crate) shared: Option<EtcdOptions>,
 }
 
 impl Places {
@@ -33,15 +33,15 @@ impl Places {
 }
 
 /// An opened store.
-pub(super) struct Start {
-    pub(super) opened: Opened,
-    pub(super) changes: RecentChanges,
+pub(crate) struct Start {
+    pub(crate) opened: Opened,
+    pub(crate) changes: RecentChanges,
     /// The shared log, and how far the copy goes.
-    pub(super) log: Option<(Arc<SharedLog>, Place)>,
+    pub(crate) log: Option<(Arc<SharedLog>, Place)>,
 }
 
 /// Opens the store, and reads the changes of the last hour.
-pub(super) async fn open(places: Places, now: WallTime) -> Result<Start, StoreError> {
+pub(crate) async fn open(places: Places, now: WallTime) -> Result<Start, StoreError> {
     let Some(options) = places.shared.clone() else {
         let opened = blocking(move || open_single(&places)).await?;
         return complete(opened, None, now).await;

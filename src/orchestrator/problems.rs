@@ -20,14 +20,14 @@ use crate::model::ids::NodeId;
 use crate::model::moment::Moment;
 
 /// Everything that needs attention now, the worst first; at most `PROBLEMS`.
-pub(super) fn problems(shared: &Shared) -> Vec<Problem> {
+pub(crate) fn problems(shared: &Shared) -> Vec<Problem> {
     let now = shared.clock.now();
     let (overview, rules) = shared.overview(now);
     problems_with(shared, &overview, &rules, now)
 }
 
 /// The same with an overview that was made already.
-pub(super) fn problems_with(
+pub(crate) fn problems_with(
     shared: &Shared,
     overview: &Overview,
     rules: &Rules,
@@ -111,7 +111,7 @@ fn fenced(fence: &Fence) -> Problem {
 
 impl Shared {
     /// What is wrong with the machine of this orchestrator, for the others.
-    pub(super) fn own_trouble(&self) -> Option<String> {
+    pub(crate) fn own_trouble(&self) -> Option<String> {
         let failed = match &self.published.load().fence {
             Some(fence @ Fence::StoreFailed(_)) => Some(fence.to_string()),
             _ => None,

@@ -21,17 +21,17 @@ use crate::model::exchange::PullFrame;
 use crate::model::ids::NodeId;
 use crate::model::limits;
 use crate::model::moment::Moment;
-use crate::wire::pull::PullDecoder;
+use crate::wire::peer::pull::PullDecoder;
 
 /// A recovery that worked.
-pub(super) struct Done {
-    pub(super) outcome: Outcome,
+pub(crate) struct Done {
+    pub(crate) outcome: Outcome,
     /// Which nodes did not help, and why.
-    pub(super) failures: Vec<(String, String)>,
+    pub(crate) failures: Vec<(String, String)>,
 }
 
 /// Why nothing was recovered. Nothing was touched.
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// The engine refused.
     Recover(RecoverError),
     /// The driver did not answer.
@@ -62,7 +62,7 @@ enum PullError {
 }
 
 /// Merges the ledgers that followers and these nodes have, and takes writes again.
-pub(super) async fn recover(
+pub(crate) async fn recover(
     shared: &Shared,
     from: &[String],
     token: Option<&str>,

@@ -16,39 +16,39 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::acme_settings::AcmeSettings;
-use super::certificate_records::{CertificateRecords, OlderNodes};
 use super::certificates::keeper;
 use super::command::Command;
-use super::deciding::State;
+use super::commit::deciding::State;
+use super::commit::driver::Driver;
+use super::commit::log_tasks;
+use super::commit::log_writer::Sharing;
 use super::dependencies::{self, Dependencies};
-use super::driver::Driver;
 use super::etcd::address::EtcdOptions;
-use super::fetches::Fetches;
+use super::fleet::fetches::Fetches;
+use super::fleet::orders::Orders;
+use super::fleet::others::Others;
+use super::fleet::refusals::Refusals;
+use super::fleet::relays;
+use super::fleet::shared_limits;
 use super::fleet_document::FleetDocument;
-use super::http;
+use super::http::router;
 use super::identity::{self, OwnIdentity};
-use super::log_tasks;
-use super::maintenance::Maintenance;
+use super::indexes::certificate_records::{CertificateRecords, OlderNodes};
+use super::indexes::maintenance::Maintenance;
+use super::indexes::rollout_settings::RolloutSetting;
+use super::indexes::staged_rules::Rollouts;
 use super::metrics::Metrics;
 use super::never_matching::{self, NeverMatching};
-use super::node_table::StoredNodes;
 use super::opening::{self, Places, Start};
-use super::orders::Orders;
-use super::others::Others;
-use super::recent_changes::RecentChanges;
-use super::refusals::Refusals;
-use super::relays;
-use super::rollout_settings::RolloutSetting;
 use super::rollouts;
 use super::service::colleague::listen_to_all;
 use super::service::grpc_connection::BOUNDS;
 use super::service::port::serve_grpc;
 use super::shared::Shared;
-use super::shared_limits;
-use super::sharing::Sharing;
-use super::staged_rules::Rollouts;
+use super::store::error::StoreError;
+use super::store::node_table::StoredNodes;
+use super::store::recent_changes::RecentChanges;
 use super::store::{Held, Opened};
-use super::store_error::StoreError;
 use super::view::{Published, View};
 use crate::control_port::access::Access;
 use crate::control_port::background;
@@ -59,7 +59,7 @@ use crate::engine::relays::announced;
 use crate::model::head::SignedHead;
 use crate::model::ids::ClusterId;
 use crate::model::key::PublicKey;
-use crate::proxy::client::sockets::Inherited;
+use crate::proxy::listener::sockets::Inherited;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::tracer::{TraceOptions, Tracer};
 
@@ -149,7 +149,7 @@ impl OrchestratorOptions {
     }
 
     /// Where its data is.
-    pub(super) fn places(&self) -> Places {
+    pub(crate) fn places(&self) -> Places {
         Places {
             data: self.data.clone(),
             keys: self.keys.clone().unwrap_or_else(|| self.data.clone()),
@@ -257,7 +257,7 @@ impl Orchestrator {
     }
 
     /// The state that its tasks share.
-    pub(super) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &Shared {
         &self.shared
     }
 
@@ -450,7 +450,7 @@ async fn beat(shared: Arc<Shared>) {
 
 async fn serve_http(shared: Arc<Shared>, access: Access, listener: TcpListener) {
     let (stopping, tls) = (shared.stopping.clone(), shared.tls.clone());
-    let router = http::router(shared, access);
+    let router = router::router(shared, access);
     let (end, ended) = watch::channel(false);
     let mut serving = std::pin::pin!(connections::serve(listener, router, BOUNDS, tls, ended));
     tokio::select! {

@@ -10,23 +10,23 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::acme_settings::AcmeSettings;
-use super::certificate_records::{CertificateRecords, HeldCertificates, OlderNodes};
 use super::command::{Command, DriverError};
 use super::dependencies::Dependencies;
-use super::fetches::Fetches;
+use super::fleet::fetches::Fetches;
+use super::fleet::orders::Orders;
+use super::fleet::others::Others;
+use super::fleet::refusals::Refusals;
+use super::fleet::relays::FleetRelays;
+use super::fleet::shared_limits::SharedLimits;
 use super::fleet_document::FleetDocument;
-use super::key_file::ClusterKeys;
-use super::maintenance::Maintenance;
+use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, OlderNodes};
+use super::indexes::maintenance::Maintenance;
+use super::indexes::staged_rules::Rollouts;
 use super::metrics::Metrics;
 use super::never_matching::NeverMatching;
-use super::orders::Orders;
-use super::others::Others;
-use super::recent_changes::{RecentChange, RecentChanges};
-use super::refusals::Refusals;
-use super::relays::FleetRelays;
-use super::shared_limits::SharedLimits;
-use super::staged_rules::Rollouts;
 use super::store::Store;
+use super::store::key_file::ClusterKeys;
+use super::store::recent_changes::{RecentChange, RecentChanges};
 use super::view::Published;
 use crate::control_port::token::Token;
 use crate::engine::clocks::Clocks;
@@ -42,95 +42,95 @@ use crate::telemetry::clock::Clock;
 use crate::telemetry::tracer::Tracer;
 
 /// One orchestrator's shared state.
-pub(super) struct Shared {
-    pub(super) published: Published,
-    pub(super) followers: Mutex<Followers>,
-    pub(super) fetches: Fetches,
-    pub(super) refusals: Refusals,
-    pub(super) rollouts: Rollouts,
-    pub(super) changes: RecentChanges,
-    pub(super) maintenance: Maintenance,
-    pub(super) orders: Orders,
-    pub(super) never_matching: NeverMatching,
-    pub(super) metrics: Metrics,
-    pub(super) traffic: Mutex<FleetTraffic>,
-    pub(super) clocks: Mutex<Clocks>,
-    pub(super) document: FleetDocument,
-    pub(super) tracer: Option<Arc<Tracer>>,
-    pub(super) token: Token,
+pub(crate) struct Shared {
+    pub(crate) published: Published,
+    pub(crate) followers: Mutex<Followers>,
+    pub(crate) fetches: Fetches,
+    pub(crate) refusals: Refusals,
+    pub(crate) rollouts: Rollouts,
+    pub(crate) changes: RecentChanges,
+    pub(crate) maintenance: Maintenance,
+    pub(crate) orders: Orders,
+    pub(crate) never_matching: NeverMatching,
+    pub(crate) metrics: Metrics,
+    pub(crate) traffic: Mutex<FleetTraffic>,
+    pub(crate) clocks: Mutex<Clocks>,
+    pub(crate) document: FleetDocument,
+    pub(crate) tracer: Option<Arc<Tracer>>,
+    pub(crate) token: Token,
     /// Of a cluster with an authority.
-    pub(super) tls: Option<Arc<ControlTls>>,
-    pub(super) authority: Option<Arc<Authority>>,
+    pub(crate) tls: Option<Arc<ControlTls>>,
+    pub(crate) authority: Option<Arc<Authority>>,
     /// Where other machines reach the gRPC port, `HOST:PORT`.
-    pub(super) advertised: Option<String>,
-    pub(super) grpc_addr: SocketAddr,
-    pub(super) store: Arc<Store>,
-    pub(super) keys: ClusterKeys,
-    pub(super) cluster: ClusterId,
-    pub(super) trust: Trust,
-    pub(super) name: String,
-    pub(super) commands: mpsc::Sender<Command>,
-    pub(super) clock: Clock,
-    pub(super) beacon_interval: Duration,
+    pub(crate) advertised: Option<String>,
+    pub(crate) grpc_addr: SocketAddr,
+    pub(crate) store: Arc<Store>,
+    pub(crate) keys: ClusterKeys,
+    pub(crate) cluster: ClusterId,
+    pub(crate) trust: Trust,
+    pub(crate) name: String,
+    pub(crate) commands: mpsc::Sender<Command>,
+    pub(crate) clock: Clock,
+    pub(crate) beacon_interval: Duration,
     /// Bounds the streams of changes for people and programs.
-    pub(super) watchers: Arc<Semaphore>,
-    pub(super) stopping: CancellationToken,
-    pub(super) others: Others,
-    pub(super) colleagues: Mutex<Colleagues>,
-    pub(super) dependencies: Dependencies,
+    pub(crate) watchers: Arc<Semaphore>,
+    pub(crate) stopping: CancellationToken,
+    pub(crate) others: Others,
+    pub(crate) colleagues: Mutex<Colleagues>,
+    pub(crate) dependencies: Dependencies,
     /// Where this orchestrator orders certificates; none if it does not.
-    pub(super) acme: Option<AcmeSettings>,
-    pub(super) certificate_records: CertificateRecords,
-    pub(super) older_nodes: OlderNodes,
-    pub(super) shared_limits: Arc<SharedLimits>,
-    pub(super) relays: Arc<FleetRelays>,
+    pub(crate) acme: Option<AcmeSettings>,
+    pub(crate) certificate_records: CertificateRecords,
+    pub(crate) older_nodes: OlderNodes,
+    pub(crate) shared_limits: Arc<SharedLimits>,
+    pub(crate) relays: Arc<FleetRelays>,
     /// Why the store takes no writes now, although nothing is wrong with the rules.
-    pub(super) trouble: Mutex<Option<String>>,
+    pub(crate) trouble: Mutex<Option<String>>,
 }
 
 impl Shared {
-    pub(super) fn followers(&self) -> MutexGuard<'_, Followers> {
+    pub(crate) fn followers(&self) -> MutexGuard<'_, Followers> {
         self.followers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Why the store takes no writes now, if so.
-    pub(super) fn trouble(&self) -> Option<String> {
+    pub(crate) fn trouble(&self) -> Option<String> {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(super) fn set_trouble(&self, trouble: Option<String>) {
+    pub(crate) fn set_trouble(&self, trouble: Option<String>) {
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
     }
 
     /// The commits of the last hour, newest first.
-    pub(super) fn recent_changes(&self) -> Vec<Arc<RecentChange>> {
+    pub(crate) fn recent_changes(&self) -> Vec<Arc<RecentChange>> {
         self.changes.list(self.clock.wall())
     }
 
     /// Each host in maintenance, `*` for all, and since when.
-    pub(super) fn hosts_in_maintenance(&self) -> Vec<(String, WallTime)> {
+    pub(crate) fn hosts_in_maintenance(&self) -> Vec<(String, WallTime)> {
         self.maintenance.hosts(&self.published.load().ledger)
     }
 
     /// The fleet's certificates, as the newest commit has them.
-    pub(super) fn certificates(&self) -> HeldCertificates {
+    pub(crate) fn certificates(&self) -> HeldCertificates {
         self.certificate_records.of(&self.published.load().ledger)
     }
 
-    pub(super) fn colleagues(&self) -> MutexGuard<'_, Colleagues> {
+    pub(crate) fn colleagues(&self) -> MutexGuard<'_, Colleagues> {
         self.colleagues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn clocks(&self) -> MutexGuard<'_, Clocks> {
+    pub(crate) fn clocks(&self) -> MutexGuard<'_, Clocks> {
         self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn traffic(&self) -> MutexGuard<'_, FleetTraffic> {
+    pub(crate) fn traffic(&self) -> MutexGuard<'_, FleetTraffic> {
         self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks the driver, and waits for its answer.
-    pub(super) async fn ask<T>(
+    pub(crate) async fn ask<T>(
         &self,
         command: impl FnOnce(oneshot::Sender<T>) -> Command,
     ) -> Result<T, DriverError> {

@@ -4,6 +4,14 @@
 //! Where orchestrators share a log, each has such a store with a copy of what the log says.
 //! Invariant: what is read back is what its signed head says, or it is refused loudly.
 
+pub(super) mod archive;
+mod entries;
+pub mod error;
+pub(super) mod history;
+pub(super) mod key_file;
+pub(super) mod node_table;
+pub(super) mod recent_changes;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -14,12 +22,7 @@ use redb::{
     TableDefinition, WriteTransaction,
 };
 
-use super::archive;
 use super::etcd::log::Place;
-use super::history::{self, HISTORY, read_filed};
-use super::key_file::{ClusterKeys, KeyFile};
-use super::node_table::{NodeChange, StoredNodes, read_nodes, write_nodes};
-use super::store_error::StoreError;
 use crate::engine::commits::{Commits, Filed, FiledKind};
 use crate::engine::fence::Fence;
 use crate::engine::recovery::named_ledger;
@@ -37,9 +40,13 @@ use crate::storage::format::{self, FORMAT_NAME, META, NewerFormat};
 use crate::storage::private_file;
 use crate::wire::admin_proto::{decode_remembered, encode_remembered};
 use crate::wire::ledger_proto as coding;
+use error::StoreError;
+use history::{HISTORY, read_filed};
+use key_file::{ClusterKeys, KeyFile};
+use node_table::{NodeChange, StoredNodes, read_nodes, write_nodes};
 
 /// An open store; one per directory.
-pub(super) struct Store {
+pub(crate) struct Store {
     // None once it is closed: streams may outlive their orchestrator by a moment, its lock on the
     // directory must not.
     database: Mutex<Option<Arc<Database>>>,
@@ -53,50 +60,50 @@ pub(super) struct Store {
 }
 
 /// What a store held when it was opened.
-pub(super) struct Opened {
-    pub(super) store: Store,
-    pub(super) keys: ClusterKeys,
-    pub(super) held: Held,
+pub(crate) struct Opened {
+    pub(crate) store: Store,
+    pub(crate) keys: ClusterKeys,
+    pub(crate) held: Held,
     /// The key was made just now.
-    pub(super) is_new: bool,
+    pub(crate) is_new: bool,
 }
 
 /// What a store holds.
-pub(super) struct Held {
-    pub(super) commits: Commits,
-    pub(super) nodes: StoredNodes,
+pub(crate) struct Held {
+    pub(crate) commits: Commits,
+    pub(crate) nodes: StoredNodes,
     /// No beacon had a higher tick.
-    pub(super) tick: u64,
+    pub(crate) tick: u64,
     /// The last entry of the shared log that is contained; none in the store of a single
     /// orchestrator.
-    pub(super) place: Option<Place>,
+    pub(crate) place: Option<Place>,
 }
 
 /// What goes to disk as one.
-pub(super) struct Group<'a> {
-    pub(super) before: &'a Ledger,
-    pub(super) commits: &'a Commits,
-    pub(super) filed: &'a [Filed],
-    pub(super) answers: &'a [(WriteId, Remembered)],
+pub(crate) struct Group<'a> {
+    pub(crate) before: &'a Ledger,
+    pub(crate) commits: &'a Commits,
+    pub(crate) filed: &'a [Filed],
+    pub(crate) answers: &'a [(WriteId, Remembered)],
     /// How many of the oldest answers go for them.
-    pub(super) forgotten: usize,
-    pub(super) nodes: &'a [NodeChange],
+    pub(crate) forgotten: usize,
+    pub(crate) nodes: &'a [NodeChange],
     /// Nodes that an operator removed.
-    pub(super) dismissed: &'a [NodeId],
+    pub(crate) dismissed: &'a [NodeId],
     /// Archived versions that are taken out.
-    pub(super) discarded: &'a [Filed],
-    pub(super) tick: Option<u64>,
+    pub(crate) discarded: &'a [Filed],
+    pub(crate) tick: Option<u64>,
     /// Another history was merged.
-    pub(super) merged: bool,
+    pub(crate) merged: bool,
     /// Where this leaves the shared log.
-    pub(super) place: Option<Place>,
+    pub(crate) place: Option<Place>,
     /// All histories are written anew.
-    pub(super) is_base: bool,
+    pub(crate) is_base: bool,
 }
 
 impl<'a> Group<'a> {
     /// Nothing but the way from a ledger to the next.
-    pub(super) fn between(before: &'a Ledger, commits: &'a Commits) -> Group<'a> {
+    pub(crate) fn between(before: &'a Ledger, commits: &'a Commits) -> Group<'a> {
         Group {
             before,
             commits,
@@ -116,7 +123,7 @@ impl<'a> Group<'a> {
 
 impl Store {
     /// Opens the directory, or makes it. The cluster key is in `keys`.
-    pub(super) fn open(directory: &Path, keys: &Path) -> Result<Opened, StoreError> {
+    pub(crate) fn open(directory: &Path, keys: &Path) -> Result<Opened, StoreError> {
         let key_file = KeyFile::within(keys);
         let store = Store::open_file(directory, keys)?;
         let head = store.head()?;
@@ -139,7 +146,7 @@ impl Store {
     }
 
     /// The same for a copy of a log that exists: an empty directory is no loss.
-    pub(super) fn open_copy(directory: &Path, keys: &Path) -> Result<Opened, StoreError> {
+    pub(crate) fn open_copy(directory: &Path, keys: &Path) -> Result<Opened, StoreError> {
         let key_file = KeyFile::within(keys);
         let key = key_file.settled()?;
         let key = key.ok_or_else(|| StoreError::NoSharedKey(key_file.path().to_owned()))?;
@@ -168,7 +175,7 @@ impl Store {
     }
 
     /// Opens the file again after it failed, and reads what it holds.
-    pub(super) fn reopen(&self, keys: &ClusterKeys) -> Result<Held, StoreError> {
+    pub(crate) fn reopen(&self, keys: &ClusterKeys) -> Result<Held, StoreError> {
         self.check_place(keys)?;
         let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
         // Two at once cannot be open.
@@ -181,7 +188,7 @@ impl Store {
 
     /// Checks that the file was not deleted or replaced. If it was, writes the key beside it again:
     /// with the key alone, the rules can be had from the nodes.
-    pub(super) fn check_place(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
+    pub(crate) fn check_place(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
         if identity(&self.path) == self.opened {
             return Ok(());
         }
@@ -197,7 +204,7 @@ impl Store {
     ///
     /// # Errors
     /// Whether the group is on disk is not known then.
-    pub(super) fn write(&self, group: &Group<'_>) -> Result<(), StoreError> {
+    pub(crate) fn write(&self, group: &Group<'_>) -> Result<(), StoreError> {
         self.write_all([group])
     }
 
@@ -205,7 +212,7 @@ impl Store {
     ///
     /// # Errors
     /// As `write`.
-    pub(super) fn write_all<'a, 'g: 'a>(
+    pub(crate) fn write_all<'a, 'g: 'a>(
         &self,
         groups: impl IntoIterator<Item = &'a Group<'g>>,
     ) -> Result<(), StoreError> {
@@ -216,7 +223,7 @@ impl Store {
     }
 
     /// Makes it the copy of a shared log that goes up to here, or a store of its own.
-    pub(super) fn set_place(
+    pub(crate) fn set_place(
         &self,
         commits: &Commits,
         place: Option<Place>,
@@ -230,11 +237,11 @@ impl Store {
     }
 
     /// Lets go of the directory; every later call fails.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         drop(self.database.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 
-    pub(super) fn database(&self) -> Result<Arc<Database>, StoreError> {
+    pub(crate) fn database(&self) -> Result<Arc<Database>, StoreError> {
         let database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
         database.clone().ok_or(StoreError::Closed)
     }
@@ -270,7 +277,7 @@ impl Store {
     }
 
     /// Reads the store as it is now, whatever is written meanwhile.
-    pub(super) fn reader(&self) -> Result<Reader, StoreError> {
+    pub(crate) fn reader(&self) -> Result<Reader, StoreError> {
         let transaction = self.database()?.begin_read()?;
         Ok(Reader { transaction, keys: self.keys.get().cloned() })
     }
@@ -281,13 +288,13 @@ impl Store {
 }
 
 /// Reads the tables of an opened store, once.
-pub(super) struct Reader {
-    pub(super) transaction: ReadTransaction,
+pub(crate) struct Reader {
+    pub(crate) transaction: ReadTransaction,
     keys: Option<(PublicKey, Trust)>,
 }
 
 impl Reader {
-    pub(super) fn held(&self) -> Result<Held, StoreError> {
+    pub(crate) fn held(&self) -> Result<Held, StoreError> {
         let read = self;
         let head = read.meta("head")?.ok_or_else(|| StoreError::Damaged("the head".to_owned()))?;
         let head = coding::decode_signed_head(&head).map_err(damaged("the head"))?;
@@ -327,7 +334,7 @@ impl Reader {
         Ok(value.map(|value| value.value().to_vec()))
     }
 
-    pub(super) fn answers(&self) -> Result<Vec<(WriteId, Remembered)>, StoreError> {
+    pub(crate) fn answers(&self) -> Result<Vec<(WriteId, Remembered)>, StoreError> {
         let table = self.transaction.open_table(WRITES)?;
         let answers = table.iter()?.map(|line| {
             let (_, value) = line?;
@@ -507,11 +514,11 @@ fn write_ledger(
     Ok(changed)
 }
 
-pub(super) fn damaged<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> StoreError {
+pub(crate) fn damaged<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> StoreError {
     move |error| StoreError::Damaged(format!("{what}: {error}"))
 }
 
-pub(super) const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
+pub(crate) const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
 const BRANCHES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("branches");
 const WRITES: TableDefinition<'_, u64, (&str, &[u8])> = TableDefinition::new("writes");
 const PINNED: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("pinned");
@@ -521,7 +528,7 @@ const PLACE: &str = "log";
 /// The same for the hash of its last entry.
 const PLACE_NAME: &str = "log-entry";
 /// The name of the store within its directory.
-pub(super) const STORE: &str = "store.redb";
+pub(crate) const STORE: &str = "store.redb";
 /// The newest version of this table layout. A store with a newer one is not touched.
 const FORMAT: u8 = 2;
 /// The version of a store that is no copy of a shared log: earlier releases open it, too.

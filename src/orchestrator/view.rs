@@ -18,15 +18,15 @@ use crate::model::delta::{Changes, Delta};
 use crate::model::exchange::FromOrchestrator;
 use crate::model::head::{Beacon, Position, SignedHead};
 use crate::model::ledger::Ledger;
-use crate::wire::follow_proto::{delta_frames, follow_frames};
+use crate::wire::stream::follow_proto::{delta_frames, follow_frames};
 
 /// One state of the orchestrator.
-pub(super) struct View {
-    pub(super) ledger: Ledger,
-    pub(super) fence: Option<Fence>,
-    pub(super) beacon: Option<Arc<BeaconFrame>>,
+pub(crate) struct View {
+    pub(crate) ledger: Ledger,
+    pub(crate) fence: Option<Fence>,
+    pub(crate) beacon: Option<Arc<BeaconFrame>>,
     /// Heads whose content is in the ledger.
-    pub(super) known: KnownHeads,
+    pub(crate) known: KnownHeads,
     frames: Vector<Arc<Frame>>,
     frame_bytes: usize,
     // What was put together for followers further behind, for others at the same place.
@@ -36,20 +36,20 @@ pub(super) struct View {
 }
 
 /// A delta as it goes over streams.
-pub(super) struct Frame {
-    pub(super) from: Option<Position>,
-    pub(super) to: SignedHead,
-    pub(super) parts: Vec<Bytes>,
+pub(crate) struct Frame {
+    pub(crate) from: Option<Position>,
+    pub(crate) to: SignedHead,
+    pub(crate) parts: Vec<Bytes>,
 }
 
 /// A beacon as it goes over streams.
-pub(super) struct BeaconFrame {
-    pub(super) tick: u64,
-    pub(super) bytes: Bytes,
+pub(crate) struct BeaconFrame {
+    pub(crate) tick: u64,
+    pub(crate) bytes: Bytes,
 }
 
 /// What a follower gets next.
-pub(super) enum Next {
+pub(crate) enum Next {
     /// It has everything.
     Current,
     /// These bytes.
@@ -59,13 +59,13 @@ pub(super) enum Next {
 }
 
 /// Where the newest view is, and who waits for it.
-pub(super) struct Published {
+pub(crate) struct Published {
     view: ArcSwap<View>,
     changed: watch::Sender<()>,
 }
 
 impl View {
-    pub(super) fn new(commits: &Commits) -> View {
+    pub(crate) fn new(commits: &Commits) -> View {
         View {
             ledger: commits.ledger().clone(),
             fence: commits.fence().cloned(),
@@ -79,7 +79,7 @@ impl View {
     }
 
     /// The view after this one. Gives the bytes of the frame that leads there, if any.
-    pub(super) fn advance(&self, commits: &Commits, beacon: Option<Beacon>) -> (View, usize) {
+    pub(crate) fn advance(&self, commits: &Commits, beacon: Option<Beacon>) -> (View, usize) {
         let beacon = beacon.map(|beacon| Arc::new(BeaconFrame::new(beacon)));
         let mut next = View {
             beacon: beacon.or_else(|| self.beacon.clone()),
@@ -122,7 +122,7 @@ impl View {
     }
 
     /// What a follower at `cursor` gets next.
-    pub(super) fn next(&self, cursor: Option<Position>) -> Next {
+    pub(crate) fn next(&self, cursor: Option<Position>) -> Next {
         let head = self.ledger.position();
         if cursor.is_some_and(|at| at >= head) {
             return Next::Current;
@@ -185,27 +185,27 @@ impl BeaconFrame {
 }
 
 impl Published {
-    pub(super) fn new(view: View) -> Published {
+    pub(crate) fn new(view: View) -> Published {
         Published { view: ArcSwap::from_pointee(view), changed: watch::Sender::new(()) }
     }
 
     /// The newest view.
-    pub(super) fn load(&self) -> Arc<View> {
+    pub(crate) fn load(&self) -> Arc<View> {
         self.view.load_full()
     }
 
     /// Wakes with every newer view.
-    pub(super) fn subscribe(&self) -> watch::Receiver<()> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
     /// Everybody who looks sees this from now on.
-    pub(super) fn store(&self, view: View) {
+    pub(crate) fn store(&self, view: View) {
         self.view.store(Arc::new(view));
     }
 
     /// Wakes all who wait for a newer view. With thousands of them that takes its time.
-    pub(super) fn announce(&self) {
+    pub(crate) fn announce(&self) {
         self.changed.send_replace(());
     }
 }

@@ -30,19 +30,19 @@ use crate::filters::FilterInput;
 use crate::model::moment::WallTime;
 use crate::model::network::Network;
 use crate::model::rule::Scheme;
-use crate::proxy::client::listener::{ProxyConfig, worker};
-use crate::proxy::client::sockets::Sockets;
-use crate::proxy::request::attempt::TargetAttempt;
-use crate::proxy::request::bounds::Bounds;
-use crate::proxy::request::client::{Client, Gateway};
-use crate::proxy::request::context::RequestContext;
-use crate::proxy::request::response_body::ProxyBody;
-use crate::proxy::request::routing::Decision;
-use crate::proxy::request::shedding::Shedding;
-use crate::proxy::request::upgrade::UpgradeRequest;
-use crate::proxy::request::worker::Worker;
-use crate::proxy::rules::active::ActiveRoute;
-use crate::proxy::rules::routes::{RouteChange, RoutesState};
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::bounds::Bounds;
+use crate::proxy::exchange::client::{Client, Gateway};
+use crate::proxy::exchange::context::RequestContext;
+use crate::proxy::exchange::shedding::Shedding;
+use crate::proxy::exchange::upgrade::UpgradeRequest;
+use crate::proxy::exchange::worker::Worker;
+use crate::proxy::forward::attempt::TargetAttempt;
+use crate::proxy::listener::sockets::Sockets;
+use crate::proxy::listener::threads::{ProxyConfig, worker};
+use crate::proxy::phases::route::Decision;
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::routes::table::{RouteChange, RoutesState};
 use crate::proxy::transport::body::{BodyTimeouts, Progress, RequestBody};
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::failure::Failure;
@@ -54,7 +54,7 @@ use crate::proxy::upstream::resolve::AddressPolicy;
 use crate::proxy::upstream::tls::TargetTls;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::request_metrics::RequestMetrics;
-use crate::wire::rule_document::rules_from_yaml_or_json;
+use crate::wire::rules::document::rules_from_yaml_or_json;
 
 /// Reads bytes as the stream of a request over HTTP/3; whether they hold the head of one.
 ///
@@ -97,7 +97,7 @@ impl Bench {
         let metrics = Arc::new(RequestMetrics::default());
         let mut state = RoutesState::new(metrics.clone());
         let rules = rules_from_yaml_or_json(RULES).unwrap_or_else(|problems| panic!("{problems}"));
-        let change = |parsed: crate::wire::rule_document::ParsedRule| RouteChange {
+        let change = |parsed: crate::wire::rules::document::ParsedRule| RouteChange {
             id: parsed.id,
             version: None,
             rule: Some(Arc::new(parsed.rule)),

@@ -1,14 +1,25 @@
 //! The traffic path: from a client's connection to a target's, and back.
 //!
-//! `client` owns the traffic threads and the connections of clients, `request` the way of one
-//! request, `upstream` the connections to targets. The control side hands in immutable `rules` and
-//! nothing else. `transport` is what these share.
+//! Begin with `pipeline`, which lists the phases of a request. Each module imports only those that
+//! follow it here.
 
-pub(crate) mod client;
-pub(crate) mod request;
-pub(crate) mod rules;
-pub(crate) mod transport;
+pub(crate) mod listener;
+
+mod downstream;
+
+mod pipeline;
+
+pub(crate) mod phases;
+
+mod forward;
+
+pub(crate) mod exchange;
+
+pub(crate) mod routes;
+
 pub(crate) mod upstream;
+
+pub(crate) mod transport;
 
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

@@ -262,7 +262,7 @@ fn part_of_text(text: &str) -> Result<String, Flaw> {
 mod tests {
     use super::*;
     use crate::model::limits::{REGEX_LEDGER_BYTES, REGEX_RULE_BYTES};
-    use crate::wire::rule_document::rules_from_yaml_or_json;
+    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     #[test]
     fn expressions_are_linear_and_small() {

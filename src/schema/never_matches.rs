@@ -60,8 +60,8 @@ pub(crate) fn regex(text: &str) -> Result<(), Flaw> {
 mod tests {
     use serde_json::json;
 
-    use crate::wire::rule_document::{decode_rule_data, rule_data_from_json};
-    use crate::wire::rule_document::{rule_data_to_json, rules_from_yaml_or_json};
+    use crate::wire::rules::document::{decode_rule_data, rule_data_from_json};
+    use crate::wire::rules::document::{rule_data_to_json, rules_from_yaml_or_json};
 
     #[test]
     fn what_can_never_match_is_refused_with_its_correction() {

@@ -15,7 +15,7 @@ use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::import::translation::Import;
 use crate::model::ids::RuleId;
-use crate::wire::rule_document::{ParsedRule, rules_from_yaml_or_json};
+use crate::wire::rules::document::{ParsedRule, rules_from_yaml_or_json};
 
 /// Where rules come from.
 #[derive(Clone, Debug)]

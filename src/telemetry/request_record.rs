@@ -1,6 +1,6 @@
 //! What is known of a request when it has ended: read by the access log and the metrics.
 //!
-//! Plain values. `proxy/request/recorder.rs` fills them in while the request runs.
+//! Plain values. `proxy/exchange/recorder.rs` fills them in while the request runs.
 
 use std::time::Duration;
 

@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use prost::Message;
 
 use super::error::WireError;
-use super::rule_document::{ParsedRule, next_rule_from_proto, read_id, rule_to_proto};
-use super::rule_warnings::warnings;
-use super::{field, proto, rollout_proto};
+use super::field;
+use super::proto;
+use super::rules::document::{ParsedRule, next_rule_from_proto, read_id, rule_to_proto};
+use super::rules::rollout_proto;
+use super::rules::warnings::warnings;
 use crate::engine::commits::{Answer, Filed, Intent, IntentResult, Outcome, Write};
 use crate::engine::write_memory::{Remembered, WritePrint};
 use crate::model::delta::Delta;

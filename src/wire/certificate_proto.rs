@@ -152,7 +152,7 @@ const NO_RULE: u8 = 0;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::rule_document::{decode_rule_data, maintenance_hosts, rule_to_proto};
+    use crate::wire::rules::document::{decode_rule_data, maintenance_hosts, rule_to_proto};
 
     fn samples() -> [CertificateRecord; 3] {
         let sealed =

@@ -2,7 +2,8 @@
 
 use prost::Message;
 
-use super::{follow_words, proto};
+use super::proto;
+use super::stream::follow_words;
 use crate::engine::followers::{Follower, Followers};
 use crate::engine::node_state::{Observation, SAME_NAME, node_state};
 use crate::engine::problems::Problem;

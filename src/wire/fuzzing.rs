@@ -11,13 +11,13 @@ use prost::Message;
 
 use super::delta_parts::{DeltaAssembly, delta_to_parts};
 use super::error::WireError;
-use super::peer_json::{
+use super::peer::json::{
     digest_from_json, digest_to_json, latency_info_from_json, latency_info_to_json,
     neighbour_list_from_json, neighbour_list_to_json, reply_from_json, reply_to_json,
 };
+use super::peer::pull::{PullDecoder, pull_frame_chunks};
 use super::proto;
-use super::pull::{PullDecoder, pull_frame_chunks};
-use super::rule_document::{
+use super::rules::document::{
     ParsedRule, decode_rule_data, rule_data_from_json, rule_data_to_json, rule_from_proto,
     rule_to_proto, rule_to_yaml, rules_from_yaml_or_json,
 };

@@ -15,7 +15,7 @@ use imports::{ItemPath, Modules};
 static MODULES: LazyLock<Modules> = LazyLock::new(Modules::of_this_crate);
 
 /// Each layer with all layers that it may import.
-const LAYERS: [(&str, &[&str]); 18] = [
+const LAYERS: [(&str, &[&str]); 19] = [
     ("model", &[]),
     ("engine", &["model"]),
     ("routing", &["model"]),
@@ -23,10 +23,11 @@ const LAYERS: [(&str, &[&str]); 18] = [
     ("schema", &["model", "routing"]),
     ("filters", &["model", "routing", "schema"]),
     ("wire", &["model", "engine", "routing", "schema", "filters"]),
-    ("proxy", &["model", "engine", "routing", "schema", "filters", "wire", "telemetry"]),
-    ("control_port", &["model", "wire", "proxy", "identity"]),
+    ("proxy", &["model", "engine", "routing", "schema", "filters", "wire", "telemetry", "tls"]),
+    ("control_port", &["model", "wire", "proxy", "identity", "tls"]),
+    ("tls", &["model", "wire"]),
     ("storage", &[]),
-    ("identity", &["model", "storage"]),
+    ("identity", &["model", "storage", "tls"]),
     ("node", &BELOW_NODE),
     ("orchestrator", &BELOW_NODE),
     ("console", &["model", "wire", "node", "identity", "storage"]),
@@ -36,7 +37,8 @@ const LAYERS: [(&str, &[&str]); 18] = [
     ("cli", &BELOW_CLI),
 ];
 
-const BELOW_NODE: [&str; 10] = [
+const BELOW_NODE: [&str; 11] = [
+    "tls",
     "model",
     "schema",
     "engine",
@@ -49,7 +51,8 @@ const BELOW_NODE: [&str; 10] = [
     "identity",
 ];
 
-const BELOW_LAB: [&str; 11] = [
+const BELOW_LAB: [&str; 12] = [
+    "tls",
     "identity",
     "model",
     "schema",
@@ -63,7 +66,8 @@ const BELOW_LAB: [&str; 11] = [
     "console",
 ];
 
-const BELOW_CLI: [&str; 16] = [
+const BELOW_CLI: [&str; 17] = [
+    "tls",
     "storage",
     "import",
     "sync",

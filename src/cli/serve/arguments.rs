@@ -16,7 +16,7 @@ use crate::console::local_data;
 use crate::model::ids::NodeId;
 use crate::node::NodeOptions;
 use crate::orchestrator::{AcmeSettings, OrchestratorOptions};
-use crate::proxy::client::sockets::all_interfaces;
+use crate::proxy::listener::sockets::all_interfaces;
 
 #[derive(Debug, Args)]
 #[command(

@@ -9,7 +9,7 @@ use super::source::RuleSource;
 use super::writer::RuleWriter;
 use crate::identity::name::Identity;
 use crate::orchestrator::Orchestrator;
-use crate::wire::rule_document::ParsedRule;
+use crate::wire::rules::document::ParsedRule;
 
 /// The time after a failed write until the next attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);

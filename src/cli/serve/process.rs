@@ -21,9 +21,9 @@ use crate::model::ids::NodeId;
 use crate::node::joined::Joined;
 use crate::node::{Node, NodeError, NodeOptions};
 use crate::orchestrator::{Orchestrator, OrchestratorError, OrchestratorOptions};
-use crate::proxy::client::sockets::Inherited;
+use crate::proxy::listener::sockets::Inherited;
 use crate::telemetry::{logs, service};
-use crate::wire::rule_document::ParsedRule;
+use crate::wire::rules::document::ParsedRule;
 
 /// `tradewind serve`.
 pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {

@@ -13,7 +13,7 @@ use crate::model::rule::{HostPattern, Rule};
 use crate::node::rules_file::WatchedFile;
 use crate::orchestrator::{AcmeSettings, certifiable_name};
 use crate::schema::section::Normal;
-use crate::wire::rule_document::{ParsedRule, rule_data_from_json};
+use crate::wire::rules::document::{ParsedRule, rule_data_from_json};
 
 /// `--from` with `--to`, and `--rules`.
 pub(super) struct RuleSource {

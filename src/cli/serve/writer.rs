@@ -21,7 +21,7 @@ use crate::model::commit_note::CommitNote;
 use crate::model::ids::RuleId;
 use crate::proxy::upstream::resolve::LocalTargets;
 use crate::storage::private_file;
-use crate::wire::rule_document::{ParsedRule, decode_rule_data};
+use crate::wire::rules::document::{ParsedRule, decode_rule_data};
 
 pub(super) struct RuleWriter {
     /// The orchestrator's directory.

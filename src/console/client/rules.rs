@@ -12,10 +12,10 @@ use crate::model::rollout::Rollout;
 use crate::wire::grpc_status::was_not_sent;
 use crate::wire::proto::rule_service_client::RuleServiceClient;
 use crate::wire::proto::{self, rule_write};
-use crate::wire::rollout_proto;
-use crate::wire::rule_document::{
+use crate::wire::rules::document::{
     ParsedRule, rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
 };
+use crate::wire::rules::rollout_proto;
 
 /// One write.
 pub(crate) struct Write {

@@ -8,7 +8,7 @@ use crate::import::documents::Documents;
 use crate::model::moment::WallTime;
 use crate::routing::matcher::MatchInput;
 use crate::routing::table::{Route, Table};
-use crate::wire::rule_document::rule_data_to_json;
+use crate::wire::rules::document::rule_data_to_json;
 
 /// The service that a request reaches after the import, or `404`.
 fn answer(table: &Table<String>, request: &str) -> String {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::import::documents::Documents;
 use crate::import::translation::Import;
 use crate::wire::file_text::decode;
-use crate::wire::rule_document::rules_from_yaml_or_json;
+use crate::wire::rules::document::rules_from_yaml_or_json;
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/import")

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::routers::Route;
 use super::services::{duration, rest, split_url};
-use crate::filters::passwords;
+use crate::filters::kinds::passwords;
 use crate::import::fields::Fields;
 use crate::import::missing::{Missing, Note};
 use crate::schema::quantity::parse_duration;

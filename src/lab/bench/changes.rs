@@ -294,7 +294,7 @@ const SOCKETS: &str = "sockets.example";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::rule_document::rules_from_yaml_or_json;
+    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     #[test]
     fn the_rules_and_their_changes_are_rules() {

@@ -176,7 +176,7 @@ const HOSTS: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::rule_document::rules_from_yaml_or_json;
+    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     #[test]
     fn every_rule_is_met_by_its_own_request() {

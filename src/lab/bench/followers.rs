@@ -25,10 +25,10 @@ use crate::model::traffic::{
     Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
 use crate::model::trust::{Trust, TrustSource};
-use crate::node::connect::Connector;
-use crate::wire::follow_proto::{OrchestratorReader, follow_requests};
+use crate::node::net::connect::Connector;
 use crate::wire::proto;
 use crate::wire::proto::follow_service_client::FollowServiceClient;
+use crate::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
 
 /// A stream to an orchestrator.
 struct FollowStream {

@@ -12,7 +12,7 @@ use super::worker::LocalNode;
 use crate::model::ids::Version;
 use crate::model::rule::Rule;
 use crate::model::traffic::Figures;
-use crate::wire::rollout_proto::{self, StagedData};
+use crate::wire::rules::rollout_proto::{self, StagedData};
 
 /// A rule as this node is to use it.
 pub(super) struct Chosen {

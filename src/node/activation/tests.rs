@@ -10,8 +10,8 @@ use crate::model::rule::{Action, Target};
 use crate::model::rule_set::FileRule;
 use crate::proxy::upstream::resolve::AddressPolicy;
 use crate::routing::expression::compiled_bytes;
-use crate::wire::rollout_proto::{self, StagedData};
-use crate::wire::rule_document::rules_from_yaml_or_json;
+use crate::wire::rules::document::rules_from_yaml_or_json;
+use crate::wire::rules::rollout_proto::{self, StagedData};
 
 fn local_node() -> LocalNode {
     let policy = Arc::new(AddressPolicy::default());

@@ -22,11 +22,11 @@ use crate::model::rule::{Action, Rule, Target};
 use crate::model::rule_set::{RuleSet, Serving};
 use crate::model::traffic::Figures;
 use crate::node::disk::Disk;
-use crate::proxy::rules::routes::{RouteChange, RoutesState};
+use crate::proxy::routes::table::{RouteChange, RoutesState};
 use crate::proxy::upstream::resolve::AddressPolicy;
 use crate::telemetry::histogram::Histogram;
-use crate::wire::rollout_proto::old_version;
-use crate::wire::rule_document::decode_rule_data;
+use crate::wire::rules::document::decode_rule_data;
+use crate::wire::rules::rollout_proto::old_version;
 
 /// What activation works on.
 pub(super) struct Worker {

@@ -19,7 +19,7 @@ use crate::model::overrides::OverrideSet;
 use crate::model::trust::{Trust, TrustSource};
 use crate::wire::error::WireError;
 use crate::wire::ledger_proto as proto;
-use crate::wire::orchestrator_url;
+use crate::wire::stream::orchestrator_url;
 
 /// Single values of the state, by name.
 pub(super) struct Meta {

@@ -14,7 +14,6 @@ use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue};
 use serde_json::{Map, Value, json};
 
-use super::super::peer_client::PROTOBUF;
 use super::super::view::View;
 use super::preconditions::{is_known, rule_tag};
 use super::state::PeerState;
@@ -28,12 +27,13 @@ use crate::model::marks::is_certificate;
 use crate::model::moment::Moment;
 use crate::model::record::Body as RuleBody;
 use crate::model::rule_set::{Effective, Origin, Overlay, RuleSet};
+use crate::node::peers::client::PROTOBUF;
 use crate::schema::quantity::show_duration;
+use crate::wire::peer::pull::pull_frame_chunks;
 use crate::wire::problem_document::ProblemDocument;
-use crate::wire::pull::pull_frame_chunks;
-use crate::wire::rollout_proto::{rollout_json, rollout_of};
-use crate::wire::rule_document::rule_data_to_json;
-use crate::wire::secrets::{has_secrets, hide_json};
+use crate::wire::rules::document::rule_data_to_json;
+use crate::wire::rules::rollout_proto::{rollout_json, rollout_of};
+use crate::wire::rules::secrets::{has_secrets, hide_json};
 
 /// GET /v1/configuration.
 pub(super) async fn many(

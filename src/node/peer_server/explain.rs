@@ -13,9 +13,9 @@ use crate::control_port::described_request::{described_request, rejected_json};
 use crate::control_port::problem;
 use crate::model::ids::RuleId;
 use crate::model::latency::AddressLatency;
-use crate::proxy::request::explain::{self as routes, ExplainedTarget};
+use crate::proxy::phases::explain::{self as routes, ExplainedTarget};
 use crate::routing::explain::Explained;
-use crate::wire::combined_settings::{Level, combined, settings_json};
+use crate::wire::rules::combined_settings::{Level, combined, settings_json};
 
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201`.
 pub(super) async fn explain(

@@ -10,16 +10,16 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use tokio::sync::oneshot;
 
 use super::super::message::Message;
-use super::super::peer_client::PROTOBUF;
 use super::state::PeerState;
 use crate::control_port::problem;
 use crate::engine::times::TIMES;
-use crate::wire::peer_json::{self, ListedNeighbour};
-use crate::wire::usage_proto;
+use crate::node::peers::client::PROTOBUF;
+use crate::wire::peer::json::{self, ListedNeighbour};
+use crate::wire::stream::usage_proto;
 
 /// POST configuration-update: a digest; the response says what each side lacks.
 pub(super) async fn update(State(server): State<Arc<PeerState>>, body: Bytes) -> Response {
-    let digest = match peer_json::digest_from_json(&body) {
+    let digest = match json::digest_from_json(&body) {
         Ok(digest) => digest,
         Err(error) => {
             let field = Some(error.field()).filter(|field| *field != "digest");
@@ -41,7 +41,7 @@ pub(super) async fn update(State(server): State<Arc<PeerState>>, body: Bytes) ->
         _ => return busy(),
     };
     match answered {
-        Ok(Ok(reply)) => json_bytes(peer_json::reply_to_json(&reply)),
+        Ok(Ok(reply)) => json_bytes(json::reply_to_json(&reply)),
         _ => busy(),
     }
 }
@@ -74,7 +74,7 @@ pub(super) async fn neighbours(State(server): State<Arc<PeerState>>) -> Response
         rtt_ms: neighbour.rtt.map(|rtt| rtt.as_secs_f64() * 1e3),
         since: Some(server.clock.wall_at(neighbour.since)),
     });
-    json_bytes(peer_json::neighbour_list_to_json(&list.collect::<Vec<_>>()))
+    json_bytes(json::neighbour_list_to_json(&list.collect::<Vec<_>>()))
 }
 
 /// GET latency-info.
@@ -86,7 +86,7 @@ pub(super) async fn latency_info(State(server): State<Arc<PeerState>>) -> Respon
     };
     let json = || {
         let (rows, addresses, handicaps) = rows();
-        peer_json::latency_info_to_json(&rows, &addresses, &handicaps)
+        json::latency_info_to_json(&rows, &addresses, &handicaps)
     };
     json_bytes(server.make(json).await)
 }

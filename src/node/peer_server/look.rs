@@ -13,9 +13,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
 
-use super::super::limits;
 use super::super::message::Message;
-use super::super::peer_client::{PROTOBUF, SUMMARY_HEADER};
 use super::super::view::View;
 use super::event_stream::event_stream;
 use super::state::PeerState;
@@ -24,8 +22,10 @@ use crate::control_port::problem;
 use crate::engine::port::{Event, Input};
 use crate::model::head::Position;
 use crate::model::moment::millis;
+use crate::node::peers::client::{PROTOBUF, SUMMARY_HEADER};
+use crate::node::traffic::limits;
 use crate::telemetry::metric_text::{own_expiry, samples, value};
-use crate::wire::traffic_proto;
+use crate::wire::stream::traffic_proto;
 
 /// GET /v1/status: one row of the fleet table.
 pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {

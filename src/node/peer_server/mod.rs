@@ -30,8 +30,8 @@ use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::peer_bytes::Direction;
-use super::peer_client::{NODE_HEADER, REGION_HEADER};
+use super::peers::bytes::Direction;
+use super::peers::client::{NODE_HEADER, REGION_HEADER};
 use crate::control_port::access::{Access, head_of, refused};
 use crate::control_port::bodies::{BodyError, HeldBody};
 use crate::control_port::caller::{Caller, Port};

@@ -9,7 +9,7 @@ use crate::engine::port::WriteRefused;
 use crate::model::ids::Version;
 use crate::model::limits;
 use crate::wire::problem_document::ProblemDocument;
-use crate::wire::rules_by_id::ReadError;
+use crate::wire::rules::by_id::ReadError;
 
 /// Why a body was not read as rules.
 pub(super) fn unreadable(error: &ReadError) -> Box<ProblemDocument> {

@@ -40,11 +40,11 @@ use crate::model::rule_set::RuleSet;
 use crate::model::writer::WriterKey;
 use crate::schema::quantity::parse_duration;
 use crate::wire::commit_note::note_from_headers;
+use crate::wire::peer::write_proto::ForwardedWrite;
 use crate::wire::problem_document::ProblemDocument;
-use crate::wire::rollout_proto::rollout_of;
-use crate::wire::rule_document::{ParsedRule, decode_rule_data};
-use crate::wire::rules_by_id::{ReadError, read_rule, read_rules};
-use crate::wire::write_proto::ForwardedWrite;
+use crate::wire::rules::by_id::{ReadError, read_rule, read_rules};
+use crate::wire::rules::document::{ParsedRule, decode_rule_data};
+use crate::wire::rules::rollout_proto::rollout_of;
 
 /// How a write is to be made.
 pub(super) struct Options {

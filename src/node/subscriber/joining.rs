@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 use tonic::transport::{Channel, Endpoint};
 
-use super::super::connect::Connector;
 use super::failure::causes;
 use crate::identity::tls::ControlTls;
+use crate::node::net::connect::Connector;
 use crate::wire::proto::identity_service_client::IdentityServiceClient;
 use crate::wire::proto::{JoinRequest, RenewRequest};
 

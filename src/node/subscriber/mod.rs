@@ -19,17 +19,17 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Endpoint;
 use tonic::{Code, Status, Streaming};
 
-use super::address_policy::PeerPolicy;
-use super::announced_address::AnnouncedAddress;
-use super::connect::{Connector, Seen};
-use super::relays::FleetRelays;
-use super::shared_limits::SharedLimits;
+use super::net::address_policy::PeerPolicy;
+use super::net::announced_address::AnnouncedAddress;
+use super::net::connect::{Connector, Seen};
+use super::traffic::relays::FleetRelays;
+use super::traffic::shared_limits::SharedLimits;
 use crate::engine::port::{Input, StreamMessage, Ticket};
 use crate::engine::times::TIMES;
 use crate::model::exchange::{FromNode, FromOrchestrator};
-use crate::wire::follow_proto::{OrchestratorReader, follow_requests};
 use crate::wire::proto::follow_service_client::FollowServiceClient;
 use crate::wire::proto::{FollowRequest, FollowResponse};
+use crate::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
 use failure::FollowFailure;
 use membership::{OrchestratorUrl, Progress};
 

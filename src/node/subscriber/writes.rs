@@ -18,18 +18,18 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 
-use super::super::connect::Connector;
 use super::failure::FollowFailure;
 use super::membership::{Membership, OrchestratorUrl};
 use crate::identity::sealing::SealingKey;
 use crate::model::commit_note::CommitNote;
 use crate::model::ids::WriteId;
+use crate::node::net::connect::Connector;
 use crate::wire::commit_note::add_note;
+use crate::wire::peer::write_proto::{ForwardedResult, ForwardedWrite, apply_request, read_apply};
 use crate::wire::proto::certificate_service_client::CertificateServiceClient;
 use crate::wire::proto::fleet_service_client::FleetServiceClient;
 use crate::wire::proto::rule_service_client::RuleServiceClient;
 use crate::wire::proto::{GetFleetRequest, GetSealingKeysRequest, RequestCertificateRequest};
-use crate::wire::write_proto::{ForwardedResult, ForwardedWrite, apply_request, read_apply};
 
 /// The orchestrators that the node knows: configured ones, and those that one of them named.
 #[derive(Clone)]

@@ -26,9 +26,9 @@ use crate::model::ids::NodeId;
 use crate::model::key::PrivateKey;
 use crate::model::ledger::Ledger;
 use crate::node::{Node, NodeOptions, PeerAuth, TrafficOptions};
-use crate::wire::follow_proto::follow_responses;
 use crate::wire::proto;
 use crate::wire::proto::follow_service_server::{FollowService, FollowServiceServer};
+use crate::wire::stream::follow_proto::follow_responses;
 
 /// What the orchestrators of the cluster share.
 #[derive(Clone)]

@@ -14,7 +14,7 @@ use crate::identity::sealing::SealingKey;
 use crate::model::certificate::{AcmeAccount, CertificateRecord};
 use crate::model::commit_note::CommitNote;
 use crate::orchestrator::acme_settings::AcmeSettings;
-use crate::orchestrator::certificate_records::Versioned;
+use crate::orchestrator::indexes::certificate_records::Versioned;
 use crate::orchestrator::shared::Shared;
 
 /// The authority, and the account there.

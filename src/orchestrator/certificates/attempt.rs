@@ -23,7 +23,7 @@ use crate::model::certificate::{
 use crate::model::commit_note::CommitNote;
 use crate::model::moment::{WallTime, millis};
 use crate::orchestrator::acme_settings::AcmePace;
-use crate::orchestrator::certificate_records::HeldName;
+use crate::orchestrator::indexes::certificate_records::HeldName;
 
 /// Orders the certificate of a name, unless another orchestrator does. Gives how long the authority wants to
 /// be left alone, if it says so.

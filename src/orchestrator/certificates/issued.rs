@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use webpki::EndEntityCert;
 
 use crate::model::moment::WallTime;
-use crate::proxy::transport::certificates::validity;
+use crate::tls::store::validity;
 
 /// A certificate with its private key.
 pub(super) struct Issued {

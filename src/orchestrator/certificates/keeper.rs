@@ -17,7 +17,7 @@ use crate::model::certificate::{AcmeAccount, CertificateRecord, ManagedName};
 use crate::model::commit_note::CommitNote;
 use crate::model::moment::{WallTime, millis};
 use crate::orchestrator::acme_settings::AcmeSettings;
-use crate::orchestrator::certificate_records::HeldName;
+use crate::orchestrator::indexes::certificate_records::HeldName;
 use crate::orchestrator::shared::Shared;
 
 /// What an orchestrator that orders certificates has.

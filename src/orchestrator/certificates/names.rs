@@ -15,13 +15,13 @@ use crate::model::commit_note::CommitNote;
 use crate::model::limits;
 use crate::model::moment::{WallTime, millis};
 use crate::model::rule::HostPattern;
-use crate::orchestrator::certificate_records::HeldName;
 use crate::orchestrator::command::DriverError;
-use crate::orchestrator::ledger_index::LedgerIndex;
+use crate::orchestrator::indexes::certificate_records::HeldName;
+use crate::orchestrator::indexes::ledger_index::LedgerIndex;
 use crate::orchestrator::shared::Shared;
 use crate::schema::section::Normal;
 use crate::schema::text::host_pattern;
-use crate::wire::rule_document::hosts_of;
+use crate::wire::rules::document::hosts_of;
 
 /// Why a name cannot be changed.
 #[derive(Debug, thiserror::Error)]

@@ -21,9 +21,9 @@ use crate::model::record::Body;
 use crate::model::rollout::Rollout;
 use crate::model::rule::NodeSelector;
 use crate::orchestrator::command::{Command, DriverError};
+use crate::orchestrator::indexes::staged_rules::{Group, Staged};
 use crate::orchestrator::shared::Shared;
-use crate::orchestrator::staged_rules::{Group, Staged};
-use crate::wire::rollout_proto::{StagedData, encode};
+use crate::wire::rules::rollout_proto::{StagedData, encode};
 
 /// Runs until the orchestrator ends.
 pub(crate) async fn carry_on(shared: Arc<Shared>) {

@@ -11,10 +11,10 @@ use crate::model::limits;
 use crate::model::record::Body;
 use crate::model::rollout::{Rollout, Scope, Stage, Unclear};
 use crate::model::rule::NodeSelector;
-use crate::orchestrator::rollout_settings::stages_for;
+use crate::orchestrator::indexes::rollout_settings::stages_for;
 use crate::orchestrator::shared::Shared;
-use crate::wire::rollout_proto::{StagedData, decode, encode, rollout_of};
-use crate::wire::rule_document::decode_rule_data;
+use crate::wire::rules::document::decode_rule_data;
+use crate::wire::rules::rollout_proto::{StagedData, decode, encode, rollout_of};
 
 /// How rules are to be rolled out.
 #[derive(Clone, Debug)]

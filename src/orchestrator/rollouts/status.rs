@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::controller::situation;
 use crate::engine::rollout::decision::{Decision, Situation, decide};
 use crate::model::moment::Moment;
+use crate::orchestrator::indexes::staged_rules::Group;
 use crate::orchestrator::shared::Shared;
-use crate::orchestrator::staged_rules::Group;
 
 /// A rollout under way.
 pub(crate) struct Status {

@@ -12,9 +12,9 @@ use crate::control_port::caller::Caller;
 use crate::identity::sealing::SealingKey;
 use crate::model::certificate::NameOrigin;
 use crate::model::limits;
-use crate::orchestrator::certificate_records::HeldName;
 use crate::orchestrator::certificates::names::{self, NameError, read_name};
 use crate::orchestrator::certificates::permission::agrees;
+use crate::orchestrator::indexes::certificate_records::HeldName;
 use crate::orchestrator::shared::Shared;
 use crate::wire::proto::certificate_service_server::CertificateService;
 use crate::wire::proto::{

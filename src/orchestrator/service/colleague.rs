@@ -27,10 +27,10 @@ use crate::orchestrator::command::Command;
 use crate::orchestrator::connecting::{Connected, dial};
 use crate::orchestrator::shared::Shared;
 use crate::wire::field;
+use crate::wire::node_reports_proto::{Relayed, read_relayed};
 use crate::wire::proto::fleet_service_client::FleetServiceClient;
 use crate::wire::proto::relay_service_client::RelayServiceClient;
 use crate::wire::proto::{OrchestratorState, RelayRequest, SetDrainingRequest};
-use crate::wire::relay_proto::{Relayed, read_relayed};
 
 /// Listens to all orchestrators that the shared log names, until this one ends.
 pub(crate) async fn listen_to_all(shared: Arc<Shared>) {

@@ -11,12 +11,12 @@ use crate::engine::recovery::{Consent, Recovered};
 use crate::engine::write::{Intent, Write};
 use crate::model::head::Position;
 use crate::model::ids::RuleId;
-use crate::orchestrator::archive::Archived;
 use crate::orchestrator::command::{self, Command};
 use crate::orchestrator::recover::{self, Done, Failure};
 use crate::orchestrator::shared::Shared;
 use crate::orchestrator::store::Store;
-use crate::orchestrator::store_error::StoreError;
+use crate::orchestrator::store::archive::Archived;
+use crate::orchestrator::store::error::StoreError;
 use crate::wire::admin_proto as words;
 use crate::wire::commit_note::note_from_headers;
 use crate::wire::proto::control_service_server::ControlService;
@@ -25,7 +25,7 @@ use crate::wire::proto::{
     ListArchivedResponse, RecoverFailure, RecoverRequest, RecoverResponse, RecoveryNode,
     RestoreArchivedRequest, RestoreArchivedResponse,
 };
-use crate::wire::rollout_proto::without_rollout;
+use crate::wire::rules::rollout_proto::without_rollout;
 
 /// Mends the orchestrator.
 pub(crate) struct Control {

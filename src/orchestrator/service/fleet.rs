@@ -22,13 +22,13 @@ use crate::orchestrator::command::Command;
 use crate::orchestrator::problems::problems;
 use crate::orchestrator::shared::Shared;
 use crate::wire::fleet_proto::{self as words, NodePage};
-use crate::wire::follow_proto::follow_frames;
 use crate::wire::proto::fleet_service_server::FleetService;
 use crate::wire::proto::{
     ForgetNodeRequest, ForgetNodeResponse, GetFleetRequest, GetFleetResponse,
     GetPropagationRequest, GetPropagationResponse, ListNodesRequest, ListNodesResponse,
     SetDrainingRequest, SetDrainingResponse,
 };
+use crate::wire::stream::follow_proto::follow_frames;
 
 /// Shows the fleet.
 pub(crate) struct Fleet {

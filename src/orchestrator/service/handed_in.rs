@@ -12,7 +12,7 @@ use crate::model::marks::is_mark;
 use crate::model::overrides::Override;
 use crate::model::writer::may_write;
 use crate::orchestrator::shared::Shared;
-use crate::wire::rule_document::rule_to_proto;
+use crate::wire::rules::document::rule_to_proto;
 
 /// Whether these are the bytes of a rule, of this release or a later one: only such bytes may
 /// become history, for nobody could ever show or edit others.

@@ -13,7 +13,7 @@ pub(super) mod rules;
 mod authorize;
 mod certificates;
 mod handed_in;
-mod relay;
+mod node_reports;
 mod session;
 mod status;
 mod strict;

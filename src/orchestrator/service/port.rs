@@ -11,9 +11,15 @@ use tonic_health::server::HealthReporter;
 
 use super::authorize::Authorized;
 use super::certificates::FleetCertificates;
+use super::control;
+use super::fleet;
+use super::follow;
+use super::grpc_connection;
 use super::identity::Identities;
+use super::node_reports;
+use super::rollouts;
+use super::rules;
 use super::strict::Strict;
-use super::{control, fleet, follow, grpc_connection, relay, rollouts, rules};
 use crate::model::limits;
 use crate::orchestrator::shared::Shared;
 use crate::wire::proto;
@@ -45,7 +51,7 @@ pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, liste
     let identities =
         IdentityServiceServer::new(identities).max_decoding_message_size(IDENTITY_BYTES);
     let certificates = CertificateServiceServer::new(FleetCertificates { shared: shared.clone() });
-    let relaying = RelayServiceServer::new(relay::Relaying { shared: shared.clone() });
+    let relaying = RelayServiceServer::new(node_reports::Relaying { shared: shared.clone() });
     let tls = shared.tls.clone();
     let (health, health_service) = tonic_health::server::health_reporter();
     report_services(&health).await;

@@ -15,11 +15,11 @@ use crate::model::commit_note::CommitNote;
 use crate::model::limits;
 use crate::model::rollout::{Rollout, Stage, Unclear};
 use crate::model::traffic::{Figures, Requests};
-use crate::orchestrator::recent_changes::RecentChange;
 use crate::orchestrator::rollouts::controller::{old_body, with_rollout, write};
 use crate::orchestrator::rollouts::start::{self, Plan, TooLarge, plan};
 use crate::orchestrator::rollouts::status::{Status as RolloutState, under_way};
 use crate::orchestrator::shared::Shared;
+use crate::orchestrator::store::recent_changes::RecentChange;
 use crate::schema::quantity::parse_duration;
 use crate::wire::admin_proto as words;
 use crate::wire::commit_note::note_from_headers;
@@ -29,7 +29,7 @@ use crate::wire::proto::{
     RequestCounts, RolloutComparison, RolloutGroup, RolloutStatus, StageRulesRequest,
     StageRulesResponse,
 };
-use crate::wire::rollout_proto::read_unclear;
+use crate::wire::rules::rollout_proto::read_unclear;
 
 /// Writes rules in stages.
 pub(crate) struct Rollouts {

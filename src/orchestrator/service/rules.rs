@@ -30,12 +30,12 @@ use crate::model::marks::{is_certificate, is_mark};
 use crate::model::record::Record;
 use crate::model::rule::HostPattern;
 use crate::orchestrator::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
-use crate::orchestrator::history::{HistoryEntry, HistoryPlace};
+use crate::orchestrator::indexes::staged_rules::{Group, Staged};
 use crate::orchestrator::never_matching;
-use crate::orchestrator::recent_changes::RecentChange;
 use crate::orchestrator::shared::Shared;
-use crate::orchestrator::staged_rules::{Group, Staged};
-use crate::orchestrator::store_error::StoreError;
+use crate::orchestrator::store::error::StoreError;
+use crate::orchestrator::store::history::{HistoryEntry, HistoryPlace};
+use crate::orchestrator::store::recent_changes::RecentChange;
 use crate::schema::problems::Problems;
 use crate::wire::admin_proto as words;
 use crate::wire::commit_note::note_from_headers;
@@ -48,9 +48,9 @@ use crate::wire::proto::{
     ListRulesRequest, ListRulesResponse, NeverMatchingRule, PutRuleRequest, PutRuleResponse,
     ValidateRulesRequest, ValidateRulesResponse, WatchRulesRequest, WatchRulesResponse,
 };
-use crate::wire::rollout_proto::rollout_of;
-use crate::wire::rule_document::{decode_rule_data, hosts_of};
-use crate::wire::secrets::hide;
+use crate::wire::rules::document::{decode_rule_data, hosts_of};
+use crate::wire::rules::rollout_proto::rollout_of;
+use crate::wire::rules::secrets::hide;
 
 /// Reads and writes the fleet's rules.
 pub(crate) struct Rules {

@@ -34,12 +34,12 @@ use crate::model::overrides::{AuthorCertificate, Override};
 use crate::model::traffic::TrafficSummary;
 use crate::model::trust::Trust;
 use crate::orchestrator::command::Command;
+use crate::orchestrator::fleet::shared_limits::for_node;
 use crate::orchestrator::shared::Shared;
-use crate::orchestrator::shared_limits::for_node;
 use crate::orchestrator::view::{Frame, Next, View};
-use crate::wire::follow_proto::{NodeReader, follow_frames};
 use crate::wire::proto::FollowRequest;
 use crate::wire::proto::follow_request::Kind;
+use crate::wire::stream::follow_proto::{NodeReader, follow_frames};
 
 type Out = mpsc::Sender<Result<Bytes, Status>>;
 

@@ -206,7 +206,7 @@ const MESSAGE_BYTES: usize = 1 << 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::rule_document::rules_from_yaml_or_json;
+    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     #[test]
     fn the_details_of_many_problems_fit_into_8_kib_of_metadata() {

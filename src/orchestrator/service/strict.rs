@@ -22,8 +22,8 @@ use tower::Service;
 use super::status;
 use crate::control_port::bodies::{BodyError, BodyMemory};
 use crate::model::limits;
-use crate::wire::counted::check_request;
-use crate::wire::rule_unknown::request_unknown_fields;
+use crate::wire::rules::counted::check_request;
+use crate::wire::rules::unknown_fields::request_unknown_fields;
 
 /// A service that receives only requests it understands completely.
 #[derive(Clone)]

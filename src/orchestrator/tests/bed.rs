@@ -20,10 +20,10 @@ use crate::model::key::PrivateKey;
 use crate::model::ledger::Ledger;
 use crate::model::trust::Trust;
 use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::wire::follow_proto::{OrchestratorReader, follow_requests};
 use crate::wire::proto;
 use crate::wire::proto::follow_service_client::FollowServiceClient;
 use crate::wire::proto::rule_service_client::RuleServiceClient;
+use crate::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
 
 /// Long enough for a busy machine; nothing waits for it when all is well.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -50,8 +50,8 @@ pub(super) fn rule(id: &str, port: u16) -> proto::Rule {
         "match": { "hosts": ["shop.example.com"] },
         "targets": [{ "url": format!("http://127.0.0.1:{port}") }],
     });
-    let parsed = crate::wire::rule_document::rule_data_from_json(id, &data).unwrap();
-    crate::wire::rule_document::rule_to_proto(&parsed.id, &parsed.data).unwrap()
+    let parsed = crate::wire::rules::document::rule_data_from_json(id, &data).unwrap();
+    crate::wire::rules::document::rule_to_proto(&parsed.id, &parsed.data).unwrap()
 }
 
 pub(super) fn put(id: &str, port: u16) -> proto::PutRuleRequest {

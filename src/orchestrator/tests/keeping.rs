@@ -12,8 +12,8 @@ use crate::model::ledger::Ledger;
 use crate::orchestrator::keeping::{
     RecoverFailure, RecoverOptions, back_up, recover, rotate_keys, show_key,
 };
-use crate::orchestrator::store_error::StoreError;
-use crate::wire::pull::encode_pull_frame;
+use crate::orchestrator::store::error::StoreError;
+use crate::wire::peer::pull::encode_pull_frame;
 
 /// A stopped orchestrator with two rules; gives its ledger.
 async fn stopped(home: &Path) -> Ledger {

@@ -17,12 +17,12 @@ use crate::model::ledger::Ledger;
 use crate::orchestrator::Orchestrator;
 use crate::orchestrator::command::Command;
 use crate::wire::admin_proto::write_from_put;
+use crate::wire::peer::pull::encode_pull_frame;
 use crate::wire::proto::control_service_client::ControlServiceClient;
 use crate::wire::proto::{
     GetRuleHistoryRequest, GetRuleRequest, HistoricRule, ListArchivedRequest, RecoverRequest,
     RecoverResponse, RestoreArchivedRequest,
 };
-use crate::wire::pull::encode_pull_frame;
 
 async fn recover(
     orchestrator: &Orchestrator,

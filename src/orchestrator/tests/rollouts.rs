@@ -12,12 +12,12 @@ use crate::model::latencies::Latencies;
 use crate::model::record::Body;
 use crate::model::rollout::Rollout;
 use crate::model::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
+use crate::orchestrator::indexes::staged_rules::Staged;
 use crate::orchestrator::rollouts::controller::{old_body, write};
-use crate::orchestrator::staged_rules::Staged;
 use crate::orchestrator::{Orchestrator, OrchestratorOptions};
 use crate::wire::proto::rollout_service_client::RolloutServiceClient;
 use crate::wire::proto::{self, rule_write};
-use crate::wire::rollout_proto::rollout_of;
+use crate::wire::rules::rollout_proto::rollout_of;
 
 type Client = RolloutServiceClient<tonic::transport::Channel>;
 

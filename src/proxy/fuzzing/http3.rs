@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 
-use crate::proxy::client::http3::head;
+use crate::proxy::downstream::http3::head;
 use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
 use crate::proxy::transport::http3::field_lines::{FieldLines, Name, write_section};
 use crate::proxy::transport::http3::frames::{Frame, FrameDecoder, FrameError};

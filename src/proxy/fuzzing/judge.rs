@@ -7,8 +7,8 @@ use http::{Request, Response, Uri, request};
 
 use super::wire::Recorded;
 use crate::model::rule::{Filter, PathRewrite, Rewrite};
-use crate::proxy::request::response_body::ProxyBody;
-use crate::proxy::rules::active::ActiveRoute;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::transport::body::RequestBody;
 
 /// What the client asked for, as far as the target may be told.

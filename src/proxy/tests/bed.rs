@@ -16,14 +16,13 @@ use crate::model::rule::{
     Action, Alternative, Balance, Buffering, Health, Limits, NodeSelector, Redirect, Retry, Rule,
     Scheme, Target, TargetAddress, Timeouts,
 };
-use crate::proxy::client::http3::sockets::Http3Sockets;
-use crate::proxy::client::listener::{ProxyConfig, ProxyHandle, Tls};
-use crate::proxy::client::sockets::{Inherited, Sockets};
-use crate::proxy::request::bounds::Bounds;
-use crate::proxy::request::shedding::Shedding;
-use crate::proxy::rules::routes::{RouteChange, RoutesState};
-use crate::proxy::transport::certificates::Certificates;
-use crate::proxy::transport::challenges::Challenges;
+use crate::proxy::exchange::bounds::Bounds;
+use crate::proxy::exchange::shedding::Shedding;
+use crate::proxy::listener::quic::sockets::Http3Sockets;
+use crate::proxy::listener::sockets::{Inherited, Sockets};
+use crate::proxy::listener::threads::{ProxyConfig, ProxyHandle, Tls};
+use crate::proxy::phases::acme::challenges::Challenges;
+use crate::proxy::routes::table::{RouteChange, RoutesState};
 use crate::proxy::upstream::dial::Distance;
 use crate::proxy::upstream::relays::Relaying;
 use crate::proxy::upstream::resolve::AddressPolicy;
@@ -32,6 +31,7 @@ use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::request_metrics::RequestMetrics;
 use crate::telemetry::tracer::Tracer;
+use crate::tls::store::Certificates;
 
 /// Long enough for a loaded machine; no claim waits for it when it holds.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::bed::{Bed, Origin, field, ok, status};
 use crate::model::rule::Rule;
-use crate::wire::rule_document::rule_data_from_json;
+use crate::wire::rules::document::rule_data_from_json;
 
 /// A rule with this filter for a target at this address.
 fn rule(filter: Value, target: SocketAddr) -> Rule {

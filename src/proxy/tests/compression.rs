@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::bed::{Bed, Origin, field, read_until};
 use crate::model::rule::Rule;
-use crate::wire::rule_document::rule_data_from_json;
+use crate::wire::rules::document::rule_data_from_json;
 
 fn rule(origin: &Origin) -> Rule {
     let data = json!({ "filters": [{ "compression": {} }],

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::bed::{Bed, PATIENCE, block_on, forward, status};
 use crate::model::network::Network;
 use crate::model::rule::{Scheme, TargetAddress};
-use crate::proxy::rules::prober::visit;
+use crate::proxy::routes::prober::visit;
 use crate::proxy::upstream::dial::{Dialer, Opened};
 use crate::proxy::upstream::happy_eyeballs::STAGGER;
 use crate::proxy::upstream::pool::{Endpoint, Pool};

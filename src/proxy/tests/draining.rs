@@ -13,8 +13,8 @@ use tokio::time::{Instant, advance, sleep};
 use super::bed::{
     Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, silent, status,
 };
-use crate::proxy::client::drain::AcceptGrace;
-use crate::proxy::client::listener::{ACCEPT_GRACE, Phase};
+use crate::proxy::downstream::drain::AcceptGrace;
+use crate::proxy::listener::threads::{ACCEPT_GRACE, Phase};
 
 #[test]
 fn a_drain_lets_what_runs_end_and_says_that_it_closes() {

@@ -10,7 +10,7 @@ use super::bed::{Bed, Origin, Setup, closed_port, field, ok, status, with_runtim
 use super::http2::{ask, connect, get};
 use crate::model::network::Network;
 use crate::model::rule::Rule;
-use crate::wire::rule_document::rule_data_from_json;
+use crate::wire::rules::document::rule_data_from_json;
 
 /// A rule with these filters for a target at this address.
 fn rule(filters: Value, target: SocketAddr) -> Rule {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::bed::{Bed, Origin, Setup, field, ok, status};
 use crate::model::network::Network;
 use crate::model::rule::Rule;
-use crate::wire::rule_document::rule_data_from_json;
+use crate::wire::rules::document::rule_data_from_json;
 
 /// A rule with one target.
 fn rule(origin: &Origin, mut data: Value) -> Rule {

@@ -17,7 +17,7 @@ use super::bed::{
 };
 use super::http2::{ask, connect, get, whole};
 use crate::model::rule::{Alternative, TargetAddress};
-use crate::proxy::request::bounds::Bounds;
+use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::upstream::dial::Distance;
 
 const SHORT: Duration = Duration::from_millis(200);

@@ -16,7 +16,7 @@ use super::bed::{Bed, PATIENCE, eventually, forward_by, read_until, status, with
 use super::http2::connect;
 use super::targets::Origin2;
 use crate::model::rule::{Rule, Scheme};
-use crate::proxy::request::bounds::Bounds;
+use crate::proxy::exchange::bounds::Bounds;
 
 const SHORT: Duration = Duration::from_millis(150);
 

@@ -10,7 +10,7 @@ use quinn::{ApplicationClose, ConnectionError, VarInt};
 use super::bed::{Origin, PATIENCE, echo, eventually, ok, silent, vast, with_runtime as run};
 use super::http3::{Client, bed, bed_within, get};
 use super::tls::Wardrobe;
-use crate::proxy::request::bounds::Bounds;
+use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::transport::http3::{codes, varint};
 
 /// How a connection has ended.

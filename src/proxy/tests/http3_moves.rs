@@ -15,7 +15,7 @@ use super::bed::{
 };
 use super::http3::{Client, bed, get, noise};
 use super::tls::Wardrobe;
-use crate::proxy::client::sockets::Inherited;
+use crate::proxy::listener::sockets::Inherited;
 
 fn any() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
@@ -105,7 +105,7 @@ fn a_drain_ends_requests_in_order() {
     });
 }
 
-/// A bed that takes over from another one in this process, as `node/hand_over.rs` does it.
+/// A bed that takes over from another one in this process, as `node/lifecycle/hand_over.rs` does it.
 fn successor(old: &Bed, origin: &Origin, wardrobe: &Wardrobe) -> Bed {
     let sockets = old.proxy.sockets().iter().map(|socket| socket.try_clone().unwrap());
     let mut inherited = Inherited::new(sockets.collect());

@@ -12,7 +12,7 @@ use super::bed::{
     with_runtime,
 };
 use super::http2::{ask, connect, get};
-use crate::proxy::request::bounds::Bounds;
+use crate::proxy::exchange::bounds::Bounds;
 
 const SHORT: Duration = Duration::from_millis(400);
 

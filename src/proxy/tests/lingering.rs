@@ -9,7 +9,7 @@ use super::bed::{
     Bed, Origin, eventually, field, forward, ok, read_all, read_until, silent, status,
 };
 use crate::model::rule::{Action, Respond};
-use crate::proxy::request::bounds::Bounds;
+use crate::proxy::exchange::bounds::Bounds;
 
 const LARGE: &str = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 67108864\r\n\r\n";
 

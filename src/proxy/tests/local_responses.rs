@@ -7,7 +7,7 @@ use super::http2::{ask, connect, get, whole};
 use super::tunnels::extended;
 use crate::model::rule::{Action, Filter, PathRewrite, Respond, Rewrite, Rule};
 use crate::model::rule::{Alternative, PathMatch};
-use crate::proxy::request::client::{Client, Gateway};
+use crate::proxy::exchange::client::{Client, Gateway};
 
 fn maintenance() -> Rule {
     let respond = Respond { status: 200, headers: Vec::new(), body: "maintenance".to_string() };

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::bed::{Bed, Setup, field, status};
 use crate::model::network::Network;
-use crate::proxy::request::explain;
-use crate::wire::rule_document::rule_data_from_json;
+use crate::proxy::phases::explain;
+use crate::wire::rules::document::rule_data_from_json;
 
 /// A proxy with this redirect, `one`, and a rule behind it, `rest`, that answers everything. Its
 /// clients say themselves which scheme they use.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::bed::{Bed, Origin, closed_port, eventually, field, ok, silent, status};
 use crate::model::ids::RuleId;
 use crate::model::rule::Rule;
-use crate::wire::rule_document::rule_data_from_json;
+use crate::wire::rules::document::rule_data_from_json;
 
 fn rule(data: &Value) -> Rule {
     rule_data_from_json("one", data).unwrap_or_else(|problems| panic!("{problems}")).rule

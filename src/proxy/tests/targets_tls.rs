@@ -22,11 +22,11 @@ use super::tls::write;
 use super::tunnels::{agreement, extended};
 use crate::model::network::Network;
 use crate::model::rule::{Action, Rule, Scheme};
-use crate::proxy::rules::prober::Prober;
+use crate::proxy::routes::prober::Prober;
 use crate::proxy::upstream::relays::Relaying;
 use crate::proxy::upstream::resolve::AddressPolicy;
 use crate::proxy::upstream::tls::TargetTls;
-use crate::wire::rule_document::rule_data_from_json;
+use crate::wire::rules::document::rule_data_from_json;
 
 /// An origin behind TLS that tells the heads it receives; it speaks HTTP/1.1, whatever it offers.
 /// Its answers say the how manieth they are over their connection, and whom that asked for.

@@ -11,7 +11,7 @@ use super::bed::{
 use super::targets::Origin2;
 use crate::model::ids::RuleId;
 use crate::model::rule::Scheme;
-use crate::proxy::request::bounds::Bounds;
+use crate::proxy::exchange::bounds::Bounds;
 
 const SHORT: Duration = Duration::from_millis(150);
 

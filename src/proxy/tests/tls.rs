@@ -19,8 +19,8 @@ use super::bed::{
 use super::http2::{ask, get, whole};
 use crate::model::network::Network;
 use crate::model::rule::{Action, PathRewrite, Redirect};
-use crate::proxy::request::bounds::Bounds;
-use crate::proxy::transport::certificates::Certificates;
+use crate::proxy::exchange::bounds::Bounds;
+use crate::tls::store::Certificates;
 
 /// Writes a new certificate with its key; the key stands in the same file or beside it.
 pub(super) fn write(

@@ -2,7 +2,7 @@
 
 use super::bed::{Bed, Origin, Setup, field, ok, status};
 use crate::model::network::Network;
-use crate::wire::rule_document::rules_from_yaml_or_json;
+use crate::wire::rules::document::rules_from_yaml_or_json;
 
 /// The rules of a site, with the application as their target. Its clients state their address and scheme.
 fn bed(site: &str, origin: &Origin) -> Bed {

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::bed::{Bed, Origin, Setup, field, forward, ok, status};
 use crate::model::network::Network;
-use crate::wire::rule_document::rule_data_from_json;
+use crate::wire::rules::document::rule_data_from_json;
 
 /// A request through a balancer that has taken TLS off.
 const ASK: &str = "GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\

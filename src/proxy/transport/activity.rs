@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::proxy::transport::body::Progress;
 
 /// The activity of one client's connection.
-pub(in crate::proxy) struct Activity {
+pub(crate) struct Activity {
     /// Requests since the connection was accepted.
     requests: Cell<u64>,
     in_progress: Cell<u32>,
@@ -33,7 +33,7 @@ pub(in crate::proxy) struct Activity {
 }
 
 impl Activity {
-    pub(in crate::proxy) fn new() -> Activity {
+    pub(crate) fn new() -> Activity {
         Activity {
             requests: Cell::new(0),
             in_progress: Cell::new(0),
@@ -49,12 +49,12 @@ impl Activity {
     }
 
     /// Records that the next request's head was read.
-    pub(in crate::proxy) fn set_has_head(&self) {
+    pub(crate) fn set_has_head(&self) {
         self.has_head.set(true);
     }
 
     /// Records the beginning of a request.
-    pub(in crate::proxy) fn begins(&self, bodiless: bool) {
+    pub(crate) fn begins(&self, bodiless: bool) {
         self.requests.set(self.requests.get() + 1);
         self.in_progress.set(self.in_progress.get() + 1);
         self.bodiless.set(bodiless);
@@ -66,7 +66,7 @@ impl Activity {
     }
 
     /// Records the end of a request, complete or not.
-    pub(in crate::proxy) fn ends(&self, now: Instant) {
+    pub(crate) fn ends(&self, now: Instant) {
         self.in_progress.set(self.in_progress.get().saturating_sub(1));
         self.idle_since.set(now);
         if self.in_progress.get() == 0 {
@@ -75,75 +75,75 @@ impl Activity {
     }
 
     /// Sets when the response in progress has to be complete.
-    pub(in crate::proxy) fn ends_by(&self, until: Option<Instant>) {
+    pub(crate) fn ends_by(&self, until: Option<Instant>) {
         self.until.set(until);
     }
 
     /// Whether the response in progress has passed its deadline. Its body fails then, too, but is
     /// not polled while the client reads little.
-    pub(in crate::proxy) fn is_late(&self, now: Instant) -> bool {
+    pub(crate) fn is_late(&self, now: Instant) -> bool {
         self.until.get().is_some_and(|until| until <= now)
     }
 
     /// Records whether response bytes wait for the client to read.
-    pub(in crate::proxy) fn set_write_blocked(&self, blocked: bool) {
+    pub(crate) fn set_write_blocked(&self, blocked: bool) {
         if self.write_blocked.replace(blocked) && !blocked {
             self.idle_since.set(Instant::now());
         }
     }
 
     /// Since when the connection is idle: since it was accepted, or the last byte of a response.
-    pub(in crate::proxy) fn idle_since(&self) -> Option<Instant> {
+    pub(crate) fn idle_since(&self) -> Option<Instant> {
         let idle = self.in_progress.get() == 0 && !self.write_blocked.get();
         idle.then(|| self.idle_since.get())
     }
 
     /// The number of the request whose head is read next; `None` while the next bytes may be
     /// something else.
-    pub(in crate::proxy) fn expected_request(&self) -> Option<u64> {
+    pub(crate) fn expected_request(&self) -> Option<u64> {
         (self.is_idle() && !self.has_head.get()).then(|| self.requests.get() + 1)
     }
 
     /// Records that this response closes the connection, which the client did not ask for.
-    pub(in crate::proxy) fn set_closing(&self) {
+    pub(crate) fn set_closing(&self) {
         self.closing.set(true);
     }
 
     /// Whether the proxy closes this HTTP/2 connection with the response in progress, because it is
     /// the only one. Resets what `set_closing` has recorded.
-    pub(in crate::proxy) fn take_closing(&self) -> bool {
+    pub(crate) fn take_closing(&self) -> bool {
         self.closing.replace(false) && self.in_progress.get() <= 1
     }
 
     /// Sets the progress of the request's body.
-    pub(in crate::proxy) fn reads(&self, progress: Rc<Progress>) {
+    pub(crate) fn reads(&self, progress: Rc<Progress>) {
         self.body.replace(Some(progress));
     }
 
     /// Whether the client may still be sending once the last response is written: the rest of a
     /// body, or another request.
-    pub(in crate::proxy) fn may_send_on(&self) -> bool {
+    pub(crate) fn may_send_on(&self) -> bool {
         self.closing.get() || self.is_unread()
     }
 
     /// Records that bytes were read.
-    pub(in crate::proxy) fn set_has_read(&self) {
+    pub(crate) fn set_has_read(&self) {
         self.has_read.set(true);
     }
 
     /// Whether bytes were read since the last call, and more of a body is expected.
-    pub(in crate::proxy) fn is_reading_on(&self) -> bool {
+    pub(crate) fn is_reading_on(&self) -> bool {
         self.has_read.take() && self.is_unread()
     }
 
     /// Whether a part of the last request's body was not read, in HTTP/1.1.
-    pub(in crate::proxy) fn is_unread(&self) -> bool {
+    pub(crate) fn is_unread(&self) -> bool {
         let body = self.body.borrow();
         body.as_ref().is_some_and(|progress| !progress.is_complete())
     }
 
     /// Whether all requests are complete, including their bodies.
-    pub(in crate::proxy) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let body_read = || self.body.borrow().as_ref().is_some_and(|body| body.is_complete());
         self.idle_since().is_some() && (self.bodiless.get() || body_read())
     }

@@ -54,9 +54,9 @@ struct Received {
 pub(crate) struct Progress {
     clock: Clock,
     /// When a frame of the request's body was passed on last.
-    pub(in crate::proxy) moved: Cell<Instant>,
+    pub(crate) moved: Cell<Instant>,
     /// The same for the response's body, while the request's body was not complete.
-    pub(in crate::proxy) answered: Cell<Instant>,
+    pub(crate) answered: Cell<Instant>,
     /// Bytes of the request's body that were passed on.
     received: Cell<u64>,
     whole: Cell<bool>,
@@ -78,8 +78,8 @@ pub(crate) struct BodyTimeouts {
 }
 
 /// Enforces the deadlines of a body and filters its trailers.
-pub(in crate::proxy) struct Watch {
-    pub(in crate::proxy) timeouts: BodyTimeouts,
+pub(crate) struct Watch {
+    pub(crate) timeouts: BodyTimeouts,
     /// Trailers that are not passed on.
     named: Vec<HeaderName>,
     /// Since when the next frame is pending.
@@ -131,7 +131,7 @@ impl Progress {
     }
 
     /// Bytes of the request's body that were passed on.
-    pub(in crate::proxy) fn received(&self) -> u64 {
+    pub(crate) fn received(&self) -> u64 {
         self.received.get()
     }
 
@@ -146,7 +146,7 @@ impl Progress {
     }
 
     /// Wakes this task when the body is complete, or when `waits_for_client` changes.
-    pub(in crate::proxy) fn wake_on_change(&self, cx: &Context<'_>) {
+    pub(crate) fn wake_on_change(&self, cx: &Context<'_>) {
         self.waker.set(Some(cx.waker().clone()));
     }
 
@@ -172,7 +172,7 @@ impl Progress {
     }
 
     /// Why the body ended before it was complete.
-    pub(in crate::proxy) fn failure(&self) -> Option<Failure> {
+    pub(crate) fn failure(&self) -> Option<Failure> {
         self.failure.get()
     }
 }
@@ -180,7 +180,7 @@ impl Progress {
 impl RequestBody {
     /// A received body; trailers with the names in `named` are not passed on.
     /// Fails at once if its announced length exceeds `room`.
-    pub(in crate::proxy) fn new(
+    pub(crate) fn new(
         body: ClientBody,
         named: Vec<HeaderName>,
         timeouts: BodyTimeouts,
@@ -216,7 +216,7 @@ impl RequestBody {
     }
 
     /// The same body from its beginning; `sent` is the part that was sent.
-    pub(in crate::proxy) fn repeated(mut self, mut sent: Replay) -> RequestBody {
+    pub(crate) fn repeated(mut self, mut sent: Replay) -> RequestBody {
         if let Some(unsent) = self.replay.take() {
             sent.append(*unsent);
         }
@@ -227,30 +227,30 @@ impl RequestBody {
     }
 
     /// A copy of a body that was received completely and not sent yet.
-    pub(in crate::proxy) fn copy(&self) -> Option<Replay> {
+    pub(crate) fn copy(&self) -> Option<Replay> {
         let whole = self.replay.as_ref().filter(|replay| replay.is_complete());
         whole.map(|replay| Replay::clone(replay))
     }
 
     /// Such a body, to be sent again.
-    pub(in crate::proxy) fn again(copy: Replay, progress: &Rc<Progress>) -> RequestBody {
+    pub(crate) fn again(copy: Replay, progress: &Rc<Progress>) -> RequestBody {
         RequestBody { replay: Some(Box::new(copy)), ..RequestBody::empty(progress) }
     }
 
     /// The progress of its exchange.
-    pub(in crate::proxy) fn progress(&self) -> &Rc<Progress> {
+    pub(crate) fn progress(&self) -> &Rc<Progress> {
         &self.progress
     }
 }
 
 impl Watch {
-    pub(in crate::proxy) fn new(timeouts: BodyTimeouts, named: Vec<HeaderName>) -> Watch {
+    pub(crate) fn new(timeouts: BodyTimeouts, named: Vec<HeaderName>) -> Watch {
         Watch { timeouts, named, since: None, timer: None }
     }
 
     /// Checks the result of polling a body. `elsewhere` is when the body in the other direction
     /// made progress: an exchange in which one side only receives is not idle.
-    pub(in crate::proxy) fn over(
+    pub(crate) fn over(
         &mut self,
         polled: Poll<Option<Result<Frame<Bytes>, ExchangeError>>>,
         elsewhere: &Cell<Instant>,
@@ -287,7 +287,7 @@ fn passable(mut frame: Frame<Bytes>, named: &[HeaderName]) -> Frame<Bytes> {
 }
 
 /// Whether this is the last frame. hyper's HTTP/1.1 server does not poll a body after its trailers.
-pub(in crate::proxy) fn ends<E>(frame: &Option<Result<Frame<Bytes>, E>>) -> bool {
+pub(crate) fn ends<E>(frame: &Option<Result<Frame<Bytes>, E>>) -> bool {
     frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers))
 }
 

@@ -11,7 +11,7 @@ pub(crate) struct Buffers(AtomicUsize);
 
 /// A part of it, until it is dropped.
 #[derive(Debug)]
-pub(in crate::proxy) struct Held {
+pub(crate) struct Held {
     buffers: Arc<Buffers>,
     bytes: usize,
 }
@@ -23,7 +23,7 @@ impl Buffers {
     }
 
     /// Takes so many bytes, if they are left.
-    pub(in crate::proxy) fn hold(self: &Arc<Self>, bytes: usize) -> Option<Held> {
+    pub(crate) fn hold(self: &Arc<Self>, bytes: usize) -> Option<Held> {
         self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).ok()?;
         Some(Held { buffers: self.clone(), bytes })
     }

@@ -13,7 +13,7 @@ use crate::proxy::transport::http3::upload::Upload;
 use crate::proxy::transport::received_stream::{Interim, ReceivedStream};
 
 /// The body of a client's request.
-pub(in crate::proxy) enum ClientBody {
+pub(crate) enum ClientBody {
     Empty,
     Http1(Incoming),
     Http2(ReceivedStream),
@@ -23,7 +23,7 @@ pub(in crate::proxy) enum ClientBody {
 
 impl ClientBody {
     /// Where interim responses to the request go; over HTTP/1.1 hyper cannot send any.
-    pub(in crate::proxy) fn interim(&self) -> Option<Rc<Interim>> {
+    pub(crate) fn interim(&self) -> Option<Rc<Interim>> {
         match self {
             ClientBody::Empty | ClientBody::Http1(_) => None,
             ClientBody::Http2(stream) => Some(stream.interim.clone()),

@@ -41,4 +41,4 @@ macro_rules! delegate_writes {
     };
 }
 
-pub(in crate::proxy) use delegate_writes;
+pub(crate) use delegate_writes;

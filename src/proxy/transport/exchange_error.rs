@@ -7,7 +7,7 @@ use h2::Reason;
 
 /// Why an exchange failed.
 #[derive(Debug)]
-pub(in crate::proxy) enum ExchangeError {
+pub(crate) enum ExchangeError {
     /// The request's body ended before it was complete.
     Request,
     /// The connection ended.
@@ -28,12 +28,12 @@ pub(in crate::proxy) enum ExchangeError {
 impl ExchangeError {
     /// Whether the request's body failed. Over HTTP/2 the body records that itself: a "user error"
     /// of hyper means there that the connection ended before the request was sent.
-    pub(in crate::proxy) fn is_requests(&self) -> bool {
+    pub(crate) fn is_requests(&self) -> bool {
         matches!(self, ExchangeError::Request)
     }
 
     /// Whether the target violated the protocol.
-    pub(in crate::proxy) fn is_malformed(&self) -> bool {
+    pub(crate) fn is_malformed(&self) -> bool {
         match self {
             ExchangeError::Hyper(error) => error.is_parse() || is_malformed(error),
             _ => matches!(self, ExchangeError::Malformed | ExchangeError::Message),
@@ -41,7 +41,7 @@ impl ExchangeError {
     }
 
     /// Whether the target has reset the stream.
-    pub(in crate::proxy) fn is_reset(&self) -> bool {
+    pub(crate) fn is_reset(&self) -> bool {
         match self {
             ExchangeError::Reset => true,
             ExchangeError::Hyper(error) => is_reset(error),
@@ -50,12 +50,12 @@ impl ExchangeError {
     }
 
     /// Whether the target reported that it has not processed the request.
-    pub(in crate::proxy) fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, ExchangeError::Hyper(error) if is_refusal(error))
     }
 
     /// Whether the connection cannot be used any more.
-    pub(in crate::proxy) fn ends_connection(&self) -> bool {
+    pub(crate) fn ends_connection(&self) -> bool {
         match self {
             ExchangeError::Hyper(error) => ends_connection(error),
             ExchangeError::Reset | ExchangeError::Message => false,

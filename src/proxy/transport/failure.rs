@@ -144,7 +144,7 @@ impl Failure {
     }
 
     /// The text in the error document and in `Proxy-Status`.
-    pub(in crate::proxy) fn detail(self) -> &'static str {
+    pub(crate) fn detail(self) -> &'static str {
         match self {
             Failure::BadRequest(why) => why,
             Failure::TargetTooLong => "the request target is too long",

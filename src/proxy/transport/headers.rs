@@ -24,13 +24,10 @@ pub(crate) const PROXY_STATUS: HeaderName = HeaderName::from_static("proxy-statu
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// The context of a trace.
 pub(crate) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
-pub(in crate::proxy) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-pub(in crate::proxy) const X_FORWARDED_PROTO: HeaderName =
-    HeaderName::from_static("x-forwarded-proto");
-pub(in crate::proxy) const X_FORWARDED_HOST: HeaderName =
-    HeaderName::from_static("x-forwarded-host");
-pub(in crate::proxy) const X_FORWARDED_PREFIX: HeaderName =
-    HeaderName::from_static("x-forwarded-prefix");
+pub(crate) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(crate) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(crate) const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 /// Whether a field is hop-by-hop.
 pub(crate) fn is_hop_by_hop(name: &HeaderName) -> bool {
@@ -69,7 +66,7 @@ fn is_replaced(name: &HeaderName) -> bool {
 }
 
 /// Whether a target may take a field for a proxy's statement about the client.
-pub(in crate::proxy) fn is_forwarding_header(name: &[u8]) -> bool {
+pub(crate) fn is_forwarding_header(name: &[u8]) -> bool {
     begins_as(name, b"x-forwarded-") || name.len() == REAL_IP.len() && begins_as(name, REAL_IP)
 }
 
@@ -164,17 +161,17 @@ fn names_fields(headers: &HeaderMap) -> bool {
 
 /// What trusted proxies state about a request.
 #[derive(Clone, Debug)]
-pub(in crate::proxy) struct TrustedForwarding {
+pub(crate) struct TrustedForwarding {
     /// The address of the client: the last hop before the trusted proxies, or the first proxy.
-    pub(in crate::proxy) client: HeaderValue,
-    pub(in crate::proxy) client_address: IpAddr,
-    pub(in crate::proxy) scheme: &'static str,
+    pub(crate) client: HeaderValue,
+    pub(crate) client_address: IpAddr,
+    pub(crate) scheme: &'static str,
     /// X-Forwarded-For for the target, with the hop before this node.
-    pub(in crate::proxy) forwarded_for: HeaderValue,
+    pub(crate) forwarded_for: HeaderValue,
     /// The host that the client requested, where a proxy has stated it.
-    pub(in crate::proxy) host: Option<HeaderValue>,
+    pub(crate) host: Option<HeaderValue>,
     /// The same as `Forwarded` (RFC 7239), where no proxy has used X-Forwarded-For.
-    pub(in crate::proxy) forwarded: Option<HeaderValue>,
+    pub(crate) forwarded: Option<HeaderValue>,
 }
 
 /// What the proxy states about the client and itself.
@@ -204,7 +201,7 @@ pub(crate) struct Hop<'a> {
 /// Fields that a login adds for the target, as an extension of the request: among those of the client they
 /// would be taken for its own.
 #[derive(Clone, Debug, Default)]
-pub(in crate::proxy) struct AddedFields(pub(in crate::proxy) Vec<(HeaderName, HeaderValue)>);
+pub(crate) struct AddedFields(pub(crate) Vec<(HeaderName, HeaderValue)>);
 
 /// A destination for the fields of a head.
 pub(crate) trait Fields {
@@ -364,7 +361,7 @@ pub(crate) fn framing(
 }
 
 /// Whether there is no transfer coding but a single `chunked` (RFC 9112, section 6.1).
-pub(in crate::proxy) fn is_only_chunked(headers: &HeaderMap) -> bool {
+pub(crate) fn is_only_chunked(headers: &HeaderMap) -> bool {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     let Some(coding) = codings.next() else { return true };
     coding.as_bytes().eq_ignore_ascii_case(b"chunked") && codings.next().is_none()
@@ -400,7 +397,7 @@ fn length(headers: &HeaderMap) -> Option<(&[u8], bool)> {
 }
 
 /// The members of a list field, over all its lines.
-pub(in crate::proxy) fn members<'h>(
+pub(crate) fn members<'h>(
     headers: &'h HeaderMap,
     name: &HeaderName,
 ) -> impl Iterator<Item = &'h [u8]> + use<'h> {
@@ -458,12 +455,12 @@ pub(crate) fn for_client(
 }
 
 /// The largest request head.
-pub(in crate::proxy) const REQUEST_HEAD_BYTES: u32 = 64 << 10;
+pub(crate) const REQUEST_HEAD_BYTES: u32 = 64 << 10;
 /// The largest response head.
-pub(in crate::proxy) const RESPONSE_HEAD_BYTES: usize = 128 << 10;
+pub(crate) const RESPONSE_HEAD_BYTES: usize = 128 << 10;
 /// The most fields of a head. `HeaderMap` panics if more than 6,553 names collide, so it cannot
 /// with this number. A head of 64 KiB has more only if they are shorter than 11 bytes.
-pub(in crate::proxy) const MOST_FIELDS: usize = 6_000;
+pub(crate) const MOST_FIELDS: usize = 6_000;
 
 #[cfg(test)]
 mod tests {

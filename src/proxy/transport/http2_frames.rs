@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 
 /// Finds the frame heads in one direction of a connection, however its bytes are split.
 #[derive(Debug)]
-pub(in crate::proxy) struct FrameScanner {
+pub(crate) struct FrameScanner {
     /// A frame head, and the first bytes of the payload where they matter.
     head: [u8; HEAD + PREFIX_MAX],
     head_bytes: usize,
@@ -15,22 +15,22 @@ pub(in crate::proxy) struct FrameScanner {
 
 /// A frame whose head was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) struct Frame {
-    pub(in crate::proxy) kind: u8,
-    pub(in crate::proxy) flags: u8,
-    pub(in crate::proxy) stream: u32,
+pub(crate) struct Frame {
+    pub(crate) kind: u8,
+    pub(crate) flags: u8,
+    pub(crate) stream: u32,
     /// The error code of a RST_STREAM frame, whose last byte was read last.
-    pub(in crate::proxy) error: Option<u32>,
+    pub(crate) error: Option<u32>,
 }
 
 impl FrameScanner {
     /// Scans what a client sends, which begins with a preface (RFC 9113, section 3.4).
-    pub(in crate::proxy) fn of_client() -> FrameScanner {
+    pub(crate) fn of_client() -> FrameScanner {
         FrameScanner { skip: PREFACE, ..FrameScanner::of_server() }
     }
 
     /// Scans what a server sends.
-    pub(in crate::proxy) fn of_server() -> FrameScanner {
+    pub(crate) fn of_server() -> FrameScanner {
         FrameScanner { head: [0; HEAD + PREFIX_MAX], head_bytes: 0, skip: 0 }
     }
 
@@ -40,11 +40,7 @@ impl FrameScanner {
     /// Fails on a HEADERS frame that makes its stream depend on itself. h2 resets such a stream
     /// without decoding the field block, and decodes all later ones with an outdated compression
     /// table (RFC 9113, section 4.3): one message would get header fields of another one.
-    pub(in crate::proxy) fn next_frame(
-        &mut self,
-        bytes: &[u8],
-        at: &mut usize,
-    ) -> io::Result<Option<Frame>> {
+    pub(crate) fn next_frame(&mut self, bytes: &[u8], at: &mut usize) -> io::Result<Option<Frame>> {
         let skipped = (bytes.len() - *at).min(self.skip as usize);
         self.skip -= skipped as u32;
         *at += skipped;
@@ -69,7 +65,7 @@ impl FrameScanner {
     }
 
     /// Whether a part of the last frame's payload is still to come.
-    pub(in crate::proxy) fn is_in_payload(&self) -> bool {
+    pub(crate) fn is_in_payload(&self) -> bool {
         self.skip > 0
     }
 
@@ -104,13 +100,13 @@ const HEAD: usize = 9;
 const PREFIX_MAX: usize = 5;
 /// The first bit of a stream's number, which belongs to something else or to nothing.
 const RESERVED: u32 = 1 << 31;
-pub(in crate::proxy) const DATA: u8 = 0;
-pub(in crate::proxy) const HEADERS: u8 = 1;
-pub(in crate::proxy) const RESET: u8 = 3;
-pub(in crate::proxy) const GOAWAY: u8 = 7;
-pub(in crate::proxy) const CONTINUATION: u8 = 9;
-pub(in crate::proxy) const END_STREAM: u8 = 0x1;
-pub(in crate::proxy) const END_HEADERS: u8 = 0x4;
+pub(crate) const DATA: u8 = 0;
+pub(crate) const HEADERS: u8 = 1;
+pub(crate) const RESET: u8 = 3;
+pub(crate) const GOAWAY: u8 = 7;
+pub(crate) const CONTINUATION: u8 = 9;
+pub(crate) const END_STREAM: u8 = 0x1;
+pub(crate) const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 

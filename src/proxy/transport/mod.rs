@@ -1,16 +1,10 @@
-//! Shared by the other folders of the traffic path: bodies, headers, timers, certificates and
-//! frames.
+//! Shared by the other folders of the traffic path: bodies, headers, timers and frames.
 
 pub(in crate::proxy) mod activity;
 pub(in crate::proxy) mod body;
 pub(crate) mod buffers;
-pub(in crate::proxy) mod certificate_files;
-pub(crate) mod certificates;
-pub(in crate::proxy) mod certified_key;
-pub(crate) mod challenges;
 pub(in crate::proxy) mod client_body;
 pub(in crate::proxy) mod delegate;
-pub(crate) mod demand;
 pub(in crate::proxy) mod exchange_error;
 pub(in crate::proxy) mod failure;
 pub(in crate::proxy) mod header_presence;
@@ -18,12 +12,10 @@ pub(in crate::proxy) mod headers;
 pub(in crate::proxy) mod http2_frames;
 pub(in crate::proxy) mod http3;
 pub(crate) mod node_identity;
-pub(in crate::proxy) mod pem;
 pub(in crate::proxy) mod read_ahead;
 pub(in crate::proxy) mod received_stream;
 pub(in crate::proxy) mod relay_headers;
 pub(in crate::proxy) mod replay;
 pub(in crate::proxy) mod reused_timer;
-mod short_wildcards;
 pub(crate) mod stall;
 pub(in crate::proxy) mod tcp;

@@ -27,19 +27,19 @@ pub(crate) struct NodePeer {
 }
 
 /// The protocol of requests between nodes, as ALPN names it: HTTP/2, many requests at once.
-pub(in crate::proxy) const RELAY_ALPN: &[u8] = b"tradewind-relay";
+pub(crate) const RELAY_ALPN: &[u8] = b"tradewind-relay";
 /// The same in HTTP/1.1, for a connection that becomes a tunnel or belongs to one client.
-pub(in crate::proxy) const RELAY_HTTP1_ALPN: &[u8] = b"tradewind-relay-http1";
+pub(crate) const RELAY_HTTP1_ALPN: &[u8] = b"tradewind-relay-http1";
 
 /// The settings for a connection to a relay.
-pub(in crate::proxy) fn client_config(identity: &dyn NodeIdentity, alpn: &[u8]) -> ClientConfig {
+pub(crate) fn client_config(identity: &dyn NodeIdentity, alpn: &[u8]) -> ClientConfig {
     let mut config = ClientConfig::clone(&identity.client());
     config.alpn_protocols = vec![alpn.to_vec()];
     config
 }
 
 /// The settings for a connection of another node.
-pub(in crate::proxy) fn server_config(identity: &dyn NodeIdentity) -> Option<Arc<ServerConfig>> {
+pub(crate) fn server_config(identity: &dyn NodeIdentity) -> Option<Arc<ServerConfig>> {
     let mut config = ServerConfig::clone(&*identity.server()?);
     config.alpn_protocols = vec![RELAY_ALPN.to_vec(), RELAY_HTTP1_ALPN.to_vec()];
     Some(Arc::new(config))

@@ -17,13 +17,13 @@ use crate::proxy::transport::replay::Replay;
 
 /// Whether reading ahead helps for a body that is received over this version of HTTP. Over HTTP/2
 /// hyper already has the received bytes.
-pub(in crate::proxy) fn is_useful(body: &RequestBody, version: Version) -> bool {
+pub(crate) fn is_useful(body: &RequestBody, version: Version) -> bool {
     let may_be_short = body.size_hint().lower() <= BYTES_MAX as u64;
     version < Version::HTTP_2 && may_be_short && !body.is_end_stream()
 }
 
 /// The same body with its received part in front; `None` where it failed.
-pub(in crate::proxy) async fn read(mut body: RequestBody) -> Option<RequestBody> {
+pub(crate) async fn read(mut body: RequestBody) -> Option<RequestBody> {
     let mut read = Replay::of(&body);
     for _ in 0..TURNS {
         next_turn().await;

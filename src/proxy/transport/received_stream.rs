@@ -15,7 +15,7 @@ use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::headers;
 
 /// A request body on its way from a client of HTTP/2.
-pub(in crate::proxy) struct ReceivedStream {
+pub(crate) struct ReceivedStream {
     stream: RecvStream,
     /// What is left of the announced length.
     left: Option<u64>,
@@ -27,22 +27,22 @@ pub(in crate::proxy) struct ReceivedStream {
     recent: u64,
     epoch: u32,
     meter: Rc<Meter>,
-    pub(in crate::proxy) interim: Rc<Interim>,
+    pub(crate) interim: Rc<Interim>,
 }
 
 /// How fast the bodies of one connection are received.
 #[derive(Default)]
-pub(in crate::proxy) struct Meter {
+pub(crate) struct Meter {
     /// Bytes of all bodies.
-    pub(in crate::proxy) received: Cell<u64>,
+    pub(crate) received: Cell<u64>,
     /// The most bytes of one body since `begin`.
-    pub(in crate::proxy) fastest: Cell<u64>,
+    pub(crate) fastest: Cell<u64>,
     epoch: Cell<u32>,
 }
 
 impl Meter {
     /// Begins to measure anew.
-    pub(in crate::proxy) fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.epoch.set(self.epoch.get().wrapping_add(1));
         self.fastest.set(0);
     }
@@ -50,11 +50,11 @@ impl Meter {
 
 /// Interim responses that the client has not got yet (RFC 9110, section 15.2).
 #[derive(Default)]
-pub(in crate::proxy) struct Interim(RefCell<VecDeque<Response<()>>>);
+pub(crate) struct Interim(RefCell<VecDeque<Response<()>>>);
 
 impl Interim {
     /// Sends a response as soon as the task of the stream runs.
-    pub(in crate::proxy) fn send(&self, status: StatusCode, fields: HeaderMap) {
+    pub(crate) fn send(&self, status: StatusCode, fields: HeaderMap) {
         let mut response = Response::new(());
         *response.status_mut() = status;
         *response.headers_mut() = fields;
@@ -62,14 +62,14 @@ impl Interim {
     }
 
     /// The next one to send.
-    pub(in crate::proxy) fn take(&self) -> Option<Response<()>> {
+    pub(crate) fn take(&self) -> Option<Response<()>> {
         self.0.borrow_mut().pop_front()
     }
 }
 
 impl ReceivedStream {
     /// The body of a request with this head.
-    pub(in crate::proxy) fn new(
+    pub(crate) fn new(
         stream: RecvStream,
         head: &HeaderMap,
         meter: Rc<Meter>,

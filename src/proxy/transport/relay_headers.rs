@@ -9,19 +9,19 @@ use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::headers::{Fields, TRACEPARENT, is_hop_by_hop};
 
 /// The target, as `TargetAddress` shows it.
-pub(in crate::proxy) const TARGET: HeaderName = HeaderName::from_static("tradewind-target");
+pub(crate) const TARGET: HeaderName = HeaderName::from_static("tradewind-target");
 /// The rule that names the target.
-pub(in crate::proxy) const RULE: HeaderName = HeaderName::from_static("tradewind-rule");
+pub(crate) const RULE: HeaderName = HeaderName::from_static("tradewind-rule");
 /// Milliseconds for the head of the response, and for the whole response if they are limited.
-pub(in crate::proxy) const DEADLINE: HeaderName = HeaderName::from_static("tradewind-deadline");
+pub(crate) const DEADLINE: HeaderName = HeaderName::from_static("tradewind-deadline");
 /// Why there is no response of the target.
-pub(in crate::proxy) const FAILURE: HeaderName = HeaderName::from_static("tradewind-failure");
+pub(crate) const FAILURE: HeaderName = HeaderName::from_static("tradewind-failure");
 /// Milliseconds for which the relay waited for the target.
-pub(in crate::proxy) const WAITED: HeaderName = HeaderName::from_static("tradewind-waited");
+pub(crate) const WAITED: HeaderName = HeaderName::from_static("tradewind-waited");
 
 /// Why there is no response of the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum RelayFailure {
+pub(crate) enum RelayFailure {
     /// This relay does not pass the request on. Another one may.
     Relay,
     /// The target failed; `unsent`: without having processed the request.
@@ -30,7 +30,7 @@ pub(in crate::proxy) enum RelayFailure {
 
 impl RelayFailure {
     /// What a relay says in its response.
-    pub(in crate::proxy) fn of(headers: &HeaderMap) -> Option<RelayFailure> {
+    pub(crate) fn of(headers: &HeaderMap) -> Option<RelayFailure> {
         let said = headers.get(FAILURE)?.to_str().unwrap_or_default();
         let (cause, unsent) = match said.strip_suffix(UNSENT) {
             Some(cause) => (cause, true),
@@ -43,7 +43,7 @@ impl RelayFailure {
         )
     }
 
-    pub(in crate::proxy) fn value(self) -> HeaderValue {
+    pub(crate) fn value(self) -> HeaderValue {
         let RelayFailure::Target { failure, unsent } = self else {
             return HeaderValue::from_static("relay");
         };
@@ -53,19 +53,19 @@ impl RelayFailure {
 }
 
 /// Removes all fields of this kind.
-pub(in crate::proxy) fn remove_all(headers: &mut HeaderMap) {
+pub(crate) fn remove_all(headers: &mut HeaderMap) {
     while let Some(name) = headers.keys().find(|name| is_between_nodes(name.as_str())).cloned() {
         headers.remove(name);
     }
 }
 
 /// Whether only nodes may send a field of this name, in lower case.
-pub(in crate::proxy) fn is_between_nodes(name: &str) -> bool {
+pub(crate) fn is_between_nodes(name: &str) -> bool {
     name.starts_with("tradewind-")
 }
 
 /// Writes the fields for a target that another node has made ready for it.
-pub(in crate::proxy) fn pass_on(
+pub(crate) fn pass_on(
     received: &HeaderMap,
     host: Option<&HeaderValue>,
     traceparent: Option<&HeaderValue>,

@@ -14,7 +14,7 @@ use crate::proxy::transport::buffers::Held;
 
 /// The beginning of a body, or the whole body.
 #[derive(Clone)]
-pub(in crate::proxy) struct Replay {
+pub(crate) struct Replay {
     pieces: VecDeque<Bytes>,
     bytes: usize,
     trailers: Option<HeaderMap>,
@@ -30,7 +30,7 @@ pub(in crate::proxy) struct Replay {
 
 impl Replay {
     /// Keeps a body of which nothing was sent yet.
-    pub(in crate::proxy) fn of(body: &impl Body) -> Replay {
+    pub(crate) fn of(body: &impl Body) -> Replay {
         Replay {
             pieces: VecDeque::new(),
             bytes: 0,
@@ -43,12 +43,12 @@ impl Replay {
     }
 
     /// Keeps up to `most` bytes of such a body, for which this memory is held.
-    pub(in crate::proxy) fn holding(body: &impl Body, held: Held, most: usize) -> Replay {
+    pub(crate) fn holding(body: &impl Body, held: Held, most: usize) -> Replay {
         Replay { most, _held: Some(Arc::new(held)), ..Replay::of(body) }
     }
 
     /// Adds the next frame; false where the size exceeds the limit, or the body failed.
-    pub(in crate::proxy) fn keep<E>(&mut self, frame: &Option<Result<Frame<Bytes>, E>>) -> bool {
+    pub(crate) fn keep<E>(&mut self, frame: &Option<Result<Frame<Bytes>, E>>) -> bool {
         match frame {
             None => self.whole = true,
             Some(Err(_)) => return false,
@@ -65,7 +65,7 @@ impl Replay {
     }
 
     /// Appends the rest of an earlier replay.
-    pub(in crate::proxy) fn append(&mut self, mut rest: Replay) {
+    pub(crate) fn append(&mut self, mut rest: Replay) {
         self.pieces.append(&mut rest.pieces);
         self.bytes += rest.bytes;
         self.trailers = self.trailers.take().or(rest.trailers);
@@ -73,7 +73,7 @@ impl Replay {
     }
 
     /// The next frame to be sent again.
-    pub(in crate::proxy) fn next(&mut self) -> Option<Frame<Bytes>> {
+    pub(crate) fn next(&mut self) -> Option<Frame<Bytes>> {
         match self.pieces.pop_front() {
             Some(data) => {
                 self.bytes -= data.len();
@@ -84,18 +84,18 @@ impl Replay {
     }
 
     /// Whether nothing is left to be sent again.
-    pub(in crate::proxy) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty() && self.trailers.is_none()
     }
 
     /// Whether the body ends with this replay.
-    pub(in crate::proxy) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.whole
     }
 
     /// Bytes to be sent again; `None` where the length of the body was not announced and is not known
     /// either. Trailers need a body without one.
-    pub(in crate::proxy) fn measured(&self) -> Option<u64> {
+    pub(crate) fn measured(&self) -> Option<u64> {
         let is_known = self.whole && self.trailers.is_none();
         (self.measured || is_known).then_some(self.bytes as u64)
     }

@@ -14,34 +14,34 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// A timer of a task that is mostly woken by something else. `Sleep` registers the task whenever it
 /// is polled, this one only once.
-pub(in crate::proxy) struct Timer {
+pub(crate) struct Timer {
     sleep: Pin<Box<Sleep>>,
     registered: Option<Waker>,
 }
 
 /// Keeps the timer between requests.
 #[derive(Default)]
-pub(in crate::proxy) struct TimerSlot(RefCell<Option<Timer>>);
+pub(crate) struct TimerSlot(RefCell<Option<Timer>>);
 
 /// The timer while a request uses it.
-pub(in crate::proxy) struct ReusedTimer<'d> {
+pub(crate) struct ReusedTimer<'d> {
     slot: &'d TimerSlot,
     timer: Option<Timer>,
 }
 
 impl Timer {
-    pub(in crate::proxy) fn new(until: Instant) -> Timer {
+    pub(crate) fn new(until: Instant) -> Timer {
         Timer { sleep: Box::pin(sleep_until(until)), registered: None }
     }
 
     /// Sets another deadline.
-    pub(in crate::proxy) fn reset(&mut self, until: Instant) {
+    pub(crate) fn reset(&mut self, until: Instant) {
         self.registered = None;
         self.sleep.as_mut().reset(until);
     }
 
     /// Ready once the deadline has passed, which may have moved since the timer was set.
-    pub(in crate::proxy) fn poll_passed(
+    pub(crate) fn poll_passed(
         &mut self,
         deadline: impl Fn() -> Instant,
         cx: &mut Context<'_>,
@@ -75,19 +75,19 @@ impl Future for Timer {
 
 impl TimerSlot {
     /// Takes the timer; it is a new one while another request has it.
-    pub(in crate::proxy) fn take(&self) -> ReusedTimer<'_> {
+    pub(crate) fn take(&self) -> ReusedTimer<'_> {
         ReusedTimer { slot: self, timer: self.0.take() }
     }
 
     /// Drops the timer, and its memory.
-    pub(in crate::proxy) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.0.take();
     }
 }
 
 impl ReusedTimer<'_> {
     /// Ready at the deadline.
-    pub(in crate::proxy) fn poll(&mut self, until: Instant, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll(&mut self, until: Instant, cx: &mut Context<'_>) -> Poll<()> {
         let timer = self.timer.get_or_insert_with(|| Timer::new(until));
         if timer.sleep.deadline() > until {
             timer.reset(until);

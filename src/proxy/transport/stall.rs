@@ -26,7 +26,7 @@ impl<T> WriteTimeout<T> {
     }
 
     /// The connection.
-    pub(in crate::proxy) fn inner(&self) -> &T {
+    pub(crate) fn inner(&self) -> &T {
         &self.inner
     }
 

@@ -9,7 +9,7 @@ use rustix::net::sockopt;
 /// does not respond. Without them a tunnel to a machine that is gone would stay open for ever. The
 /// process is not woken for the probes. Accepted connections inherit the options from their
 /// listener (Linux).
-pub(in crate::proxy) fn enable_keep_alive(socket: impl AsFd) {
+pub(crate) fn enable_keep_alive(socket: impl AsFd) {
     // Where an option is not supported the system's default applies.
     let _ = sockopt::set_tcp_keepidle(&socket, PROBE_AFTER);
     let _ = sockopt::set_tcp_keepintvl(&socket, PROBE_EACH);
@@ -21,7 +21,7 @@ pub(in crate::proxy) fn enable_keep_alive(socket: impl AsFd) {
 /// probes are only sent while there are none, and the kernel repeats these for a quarter of an hour.
 /// For clients only: it also ends a connection whose peer reads nothing, which a target may do for
 /// longer.
-pub(in crate::proxy) fn limit_unacknowledged(socket: impl AsFd) {
+pub(crate) fn limit_unacknowledged(socket: impl AsFd) {
     let timeout = (PROBE_AFTER + PROBE_EACH * PROBES).as_millis() as u32;
     let _ = sockopt::set_tcp_user_timeout(&socket, timeout);
 }
@@ -34,5 +34,4 @@ const PROBE_EACH: Duration = Duration::from_secs(15);
 /// Probes without a response that end the connection: two minutes after the last segment.
 const PROBES: u32 = 4;
 #[cfg(test)]
-pub(in crate::proxy) const PROBED: (bool, Duration, Duration, u32) =
-    (true, PROBE_AFTER, PROBE_EACH, PROBES);
+pub(crate) const PROBED: (bool, Duration, Duration, u32) = (true, PROBE_AFTER, PROBE_EACH, PROBES);

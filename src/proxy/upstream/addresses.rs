@@ -25,7 +25,7 @@ use crate::proxy::upstream::happy_eyeballs;
 use crate::proxy::upstream::known_addresses::KnownAddress;
 
 /// The addresses of one host name.
-pub(in crate::proxy) struct Addresses {
+pub(crate) struct Addresses {
     /// The last successful response, and its time.
     response: Option<(Instant, Vec<IpAddr>)>,
     /// The addresses that connections use.
@@ -49,19 +49,19 @@ struct InUse {
 /// The address that a connection uses, held as long as the connection exists; empty for an IP
 /// literal.
 #[derive(Clone, Default)]
-pub(in crate::proxy) struct Remote {
+pub(crate) struct Remote {
     /// As the name has it, for all targets with this name.
     in_use: Option<Rc<InUse>>,
     /// Its health as an address of the target.
-    pub(in crate::proxy) known: Option<Arc<KnownAddress>>,
+    pub(crate) known: Option<Arc<KnownAddress>>,
     /// Whether it is a node that passes requests on, and tells its own failures from those of targets.
-    pub(in crate::proxy) is_relay: bool,
+    pub(crate) is_relay: bool,
 }
 
 impl Remote {
     /// Whether the target's name no longer has this address; the connection gets no new requests
     /// then.
-    pub(in crate::proxy) fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.in_use.as_ref().is_some_and(|address| address.removed.get())
     }
 }
@@ -69,22 +69,22 @@ impl Remote {
 impl Addresses {
     /// An unresolved name. `turn` differs between threads, so that they do not all connect to the
     /// same address first.
-    pub(in crate::proxy) fn new(turn: usize) -> Addresses {
+    pub(crate) fn new(turn: usize) -> Addresses {
         Addresses { response: None, in_use: Vec::new(), failing: Vec::new(), turn, due: None }
     }
 
     /// Whether there is a response younger than this.
-    pub(in crate::proxy) fn is_younger(&self, than: Duration, now: Instant) -> bool {
+    pub(crate) fn is_younger(&self, than: Duration, now: Instant) -> bool {
         self.response.as_ref().is_some_and(|(at, _)| now.duration_since(*at) < than)
     }
 
     /// Whether the name was ever resolved.
-    pub(in crate::proxy) fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
         self.response.is_some()
     }
 
     /// Records the response to a query that began at `begun`.
-    pub(in crate::proxy) fn found(&mut self, addresses: Vec<IpAddr>, begun: Instant, now: Instant) {
+    pub(crate) fn found(&mut self, addresses: Vec<IpAddr>, begun: Instant, now: Instant) {
         self.in_use.retain(|address| Rc::strong_count(address) > 1);
         let mut complete = true;
         for address in &self.in_use {
@@ -104,23 +104,23 @@ impl Addresses {
 
     /// Records a failed query. A slow failure is likely to repeat: a name may use a fifth of the
     /// time of one resolver thread.
-    pub(in crate::proxy) fn not_found(&mut self, begun: Instant, now: Instant) {
+    pub(crate) fn not_found(&mut self, begun: Instant, now: Instant) {
         let took = now.duration_since(begun);
         self.due = Some(now + REFRESH.max(took * 4));
     }
 
     /// Whether connections use any of the addresses.
-    pub(in crate::proxy) fn is_in_use(&self) -> bool {
+    pub(crate) fn is_in_use(&self) -> bool {
         self.in_use.iter().any(|address| Rc::strong_count(address) > 1)
     }
 
     /// Whether to resolve the name again for its connections.
-    pub(in crate::proxy) fn is_due(&self, now: Instant) -> bool {
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
         self.is_in_use() && self.due.is_none_or(|due| due <= now)
     }
 
     /// Records a connection to this address.
-    pub(in crate::proxy) fn connected(&mut self, ip: IpAddr, now: Instant) -> Remote {
+    pub(crate) fn connected(&mut self, ip: IpAddr, now: Instant) -> Remote {
         self.failing.retain(|(other, _)| *other != ip);
         if let Some(address) = self.in_use.iter().find(|address| address.ip == ip) {
             return Remote { in_use: Some(address.clone()), ..Remote::default() };
@@ -137,14 +137,14 @@ impl Addresses {
     }
 
     /// Records that connecting to this address has failed, or takes long.
-    pub(in crate::proxy) fn failed(&mut self, ip: IpAddr, now: Instant) {
+    pub(crate) fn failed(&mut self, ip: IpAddr, now: Instant) {
         self.failing.retain(|(other, until)| *other != ip && *until > now);
         self.failing.push((ip, now + FAILING));
     }
 
     /// The addresses in the order in which the next connection tries them; those to which
     /// connecting failed recently come last.
-    pub(in crate::proxy) fn in_turn(&mut self, now: Instant) -> Vec<IpAddr> {
+    pub(crate) fn in_turn(&mut self, now: Instant) -> Vec<IpAddr> {
         let Some((_, addresses)) = &self.response else { return Vec::new() };
         let mut ordered = happy_eyeballs::order(addresses, self.turn);
         self.turn = self.turn.wrapping_add(1);

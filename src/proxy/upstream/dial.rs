@@ -47,7 +47,7 @@ pub(crate) struct Dialer {
 }
 
 /// A new connection, by its protocol.
-pub(in crate::proxy) enum Opened {
+pub(crate) enum Opened {
     /// One exchange at a time.
     Http1(Box<Connection>),
     /// As many concurrent exchanges as the target allows.
@@ -66,7 +66,7 @@ struct Connected {
 impl Dialer {
     /// Opens a connection; also returns the round trip, without DNS and TLS. A connection for a
     /// tunnel does not negotiate HTTP/2.
-    pub(in crate::proxy) async fn open(
+    pub(crate) async fn open(
         &self,
         endpoint: &Endpoint,
         for_tunnel: bool,
@@ -77,7 +77,7 @@ impl Dialer {
     }
 
     /// Opens a connection to one address of a target.
-    pub(in crate::proxy) async fn open_one(
+    pub(crate) async fn open_one(
         &self,
         endpoint: &Endpoint,
         address: SocketAddr,
@@ -87,10 +87,7 @@ impl Dialer {
     }
 
     /// The addresses of a target, in the order in which to try them.
-    pub(in crate::proxy) async fn addresses(
-        &self,
-        endpoint: &Endpoint,
-    ) -> Result<Vec<SocketAddr>, Failure> {
+    pub(crate) async fn addresses(&self, endpoint: &Endpoint) -> Result<Vec<SocketAddr>, Failure> {
         if endpoint.is_relay {
             // The address policy is for targets.
             let ip = endpoint.address.literal().ok_or(Failure::NameUnknown)?;
@@ -147,7 +144,7 @@ impl Dialer {
 
     /// Measures the round trip to the target, or to one of its addresses, with a connection that is
     /// closed at once.
-    pub(in crate::proxy) async fn reach(
+    pub(crate) async fn reach(
         &self,
         endpoint: &Endpoint,
         address: Option<SocketAddr>,

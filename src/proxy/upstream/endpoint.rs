@@ -41,7 +41,7 @@ pub(crate) struct BehindRelay(AtomicU64);
 
 impl BehindRelay {
     /// A relay waited for so many milliseconds.
-    pub(in crate::proxy) fn set(&self, waited: f64) {
+    pub(crate) fn set(&self, waited: f64) {
         let before = self.milliseconds();
         let now = before.map_or(waited, |before| before + (waited - before) / 8.0);
         self.0.store(now.max(f64::MIN_POSITIVE).to_bits(), Relaxed);
@@ -86,7 +86,7 @@ impl Endpoint {
 
     /// The Host for requests without one. It contains the TLS server name: the target may refuse
     /// another host (RFC 9110, section 7.4).
-    pub(in crate::proxy) fn authority(&self) -> String {
+    pub(crate) fn authority(&self) -> String {
         match &self.server_name {
             Some(name) => format!("{name}:{}", self.address.port),
             None => self.address.authority(),
@@ -94,7 +94,7 @@ impl Endpoint {
     }
 
     /// The name that the target's certificate must cover.
-    pub(in crate::proxy) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.server_name.as_deref().unwrap_or(&self.address.host)
     }
 }

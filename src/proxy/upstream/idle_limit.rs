@@ -18,13 +18,13 @@ pub(crate) struct IdleLimit {
 
 impl IdleLimit {
     /// A rule says after how long the target closes idle connections, or nothing.
-    pub(in crate::proxy) fn state(&self, limit: Option<Duration>) {
+    pub(crate) fn state(&self, limit: Option<Duration>) {
         self.stated.store(limit.map_or(0, millis), Relaxed);
     }
 
     /// Whether a request may use a connection that was idle for so long; it arrives a round trip after
     /// the last response was sent and that much later. `repeatable`: it may be sent again.
-    pub(in crate::proxy) fn allows(&self, idle: Duration, rtt: Duration, repeatable: bool) -> bool {
+    pub(crate) fn allows(&self, idle: Duration, rtt: Duration, repeatable: bool) -> bool {
         let arrives = millis(idle + rtt);
         match self.stated.load(Relaxed) {
             0 => repeatable || arrives <= UNPROVEN.max(self.survived.load(Relaxed) / 10 * 9),
@@ -33,7 +33,7 @@ impl IdleLimit {
     }
 
     /// A connection is still open after this idle time.
-    pub(in crate::proxy) fn survived(&self, idle: Duration) {
+    pub(crate) fn survived(&self, idle: Duration) {
         let idle = millis(idle);
         // Mostly it says nothing new, and all threads read it.
         if idle > self.survived.load(Relaxed) {
@@ -42,7 +42,7 @@ impl IdleLimit {
     }
 
     /// The target has closed a connection within this idle time.
-    pub(in crate::proxy) fn closed(&self, idle: Duration) {
+    pub(crate) fn closed(&self, idle: Duration) {
         let idle = millis(idle);
         if idle < self.survived.load(Relaxed) {
             self.survived.fetch_min(idle / 2, Relaxed);

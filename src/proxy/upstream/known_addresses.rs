@@ -24,7 +24,7 @@ pub(crate) struct KnownAddresses {
     /// When the name was resolved for a connection last.
     resolved_at: AtomicU64,
     /// What their latencies are compared with.
-    pub(in crate::proxy) selector: Selector,
+    pub(crate) selector: Selector,
 }
 
 /// One address of a target.
@@ -40,11 +40,11 @@ pub(crate) struct KnownAddress {
 
 /// Says, until it is dropped, that an active health check fails at an address.
 #[derive(Debug)]
-pub(in crate::proxy) struct FailingCheck(Arc<KnownAddress>);
+pub(crate) struct FailingCheck(Arc<KnownAddress>);
 
 impl KnownAddresses {
     /// The name was resolved to these addresses.
-    pub(in crate::proxy) fn resolved(&self, found: &[SocketAddr], now: Moment) {
+    pub(crate) fn resolved(&self, found: &[SocketAddr], now: Moment) {
         let at = now.as_nanos();
         let has = |known: &[Arc<KnownAddress>], ip| known.iter().any(|known| known.ip == ip);
         let all = self.all.load();
@@ -72,17 +72,17 @@ impl KnownAddresses {
     }
 
     /// Whether there is more than one; few targets have any.
-    pub(in crate::proxy) fn are_several(&self) -> bool {
+    pub(crate) fn are_several(&self) -> bool {
         self.are_several.load(Relaxed)
     }
 
     /// The entry of an address that was resolved.
-    pub(in crate::proxy) fn find(&self, ip: IpAddr) -> Option<Arc<KnownAddress>> {
+    pub(crate) fn find(&self, ip: IpAddr) -> Option<Arc<KnownAddress>> {
         self.all.load().iter().find(|known| known.ip == ip).cloned()
     }
 
     /// Puts addresses that fail behind the others.
-    pub(in crate::proxy) fn order(&self, found: &mut [SocketAddr], now: Moment) {
+    pub(crate) fn order(&self, found: &mut [SocketAddr], now: Moment) {
         if found.len() > 1 {
             let all = self.all.load();
             let is_out = |ip| all.iter().any(|known| known.ip == ip && known.is_out(now));
@@ -91,14 +91,14 @@ impl KnownAddresses {
     }
 
     /// Whether requests avoid this address: it fails, and another one does not.
-    pub(in crate::proxy) fn leave_out(&self, address: &KnownAddress, now: Moment) -> bool {
+    pub(crate) fn leave_out(&self, address: &KnownAddress, now: Moment) -> bool {
         let serves = |other: &Arc<KnownAddress>| other.ip != address.ip && !other.is_out(now);
         address.is_out(now) && self.all.load().iter().any(|it| self.is_current(it) && serves(it))
     }
 
     /// Whether the target stays in service after a failure of one address: others have not failed.
     /// Of many addresses, as many as the failures that eject a target are evidence enough.
-    pub(in crate::proxy) fn spare_target(&self, consecutive: u32, now: Moment) -> bool {
+    pub(crate) fn spare_target(&self, consecutive: u32, now: Moment) -> bool {
         let all = self.all.load();
         let (mut count, mut failing) = (0, 0);
         for known in all.iter().filter(|known| self.is_current(known)) {
@@ -162,7 +162,7 @@ impl KnownAddress {
     }
 
     /// Whether `is_out` may be true at some time: cheaper, and false for most.
-    pub(in crate::proxy) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.failing_checks.load(Relaxed) > 0 || self.cell.was_ejected()
     }
 
@@ -179,7 +179,7 @@ impl KnownAddress {
 }
 
 impl FailingCheck {
-    pub(in crate::proxy) fn of(address: Arc<KnownAddress>) -> FailingCheck {
+    pub(crate) fn of(address: Arc<KnownAddress>) -> FailingCheck {
         address.failing_checks.fetch_add(1, Relaxed);
         FailingCheck(address)
     }

@@ -2,6 +2,7 @@
 //! HTTP/2.
 
 pub(in crate::proxy) mod addresses;
+pub(in crate::proxy) mod connection_auth;
 pub(crate) mod dial;
 pub(crate) mod distance;
 pub(in crate::proxy) mod endpoint;
@@ -10,7 +11,6 @@ pub(in crate::proxy) mod http1;
 pub(in crate::proxy) mod http2;
 pub(crate) mod idle_limit;
 pub(crate) mod known_addresses;
-pub(in crate::proxy) mod logins;
 pub(crate) mod pool;
 pub(crate) mod relays;
 pub(crate) mod resolve;

@@ -27,6 +27,7 @@ use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::upstream::addresses::Remote;
+use crate::proxy::upstream::connection_auth::Logins;
 use crate::proxy::upstream::dial::{Dialer, Opened};
 use crate::proxy::upstream::endpoint::ByEndpoint;
 pub(crate) use crate::proxy::upstream::endpoint::Endpoint;
@@ -35,7 +36,6 @@ use crate::proxy::upstream::http1::request::BodyFraming;
 use crate::proxy::upstream::http1::upload::Upload;
 use crate::proxy::upstream::http2::connection::{Exchange, Multiplexed};
 use crate::proxy::upstream::known_addresses::KnownAddress;
-use crate::proxy::upstream::logins::Logins;
 use crate::proxy::upstream::stream::Stream;
 
 /// The connections of a traffic thread to its targets.
@@ -77,7 +77,7 @@ pub(crate) struct Lease {
 }
 
 /// The protocol that an exchange uses, and its state.
-pub(in crate::proxy) enum Carrier {
+pub(crate) enum Carrier {
     Http1(Box<Connection>),
     /// HTTP/1.1 while a task sends the rest of the request.
     Uploading(Upload),
@@ -131,7 +131,7 @@ impl Pool {
     }
 
     /// Returns a connection that belongs to this client, if it has one to the target.
-    pub(in crate::proxy) fn own(
+    pub(crate) fn own(
         self: &Rc<Self>,
         to: &Endpoint,
         client: &Rc<Logins>,
@@ -144,7 +144,7 @@ impl Pool {
 
     /// Opens a connection for a request that logs in to it; also returns the round trip. It speaks
     /// HTTP/1.1 if the target does, since over HTTP/2 such a login is worth nothing.
-    pub(in crate::proxy) async fn open_for_login(
+    pub(crate) async fn open_for_login(
         self: &Rc<Self>,
         to: &Endpoint,
         for_tunnel: bool,
@@ -189,7 +189,7 @@ impl Pool {
 
     /// Opens a connection to this address of the target for a health check, independent of pooled
     /// ones: their faults say nothing about the target.
-    pub(in crate::proxy) async fn open_apart(
+    pub(crate) async fn open_apart(
         self: &Rc<Self>,
         to: &Endpoint,
         address: SocketAddr,
@@ -199,10 +199,7 @@ impl Pool {
     }
 
     /// The addresses of a target, for its health checks.
-    pub(in crate::proxy) async fn addresses(
-        &self,
-        to: &Endpoint,
-    ) -> Result<Vec<SocketAddr>, Failure> {
+    pub(crate) async fn addresses(&self, to: &Endpoint) -> Result<Vec<SocketAddr>, Failure> {
         self.dialer.addresses(to).await
     }
 
@@ -219,7 +216,7 @@ impl Pool {
     }
 
     /// Closes the idle connections of all threads; returns whether this thread had any.
-    pub(in crate::proxy) fn close_idle(&self) -> bool {
+    pub(crate) fn close_idle(&self) -> bool {
         self.dialer.room.notify_waiters();
         self.idle.take().into_values().any(|idle| !idle.is_empty())
     }
@@ -365,7 +362,7 @@ impl Carrier {
 
     /// Sends the rest of a request in a task of its own until it is sent or times out; `counted` is
     /// dropped then.
-    pub(in crate::proxy) fn finish_in_background(
+    pub(crate) fn finish_in_background(
         self,
         timeouts: BodyTimeouts,
         counted: impl Sized + 'static,
@@ -380,12 +377,12 @@ impl Carrier {
 
 impl Lease {
     /// Whether the exchange uses HTTP/2.
-    pub(in crate::proxy) fn is_http2(&self) -> bool {
+    pub(crate) fn is_http2(&self) -> bool {
         matches!(self.carrier, Carrier::Http2(_))
     }
 
     /// The address that the connection uses, where the target has a name.
-    pub(in crate::proxy) fn address(&self) -> Option<&Arc<KnownAddress>> {
+    pub(crate) fn address(&self) -> Option<&Arc<KnownAddress>> {
         match &self.carrier {
             Carrier::Http1(connection) => connection.remote.known.as_ref(),
             Carrier::Http2(exchange) => exchange.connection.remote.known.as_ref(),
@@ -395,7 +392,7 @@ impl Lease {
 
     /// Begins an exchange over HTTP/1.1. `head` writes the request head without framing fields and
     /// the final empty line.
-    pub(in crate::proxy) fn begin_http1(
+    pub(crate) fn begin_http1(
         &mut self,
         head: impl FnOnce(&mut Vec<u8>),
         to_head: bool,
@@ -408,14 +405,14 @@ impl Lease {
     }
 
     /// Begins an exchange over HTTP/2.
-    pub(in crate::proxy) fn begin_http2(&mut self, request: Request<RequestBody>) {
+    pub(crate) fn begin_http2(&mut self, request: Request<RequestBody>) {
         if let Carrier::Http2(exchange) = &mut self.carrier {
             exchange.ask(request);
         }
     }
 
     /// Sends the request and waits for the response head.
-    pub(in crate::proxy) fn poll_head(
+    pub(crate) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
@@ -427,7 +424,7 @@ impl Lease {
     }
 
     /// The fields of a 103 (Early Hints) that has arrived, once.
-    pub(in crate::proxy) fn take_hints(&mut self) -> Option<Box<HeaderMap>> {
+    pub(crate) fn take_hints(&mut self) -> Option<Box<HeaderMap>> {
         if let Carrier::Http1(connection) = &mut self.carrier {
             connection.hints.take()
         } else {
@@ -436,7 +433,7 @@ impl Lease {
     }
 
     /// Returns the request's body if nothing of the request was sent.
-    pub(in crate::proxy) fn take_unsent(&mut self) -> Option<RequestBody> {
+    pub(crate) fn take_unsent(&mut self) -> Option<RequestBody> {
         match &mut self.carrier {
             Carrier::Http1(connection) => connection.take_unsent(),
             Carrier::Http2(exchange) => exchange.take_unsent(),
@@ -445,12 +442,12 @@ impl Lease {
     }
 
     /// The exchange, if it uses HTTP/2.
-    pub(in crate::proxy) fn http2(&mut self) -> Option<&mut Exchange> {
+    pub(crate) fn http2(&mut self) -> Option<&mut Exchange> {
         if let Carrier::Http2(exchange) = &mut self.carrier { Some(exchange) } else { None }
     }
 
     /// The next frame of the response's body.
-    pub(in crate::proxy) fn poll_frame(
+    pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
@@ -463,7 +460,7 @@ impl Lease {
     }
 
     /// The size of the rest of the response's body.
-    pub(in crate::proxy) fn size_hint(&self) -> SizeHint {
+    pub(crate) fn size_hint(&self) -> SizeHint {
         let left = match &self.carrier {
             Carrier::Http1(connection) => connection.left(),
             Carrier::Uploading(upload) => upload.with(|connection| connection.left()),
@@ -474,7 +471,7 @@ impl Lease {
     }
 
     /// Whether the response's body is complete.
-    pub(in crate::proxy) fn is_end_stream(&self) -> bool {
+    pub(crate) fn is_end_stream(&self) -> bool {
         match &self.carrier {
             Carrier::Http2(exchange) => exchange.is_end_stream(),
             _ => self.size_hint().exact() == Some(0),
@@ -483,7 +480,7 @@ impl Lease {
 
     /// Sends the rest of the request in a task of its own, so that it continues while the client
     /// does not read the response.
-    pub(in crate::proxy) fn send_in_background(&mut self) {
+    pub(crate) fn send_in_background(&mut self) {
         let sending = matches!(&self.carrier, Carrier::Http1(connection) if !connection.is_sent());
         if sending && let Carrier::Http1(connection) = self.take() {
             self.carrier = Carrier::Uploading(Upload::begin(connection));
@@ -492,17 +489,17 @@ impl Lease {
 
     /// Keeps the connection for this client from now on: either side has used a login that applies
     /// to the connection.
-    pub(in crate::proxy) fn belongs_to(&mut self, client: &Rc<Logins>) {
+    pub(crate) fn belongs_to(&mut self, client: &Rc<Logins>) {
         self.owner = Some(client.clone());
     }
 
     /// The target has closed the connection while it was idle, or is assumed to have.
-    pub(in crate::proxy) fn closed_while_idle(&self) {
+    pub(crate) fn closed_while_idle(&self) {
         self.endpoint.learned.idle_limit.closed(self.idle);
     }
 
     /// Excludes the connection from reuse.
-    pub(in crate::proxy) fn spoil(&mut self) {
+    pub(crate) fn spoil(&mut self) {
         self.spoilt = true;
         if let Carrier::Http2(exchange) = &self.carrier {
             exchange.spoil();
@@ -511,7 +508,7 @@ impl Lease {
 
     /// Records that the response timed out. A connection without any received byte may be dead even
     /// if its target is not: it is not reused.
-    pub(in crate::proxy) fn record_timeout(&mut self) {
+    pub(crate) fn record_timeout(&mut self) {
         let dead = match &self.carrier {
             Carrier::Http2(exchange) => exchange.is_silent(),
             _ => true,
@@ -524,7 +521,7 @@ impl Lease {
     /// Ends an exchange with a complete response, and returns its connection to the pool if nothing
     /// is left of the exchange. Otherwise returns the rest of the request, which ends when it is
     /// dropped.
-    pub(in crate::proxy) fn give_back(&mut self) -> Option<Carrier> {
+    pub(crate) fn give_back(&mut self) -> Option<Carrier> {
         let connection = match self.take() {
             Carrier::Http1(connection) => connection,
             Carrier::Uploading(upload) => match upload.into_connection() {
@@ -546,7 +543,7 @@ impl Lease {
     }
 
     /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
-    pub(in crate::proxy) fn into_stream(mut self) -> Option<(Box<dyn Stream>, Bytes)> {
+    pub(crate) fn into_stream(mut self) -> Option<(Box<dyn Stream>, Bytes)> {
         match self.take() {
             Carrier::Http1(connection) => Some(connection.into_parts()),
             _ => None,

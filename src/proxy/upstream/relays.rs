@@ -43,7 +43,7 @@ pub(crate) struct Relays(BTreeMap<Arc<str>, Vec<Arc<Relay>>>);
 pub(crate) struct Relay {
     /// The name of the node; its address where that is not known.
     pub(crate) node: Box<str>,
-    pub(in crate::proxy) endpoint: Endpoint,
+    pub(crate) endpoint: Endpoint,
     /// Until when others of the region are tried first, in nanoseconds of the clock.
     avoided_until: AtomicU64,
     /// How often in a row it was avoided.
@@ -52,7 +52,7 @@ pub(crate) struct Relay {
 
 impl Relaying {
     /// The region of a target that this node reaches over relays only.
-    pub(in crate::proxy) fn elsewhere<'a>(&self, target: &'a TargetAddress) -> Option<&'a str> {
+    pub(crate) fn elsewhere<'a>(&self, target: &'a TargetAddress) -> Option<&'a str> {
         target.via.as_deref().filter(|_| !target.is_reached_from(&self.region))
     }
 
@@ -113,12 +113,7 @@ impl Relays {
 
     /// The relays of a region in the order in which a thread tries them. Each thread begins with
     /// another one and stays with it, so that its connections are in use.
-    pub(in crate::proxy) fn in_order(
-        &self,
-        region: &str,
-        turn: usize,
-        now: Moment,
-    ) -> Vec<Arc<Relay>> {
+    pub(crate) fn in_order(&self, region: &str, turn: usize, now: Moment) -> Vec<Arc<Relay>> {
         let Some(all) = self.0.get(region) else { return Vec::new() };
         let first = turn % all.len().max(1);
         let mut ordered: Vec<_> = all[first..].iter().chain(&all[..first]).cloned().collect();
@@ -130,7 +125,7 @@ impl Relays {
 
 impl Relay {
     /// Others are tried first for a while, which doubles each time.
-    pub(in crate::proxy) fn avoid(&self, now: Moment) {
+    pub(crate) fn avoid(&self, now: Moment) {
         // Requests that fail together count once.
         if !self.is_avoided(now) {
             let doublings = self.failures.fetch_add(1, Relaxed).min(DOUBLINGS);
@@ -139,7 +134,7 @@ impl Relay {
     }
 
     /// It has passed on a request.
-    pub(in crate::proxy) fn works(&self) {
+    pub(crate) fn works(&self) {
         if self.avoided_until.load(Relaxed) != 0 {
             self.avoided_until.store(0, Relaxed);
             self.failures.store(0, Relaxed);

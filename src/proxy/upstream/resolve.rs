@@ -22,7 +22,7 @@ use crate::model::network::Network;
 use crate::model::rule::TargetAddress;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::upstream::addresses::{Addresses, Remote};
-use crate::wire::rule_schema::target_url::never_a_target;
+use crate::wire::rules::schema::target_url::never_a_target;
 
 /// The addresses to which a node may connect.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +58,7 @@ struct Name {
 
 /// An attempt to connect. If it is dropped after a while without a result, the address is tried
 /// last by the next connections.
-pub(in crate::proxy) struct Attempt<'r> {
+pub(crate) struct Attempt<'r> {
     resolver: &'r Resolver,
     target: &'r TargetAddress,
     ip: IpAddr,
@@ -75,8 +75,7 @@ struct PendingQuery {
 }
 
 /// A function that resolves a name.
-pub(in crate::proxy) type Query =
-    fn(String) -> Pin<Box<dyn Future<Output = io::Result<Vec<IpAddr>>>>>;
+pub(crate) type Query = fn(String) -> Pin<Box<dyn Future<Output = io::Result<Vec<IpAddr>>>>>;
 
 impl Name {
     fn new() -> Name {
@@ -127,7 +126,7 @@ impl Resolver {
 
     /// A resolver in which `name` was resolved just now.
     #[cfg(test)]
-    pub(in crate::proxy) fn knowing(self, name: &str, found: &[IpAddr]) -> Resolver {
+    pub(crate) fn knowing(self, name: &str, found: &[IpAddr]) -> Resolver {
         let mut addresses = Addresses::new(0);
         let now = Instant::now();
         addresses.found(found.to_vec(), now, now);
@@ -137,7 +136,7 @@ impl Resolver {
 
     /// A resolver that uses `query` instead of the system's one.
     #[cfg(test)]
-    pub(in crate::proxy) fn asking(self, query: Query) -> Resolver {
+    pub(crate) fn asking(self, query: Query) -> Resolver {
         Resolver { query, ..self }
     }
 
@@ -163,7 +162,7 @@ impl Resolver {
 
     /// Resolves the target's name again and returns addresses that are not among `known`; `None`
     /// for an IP literal. A failed connection may be the first sign of a changed DNS record.
-    pub(in crate::proxy) fn newer<'r>(
+    pub(crate) fn newer<'r>(
         &'r self,
         target: &'r TargetAddress,
         known: &[SocketAddr],
@@ -187,23 +186,19 @@ impl Resolver {
     }
 
     /// Begins an attempt to connect to an address of the target.
-    pub(in crate::proxy) fn attempt<'r>(
-        &'r self,
-        target: &'r TargetAddress,
-        ip: IpAddr,
-    ) -> Attempt<'r> {
+    pub(crate) fn attempt<'r>(&'r self, target: &'r TargetAddress, ip: IpAddr) -> Attempt<'r> {
         Attempt { resolver: self, target, ip, begun: Instant::now(), counts: true }
     }
 
     /// Makes the next connections try the target's other addresses first.
-    pub(in crate::proxy) fn avoid(&self, target: &TargetAddress, ip: IpAddr) {
+    pub(crate) fn avoid(&self, target: &TargetAddress, ip: IpAddr) {
         if let Some(known) = self.names.borrow_mut().get_mut(&target.host) {
             known.addresses.failed(ip, Instant::now());
         }
     }
 
     /// Resolves names with connections again where this is due.
-    pub(in crate::proxy) fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         let now = Instant::now();
         let is_due = |known: &Name| known.query.is_none() && known.addresses.is_due(now);
         let names = self.names.borrow();
@@ -283,7 +278,7 @@ impl Resolver {
 
 impl Attempt<'_> {
     /// The attempt was successful: the address is in use from now on.
-    pub(in crate::proxy) fn succeeds(mut self) -> Remote {
+    pub(crate) fn succeeds(mut self) -> Remote {
         self.counts = false;
         if self.target.literal().is_some() {
             return Remote::default();
@@ -294,12 +289,12 @@ impl Attempt<'_> {
     }
 
     /// The attempt failed for a reason that is unrelated to the address.
-    pub(in crate::proxy) fn cancel(mut self) {
+    pub(crate) fn cancel(mut self) {
         self.counts = false;
     }
 
     /// The attempt failed.
-    pub(in crate::proxy) fn fails(mut self) {
+    pub(crate) fn fails(mut self) {
         self.counts = false;
         self.resolver.avoid(self.target, self.ip);
     }

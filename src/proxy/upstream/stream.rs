@@ -4,7 +4,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 /// The byte stream of a connection to a target.
-pub(in crate::proxy) trait Stream: AsyncRead + AsyncWrite + Unpin {
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {
     /// Makes the drop of the stream reset the connection instead of closing it (RFC 9293, section
     /// 3.5.2).
     fn reset_on_drop(&mut self) {}

@@ -20,15 +20,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::proxy::transport::certificate_files::{authority_files, certificate_files};
-use crate::proxy::transport::certified_key::{
-    CertificateError, CertificateFiles, digest, unsupported_curve,
-};
 use crate::proxy::transport::delegate::delegate_writes;
 use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::pem::Pem;
 use crate::proxy::upstream::stream::Stream;
 use crate::proxy::upstream::verifier::{TargetVerifier, reason};
+use crate::tls::certified_key::{CertificateError, CertificateFiles, digest, unsupported_curve};
+use crate::tls::files::{authority_files, certificate_files};
+use crate::tls::pem::Pem;
 
 /// The TLS configuration for targets, which can be reloaded from its files.
 pub(crate) struct TargetTls {
@@ -97,7 +95,7 @@ impl TargetTls {
 
     /// Performs the handshake with a target whose certificate must cover `name`; also returns
     /// whether HTTP/2 was negotiated.
-    pub(in crate::proxy) async fn connect<T>(
+    pub(crate) async fn connect<T>(
         &self,
         stream: T,
         name: &str,
@@ -264,13 +262,13 @@ impl Contents {
 
 /// A TLS connection that sends a closure alert when it is dropped (RFC 9112, section 9.8), as far
 /// as that is possible without waiting.
-pub(in crate::proxy) struct ClosingTls<T: Stream> {
+pub(crate) struct ClosingTls<T: Stream> {
     stream: TlsStream<T>,
     is_reset: bool,
 }
 
 impl<T: Stream> ClosingTls<T> {
-    pub(in crate::proxy) fn new(stream: TlsStream<T>) -> ClosingTls<T> {
+    pub(crate) fn new(stream: TlsStream<T>) -> ClosingTls<T> {
         ClosingTls { stream, is_reset: false }
     }
 }

@@ -20,8 +20,8 @@ use crate::schema::problems::{Findings, Problem};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::place;
 use crate::schema::tree::Tree;
-use crate::wire::rule_schema::read_data;
-use crate::wire::rule_text::parse_text;
+use crate::wire::rules::schema::read_data;
+use crate::wire::rules::text::parse_text;
 use crate::wire::rules_manual::{MANUAL, covers, documented_values, shared_place, yaml_examples};
 
 /// The data of any valid rule.

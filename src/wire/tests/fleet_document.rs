@@ -8,7 +8,7 @@ use crate::model::ids::{Epoch, Revision};
 use crate::model::traffic::{
     Attempts, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
-use crate::wire::rule_document::rules_from_yaml_or_json;
+use crate::wire::rules::document::rules_from_yaml_or_json;
 
 const SHOP: &str = "
 id: shop

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::any_rule::for_each_place;
-use super::rule_document::rules_from_yaml_or_json;
+use super::rules::document::rules_from_yaml_or_json;
 use crate::schema::comments;
 use crate::schema::descriptor::{self, MessageType};
 use crate::schema::problems::{Problem, ProblemCode};

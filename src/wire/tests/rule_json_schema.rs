@@ -9,8 +9,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::schema::problems::{ProblemCode, Problems};
 use crate::wire::any_rule::{any_rule, for_each_place};
-use crate::wire::rule_document::rules_from_file;
-use crate::wire::rule_text::parse_text;
+use crate::wire::rules::document::rules_from_file;
+use crate::wire::rules::text::parse_text;
 
 static COMPILED: LazyLock<(boon::Schemas, boon::SchemaIndex)> = LazyLock::new(|| {
     let (mut schemas, mut compiler) = (boon::Schemas::new(), boon::Compiler::new());

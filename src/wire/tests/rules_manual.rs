@@ -9,9 +9,9 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::rule_document::{ParsedRule, rules_from_yaml_or_json};
-use super::rule_text::parse_text;
-use super::rule_warnings::warnings;
+use super::rules::document::{ParsedRule, rules_from_yaml_or_json};
+use super::rules::text::parse_text;
+use super::rules::warnings::warnings;
 use crate::model::rule::Rule;
 use crate::schema::descriptor::{Kind, MESSAGES, MessageType, rule_data};
 

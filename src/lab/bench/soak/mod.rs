@@ -186,7 +186,7 @@ const SETTLED: Duration = Duration::from_secs(25);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::rule_document::rules_from_yaml_or_json;
+    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     #[test]
     fn the_rules_are_rules() {

@@ -12,7 +12,7 @@ use super::names::{add, forget, renew, replace_all};
 use crate::model::certificate::{FleetCertificate, ManagedName, NameOrigin};
 use crate::model::moment::WallTime;
 use crate::orchestrator::acme_settings::{AcmePace, AcmeSettings};
-use crate::orchestrator::certificate_records::HeldName;
+use crate::orchestrator::indexes::certificate_records::HeldName;
 use crate::orchestrator::keeping::rotate_keys;
 use crate::orchestrator::shared::Shared;
 use crate::orchestrator::{Orchestrator, OrchestratorOptions};

@@ -10,7 +10,7 @@ use super::{huffman, varint};
 use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
 
 /// The fields of a section, in their order.
-pub(in crate::proxy) struct FieldLines {
+pub(crate) struct FieldLines {
     coded: Bytes,
     /// What is left of the size that a section may have (RFC 9114, section 4.2.2).
     room: usize,
@@ -18,7 +18,7 @@ pub(in crate::proxy) struct FieldLines {
 
 /// The name of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum Name {
+pub(crate) enum Name {
     Method,
     Scheme,
     Authority,
@@ -30,7 +30,7 @@ pub(in crate::proxy) enum Name {
 
 /// Why a section cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum SectionError {
+pub(crate) enum SectionError {
     /// It is not valid QPACK, or needs a dynamic table: an error of the connection.
     Compression,
     /// A name is not valid.
@@ -40,7 +40,7 @@ pub(in crate::proxy) enum SectionError {
 }
 
 impl FieldLines {
-    pub(in crate::proxy) fn new(coded: Bytes) -> Result<FieldLines, SectionError> {
+    pub(crate) fn new(coded: Bytes) -> Result<FieldLines, SectionError> {
         let mut lines = FieldLines { coded, room: REQUEST_HEAD_BYTES as usize };
         // The required insert count: entries of the dynamic table, which has none.
         if lines.integer(8)? != 0 {
@@ -51,7 +51,7 @@ impl FieldLines {
     }
 
     /// The next field; none at the end.
-    pub(in crate::proxy) fn next(&mut self) -> Result<Option<(Name, Bytes)>, SectionError> {
+    pub(crate) fn next(&mut self) -> Result<Option<(Name, Bytes)>, SectionError> {
         let Some(&first) = self.coded.first() else { return Ok(None) };
         let (name, value) = if first & 0x80 != 0 {
             // Both by a number; the next bit says that it is one of the static table.
@@ -143,11 +143,7 @@ impl Name {
 
 /// Writes the HEADERS frame of a response, or of trailers, which have no status. Texts are not in Huffman
 /// code: that would save little, and cost more than sending them.
-pub(in crate::proxy) fn write_section(
-    status: Option<StatusCode>,
-    fields: &HeaderMap,
-    out: &mut BytesMut,
-) {
+pub(crate) fn write_section(status: Option<StatusCode>, fields: &HeaderMap, out: &mut BytesMut) {
     out.put_u8(super::frames::HEADERS as u8);
     let length_at = out.len();
     // The length, which is known at the end, then the prefix: no dynamic table.

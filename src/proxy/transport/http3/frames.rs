@@ -8,7 +8,7 @@ use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
 
 /// Takes the bytes of one stream apart.
 #[derive(Default)]
-pub(in crate::proxy) struct FrameDecoder {
+pub(crate) struct FrameDecoder {
     state: State,
     /// The header of a frame as far as it has arrived; mostly it arrives at once.
     header: Vec<u8>,
@@ -17,7 +17,7 @@ pub(in crate::proxy) struct FrameDecoder {
 
 /// What a frame carries; the others of a request mean nothing (RFC 9114, section 9).
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum Frame {
+pub(crate) enum Frame {
     /// A section of fields, complete.
     Fields(Bytes),
     /// Some of the body.
@@ -26,7 +26,7 @@ pub(in crate::proxy) enum Frame {
 
 /// Why a stream cannot be read any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum FrameError {
+pub(crate) enum FrameError {
     /// A frame that may not stand there: an error of the connection.
     Unexpected,
     /// A section of fields is larger than a head may be.
@@ -54,10 +54,7 @@ enum Place {
 
 impl FrameDecoder {
     /// Takes what comes next from `bytes`; none where all of them are taken.
-    pub(in crate::proxy) fn next(
-        &mut self,
-        bytes: &mut Bytes,
-    ) -> Result<Option<Frame>, FrameError> {
+    pub(crate) fn next(&mut self, bytes: &mut Bytes) -> Result<Option<Frame>, FrameError> {
         while !bytes.is_empty() {
             match &mut self.state {
                 State::Between => {
@@ -103,12 +100,12 @@ impl FrameDecoder {
     }
 
     /// Whether the stream may end here.
-    pub(in crate::proxy) fn is_between(&self) -> bool {
+    pub(crate) fn is_between(&self) -> bool {
         matches!(self.state, State::Between) && self.header.is_empty()
     }
 
     /// How much of the current frame with data is still to come.
-    pub(in crate::proxy) fn data_left(&self) -> u64 {
+    pub(crate) fn data_left(&self) -> u64 {
         if let State::Data(left) = self.state { left } else { 0 }
     }
 
@@ -166,12 +163,12 @@ fn take(bytes: &mut Bytes, left: &mut u64) -> Bytes {
 }
 
 /// The types of frames (RFC 9114, section 7.2).
-pub(in crate::proxy) const DATA: u64 = 0x0;
-pub(in crate::proxy) const HEADERS: u64 = 0x1;
-pub(in crate::proxy) const SETTINGS: u64 = 0x4;
-pub(in crate::proxy) const GOAWAY: u64 = 0x7;
+pub(crate) const DATA: u64 = 0x0;
+pub(crate) const HEADERS: u64 = 0x1;
+pub(crate) const SETTINGS: u64 = 0x4;
+pub(crate) const GOAWAY: u64 = 0x7;
 /// One of those that mean nothing (RFC 9114, section 7.2.8).
-pub(in crate::proxy) const RESERVED: u64 = 0x21;
+pub(crate) const RESERVED: u64 = 0x21;
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,7 @@ use super::frames::{Frame, FrameDecoder, FrameError};
 
 /// The frames that a client sends on one stream. Dropped before the end, it asks the client to send no
 /// more.
-pub(in crate::proxy) struct RequestStream {
+pub(crate) struct RequestStream {
     stream: RecvStream,
     connection: Connection,
     decoder: FrameDecoder,
@@ -27,7 +27,7 @@ pub(in crate::proxy) struct RequestStream {
 
 /// Why there is no further frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum StreamEnd {
+pub(crate) enum StreamEnd {
     /// The client has reset the stream.
     Reset,
     /// The connection ended.
@@ -37,7 +37,7 @@ pub(in crate::proxy) enum StreamEnd {
 }
 
 impl RequestStream {
-    pub(in crate::proxy) fn new(stream: RecvStream, connection: Connection) -> RequestStream {
+    pub(crate) fn new(stream: RecvStream, connection: Connection) -> RequestStream {
         RequestStream {
             stream,
             connection,
@@ -49,7 +49,7 @@ impl RequestStream {
     }
 
     /// The next frame; none once the client has sent everything.
-    pub(in crate::proxy) fn poll_next(
+    pub(crate) fn poll_next(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Frame>, StreamEnd>> {
@@ -78,12 +78,12 @@ impl RequestStream {
     }
 
     /// Whether the client is known to have sent everything.
-    pub(in crate::proxy) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.ended
     }
 
     /// Ends the connection because of what the client has sent.
-    pub(in crate::proxy) fn violated(&mut self, code: VarInt) -> StreamEnd {
+    pub(crate) fn violated(&mut self, code: VarInt) -> StreamEnd {
         self.ended = true;
         self.connection.close(code, b"");
         StreamEnd::Lost

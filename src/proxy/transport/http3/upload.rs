@@ -17,7 +17,7 @@ use crate::proxy::transport::headers;
 use crate::proxy::transport::received_stream::Interim;
 
 /// A request body on its way from a client of HTTP/3.
-pub(in crate::proxy) struct Upload {
+pub(crate) struct Upload {
     stream: RequestStream,
     /// What was received ahead, to find out whether there is more.
     ahead: Option<Result<Frame, StreamEnd>>,
@@ -27,12 +27,12 @@ pub(in crate::proxy) struct Upload {
     trailers: Option<HeaderMap>,
     /// Whether the client waits for `100 Continue`.
     is_expected: bool,
-    pub(in crate::proxy) interim: Rc<Interim>,
+    pub(crate) interim: Rc<Interim>,
 }
 
 impl Upload {
     /// The body of a request with this head, whose stream was read up to `ahead`.
-    pub(in crate::proxy) fn new(
+    pub(crate) fn new(
         stream: RequestStream,
         ahead: Option<Frame>,
         head: &HeaderMap,
@@ -44,7 +44,7 @@ impl Upload {
     }
 
     /// The next frame. Only the end of the stream says that the body is complete.
-    pub(in crate::proxy) fn poll_frame(
+    pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<BodyFrame<Bytes>, ExchangeError>>> {
@@ -106,14 +106,14 @@ impl Upload {
         if is_malformed { Err(ExchangeError::Message) } else { Ok(trailers) }
     }
 
-    pub(in crate::proxy) fn is_end_stream(&self) -> bool {
+    pub(crate) fn is_end_stream(&self) -> bool {
         self.ahead.is_none()
             && self.trailers.is_none()
             && self.stream.has_ended()
             && self.left.unwrap_or(0) == 0
     }
 
-    pub(in crate::proxy) fn size_hint(&self) -> SizeHint {
+    pub(crate) fn size_hint(&self) -> SizeHint {
         self.left.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }

@@ -3,7 +3,7 @@
 use bytes::BufMut;
 
 /// Takes an integer from the front; none, and nothing is taken, where it is not complete.
-pub(in crate::proxy) fn read(bytes: &mut &[u8]) -> Option<u64> {
+pub(crate) fn read(bytes: &mut &[u8]) -> Option<u64> {
     let first = *bytes.first()?;
     let (number, rest) = bytes.split_at_checked(1 << (first >> 6))?;
     *bytes = rest;
@@ -12,7 +12,7 @@ pub(in crate::proxy) fn read(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 /// Writes an integer below 2^62.
-pub(in crate::proxy) fn write(value: u64, out: &mut impl BufMut) {
+pub(crate) fn write(value: u64, out: &mut impl BufMut) {
     match value {
         0..0x40 => out.put_u8(value as u8),
         0x40..0x4000 => out.put_u16(value as u16 | 0x4000),

@@ -26,10 +26,10 @@ use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::headers::RESPONSE_HEAD_BYTES;
 use crate::proxy::upstream::addresses::Remote;
-pub(in crate::proxy) use crate::proxy::upstream::stream::Stream;
+pub(crate) use crate::proxy::upstream::stream::Stream;
 
 /// An HTTP/1.1 connection to a target.
-pub(in crate::proxy) struct Connection<B = RequestBody> {
+pub(crate) struct Connection<B = RequestBody> {
     stream: Box<dyn Stream>,
     outgoing: Outgoing<B>,
     decoder: Decoder,
@@ -46,10 +46,10 @@ pub(in crate::proxy) struct Connection<B = RequestBody> {
     /// How long and how often the connection may be reused.
     reuse_limits: ReuseLimits,
     /// The round trip to the target.
-    pub(in crate::proxy) rtt: Duration,
+    pub(crate) rtt: Duration,
     /// What a 103 (Early Hints) has said, until it is passed on.
-    pub(in crate::proxy) hints: Option<Box<HeaderMap>>,
-    pub(in crate::proxy) remote: Remote,
+    pub(crate) hints: Option<Box<HeaderMap>>,
+    pub(crate) remote: Remote,
     /// Bytes of a body to read at once.
     read_size: usize,
     /// The error of the sending direction, to be returned by the response's body.
@@ -61,16 +61,12 @@ pub(in crate::proxy) struct Connection<B = RequestBody> {
 impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     /// A new connection for tests.
     #[cfg(any(test, fuzzing))]
-    pub(in crate::proxy) fn new(stream: Box<dyn Stream>) -> Connection<B> {
+    pub(crate) fn new(stream: Box<dyn Stream>) -> Connection<B> {
         Connection::to(stream, Remote::default(), Duration::ZERO)
     }
 
     /// A new connection to an address with this round trip.
-    pub(in crate::proxy) fn to(
-        stream: Box<dyn Stream>,
-        remote: Remote,
-        rtt: Duration,
-    ) -> Connection<B> {
+    pub(crate) fn to(stream: Box<dyn Stream>, remote: Remote, rtt: Duration) -> Connection<B> {
         Connection {
             stream,
             outgoing: Outgoing::new(),
@@ -91,23 +87,23 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     }
 
     /// Whether the last exchange is complete in both directions.
-    pub(in crate::proxy) fn is_clean(&self) -> bool {
+    pub(crate) fn is_clean(&self) -> bool {
         self.keeps && self.decoder.is_over() && self.outgoing.is_over() && self.unread.is_empty()
     }
 
     /// Whether the target's keep-alive limits and the address still allow another exchange.
-    pub(in crate::proxy) fn may_be_reused(&self, now: Instant) -> bool {
+    pub(crate) fn may_be_reused(&self, now: Instant) -> bool {
         self.reuse_limits.allow_reuse(now) && !self.remote.is_removed()
     }
 
     /// Whether the target has announced for how long it keeps the connection.
-    pub(in crate::proxy) fn has_announced_limit(&self) -> bool {
+    pub(crate) fn has_announced_limit(&self) -> bool {
         self.reuse_limits.are_announced()
     }
 
     /// Whether another exchange may begin: the last one is complete, and the target has neither
     /// closed the connection nor sent anything since.
-    pub(in crate::proxy) fn is_ready(&mut self) -> bool {
+    pub(crate) fn is_ready(&mut self) -> bool {
         if !self.is_clean() {
             return false;
         }
@@ -121,7 +117,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
 
     /// Begins an exchange. `head` writes the request head without framing fields and the final
     /// empty line.
-    pub(in crate::proxy) fn begin(
+    pub(crate) fn begin(
         &mut self,
         head: impl FnOnce(&mut Vec<u8>),
         to_head: bool,
@@ -135,12 +131,12 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     }
 
     /// Returns the request's body if nothing of the request was sent.
-    pub(in crate::proxy) fn take_unsent(&mut self) -> Option<B> {
+    pub(crate) fn take_unsent(&mut self) -> Option<B> {
         self.outgoing.take_unsent()
     }
 
     /// Whether all of the request was sent.
-    pub(in crate::proxy) fn is_sent(&self) -> bool {
+    pub(crate) fn is_sent(&self) -> bool {
         self.outgoing.is_over()
     }
 
@@ -150,7 +146,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     }
 
     /// Sends the request and waits for the response head.
-    pub(in crate::proxy) fn poll_head(
+    pub(crate) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
@@ -249,12 +245,12 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     }
 
     /// The size of the rest of the response's body, if it is known.
-    pub(in crate::proxy) fn left(&self) -> Option<u64> {
+    pub(crate) fn left(&self) -> Option<u64> {
         self.decoder.left()
     }
 
     /// The next frame of the response's body.
-    pub(in crate::proxy) fn poll_frame(
+    pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
@@ -305,7 +301,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     }
 
     /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
-    pub(in crate::proxy) fn into_parts(self) -> (Box<dyn Stream>, Bytes) {
+    pub(crate) fn into_parts(self) -> (Box<dyn Stream>, Bytes) {
         (self.stream, self.unread)
     }
 }

@@ -17,7 +17,7 @@ use crate::proxy::transport::headers::{self, Fields};
 
 /// The framing of a request's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum BodyFraming {
+pub(crate) enum BodyFraming {
     /// No body, and no field for it.
     Nothing,
     /// Content-Length.
@@ -45,7 +45,7 @@ pub(super) struct Outgoing<B> {
 
 impl BodyFraming {
     /// The framing for this body, where the client sent these fields.
-    pub(in crate::proxy) fn of(
+    pub(crate) fn of(
         body: &impl Body,
         received: &HeaderMap,
         presence: HeaderPresence,
@@ -84,7 +84,7 @@ impl BodyFraming {
 }
 
 /// Writes the request line.
-pub(in crate::proxy) fn line(method: &Method, uri: &Uri, out: &mut Vec<u8>) {
+pub(crate) fn line(method: &Method, uri: &Uri, out: &mut Vec<u8>) {
     out.extend_from_slice(method.as_str().as_bytes());
     out.push(b' ');
     // Never in absolute form: the target is the origin (RFC 9112, section 3.2.1).
@@ -97,7 +97,7 @@ pub(in crate::proxy) fn line(method: &Method, uri: &Uri, out: &mut Vec<u8>) {
 }
 
 /// Writes header fields, except those of the framing, which `BodyFraming` writes.
-pub(in crate::proxy) fn fields(headers: &HeaderMap, out: &mut Vec<u8>) {
+pub(crate) fn fields(headers: &HeaderMap, out: &mut Vec<u8>) {
     for (name, value) in headers {
         if name != CONTENT_LENGTH && name != TRANSFER_ENCODING && name != TRAILER {
             out.add(name, value);

@@ -19,7 +19,7 @@ use super::connection::Connection;
 use crate::proxy::transport::body::BodyTimeouts;
 
 /// A connection whose request is sent by a task.
-pub(in crate::proxy) struct Upload {
+pub(crate) struct Upload {
     connection: Rc<RefCell<Box<Connection>>>,
     sending: Sending,
 }
@@ -29,7 +29,7 @@ struct Sending(AbortHandle);
 
 impl Upload {
     /// Starts sending the rest of the request.
-    pub(in crate::proxy) fn begin(connection: Box<Connection>) -> Upload {
+    pub(crate) fn begin(connection: Box<Connection>) -> Upload {
         let connection = Rc::new(RefCell::new(connection));
         let shared = connection.clone();
         let sending = spawn_local(async move {
@@ -39,12 +39,12 @@ impl Upload {
     }
 
     /// Gives access to the response.
-    pub(in crate::proxy) fn with<R>(&self, read: impl FnOnce(&mut Connection) -> R) -> R {
+    pub(crate) fn with<R>(&self, read: impl FnOnce(&mut Connection) -> R) -> R {
         read(&mut self.connection.borrow_mut())
     }
 
     /// Returns the connection if the whole request is sent.
-    pub(in crate::proxy) fn into_connection(self) -> Result<Box<Connection>, Upload> {
+    pub(crate) fn into_connection(self) -> Result<Box<Connection>, Upload> {
         let Upload { connection, sending } = self;
         let connection = Rc::try_unwrap(connection).map(RefCell::into_inner);
         connection.map_err(|connection| Upload { connection, sending })
@@ -52,7 +52,7 @@ impl Upload {
 
     /// Sends the rest of the request after a complete response, and drops `counted` then. If this
     /// times out the connection is closed.
-    pub(in crate::proxy) fn finish_in_background(
+    pub(crate) fn finish_in_background(
         self,
         timeouts: BodyTimeouts,
         counted: impl Sized + 'static,

@@ -35,7 +35,7 @@ use crate::proxy::upstream::addresses::Remote;
 use crate::proxy::upstream::stream::Stream;
 
 /// An HTTP/2 connection.
-pub(in crate::proxy) struct Multiplexed {
+pub(crate) struct Multiplexed {
     sender: http2::SendRequest<Outgoing>,
     tasks: Tasks,
     settings: Rc<PeerSettings>,
@@ -46,12 +46,12 @@ pub(in crate::proxy) struct Multiplexed {
     idle_since: Cell<Instant>,
     /// Whether the connection must not be reused.
     spoilt: Cell<bool>,
-    pub(in crate::proxy) remote: Remote,
+    pub(crate) remote: Remote,
 }
 
 /// One exchange. When it is dropped the rest of its request is cancelled.
-pub(in crate::proxy) struct Exchange {
-    pub(in crate::proxy) connection: Rc<Multiplexed>,
+pub(crate) struct Exchange {
+    pub(crate) connection: Rc<Multiplexed>,
     response: Option<Pin<Box<ResponseFuture>>>,
     /// The response head, while the end of an empty body is awaited.
     head: Option<Response<HeaderPresence>>,
@@ -73,7 +73,7 @@ type ResponseFuture =
 
 impl Multiplexed {
     /// Begins HTTP/2 with a target that is known to speak it.
-    pub(in crate::proxy) async fn open(
+    pub(crate) async fn open(
         stream: Box<dyn Stream>,
         remote: Remote,
     ) -> Result<Multiplexed, Failure> {
@@ -118,7 +118,7 @@ impl Multiplexed {
     }
 
     /// Whether the connection may carry another exchange at some time.
-    pub(in crate::proxy) fn is_good(&self) -> bool {
+    pub(crate) fn is_good(&self) -> bool {
         let streams = self.streams.borrow();
         streams.unsent_since().is_none_or(|since| since.elapsed() < UNSENT_MAX)
             && !streams.is_going_away()
@@ -129,34 +129,34 @@ impl Multiplexed {
 
     /// Whether the connection may carry another exchange now. Before the target's limit is known it
     /// carries one: h2 would queue more, and send them even after a GOAWAY.
-    pub(in crate::proxy) fn has_capacity(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.is_good() && self.exchanges.get() < self.max_streams().unwrap_or(1)
     }
 
     /// The target's limit of concurrent streams; `None` before its settings have arrived.
-    pub(in crate::proxy) fn max_streams(&self) -> Option<usize> {
+    pub(crate) fn max_streams(&self) -> Option<usize> {
         self.settings.max_streams()
     }
 
     /// Returns once the limit is known or the connection is closed.
-    pub(in crate::proxy) async fn settled(&self) {
+    pub(crate) async fn settled(&self) {
         poll_fn(|cx| self.settings.poll(cx)).await;
     }
 
     /// The time since the connection was opened.
-    pub(in crate::proxy) fn age(&self) -> Duration {
+    pub(crate) fn age(&self) -> Duration {
         self.opened.elapsed()
     }
 
     /// For how long the connection has carried no exchange.
-    pub(in crate::proxy) fn idle(&self) -> Duration {
+    pub(crate) fn idle(&self) -> Duration {
         if self.exchanges.get() > 0 { Duration::ZERO } else { self.idle_since.get().elapsed() }
     }
 }
 
 impl Exchange {
     /// Begins an exchange over this connection.
-    pub(in crate::proxy) fn begin(connection: Rc<Multiplexed>) -> Exchange {
+    pub(crate) fn begin(connection: Rc<Multiplexed>) -> Exchange {
         connection.exchanges.set(connection.exchanges.get() + 1);
         let reads_before = connection.settings.reads();
         Exchange {
@@ -173,7 +173,7 @@ impl Exchange {
     }
 
     /// Sends a request.
-    pub(in crate::proxy) fn ask(&mut self, request: Request<RequestBody>) {
+    pub(crate) fn ask(&mut self, request: Request<RequestBody>) {
         let (head, body) = request.into_parts();
         let (body, upload) = Outgoing::of(body, &self.connection.tasks);
         self.upload = upload;
@@ -182,7 +182,7 @@ impl Exchange {
     }
 
     /// Waits for the response head.
-    pub(in crate::proxy) fn poll_head(
+    pub(crate) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
@@ -222,25 +222,25 @@ impl Exchange {
     }
 
     /// Returns the request's body if nothing of the request was sent.
-    pub(in crate::proxy) fn take_unsent(&mut self) -> Option<RequestBody> {
+    pub(crate) fn take_unsent(&mut self) -> Option<RequestBody> {
         self.unsent.take()
     }
 
     /// Whether a request that failed with this error was not processed: the target has refused it,
     /// or closes the connection (RFC 9113, sections 6.8 and 8.7).
-    pub(in crate::proxy) fn is_refused(&self, broken: &ExchangeError) -> bool {
+    pub(crate) fn is_refused(&self, broken: &ExchangeError) -> bool {
         let unsent = || self.unsent.is_some() && self.connection.streams.borrow().is_going_away();
         broken.is_refusal() || unsent()
     }
 
     /// Returns the complete body of a refused request; `None` where it had none, or its sent part
     /// was too large to be kept.
-    pub(in crate::proxy) fn take_refused(&mut self) -> Option<RequestBody> {
+    pub(crate) fn take_refused(&mut self) -> Option<RequestBody> {
         self.upload.take()?.take_back()
     }
 
     /// The next frame of the response's body.
-    pub(in crate::proxy) fn poll_frame(
+    pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
@@ -291,28 +291,28 @@ impl Exchange {
     }
 
     /// The size of the rest of the response's body.
-    pub(in crate::proxy) fn size_hint(&self) -> SizeHint {
+    pub(crate) fn size_hint(&self) -> SizeHint {
         self.body.as_ref().map_or(SizeHint::default(), Body::size_hint)
     }
 
     /// Whether the response's body is complete.
-    pub(in crate::proxy) fn is_end_stream(&self) -> bool {
+    pub(crate) fn is_end_stream(&self) -> bool {
         let nothing_kept = self.last.is_none() && self.trailers.is_none();
         nothing_kept && self.body.as_ref().is_none_or(Body::is_end_stream)
     }
 
     /// Whether the whole request was handed to h2.
-    pub(in crate::proxy) fn is_sent(&self) -> bool {
+    pub(crate) fn is_sent(&self) -> bool {
         self.upload.as_ref().is_none_or(|upload| !upload.is_in_progress())
     }
 
     /// Whether nothing was received over the connection since this exchange began.
-    pub(in crate::proxy) fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.connection.settings.reads() == self.reads_before
     }
 
     /// Excludes the connection from new exchanges.
-    pub(in crate::proxy) fn spoil(&self) {
+    pub(crate) fn spoil(&self) {
         self.connection.spoilt.set(true);
         // Requests that wait for its limit use another connection.
         self.connection.settings.close();
@@ -320,7 +320,7 @@ impl Exchange {
 
     /// Sends the rest of the request after a complete response, and drops `counted` then. If this
     /// times out only this stream is reset.
-    pub(in crate::proxy) fn finish_in_background(
+    pub(crate) fn finish_in_background(
         self,
         timeouts: BodyTimeouts,
         counted: impl Sized + 'static,

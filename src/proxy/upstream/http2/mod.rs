@@ -20,7 +20,7 @@ use crate::proxy::transport::headers;
 /// Converts a request from HTTP/1.1 to HTTP/2 (RFC 9113, section 8.3.1): Host becomes the
 /// authority, and there is no Transfer-Encoding. TE may only accept trailers, and does so if the
 /// client does.
-pub(in crate::proxy) fn rewrite<B>(request: &mut Request<B>, received: &HeaderMap, target: Scheme) {
+pub(crate) fn rewrite<B>(request: &mut Request<B>, received: &HeaderMap, target: Scheme) {
     let host = request.headers_mut().remove(HOST);
     let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let mut parts = std::mem::take(request.uri_mut()).into_parts();

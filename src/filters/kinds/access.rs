@@ -1,0 +1,100 @@
+//! `access`: which requests are let in.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+
+use crate::filters::active::{Activation, Answer, AnswerRequest, compiled};
+use crate::filters::kind::{Kind, Reading};
+use crate::model::limits::ALTERNATIVES_PER_RULE;
+use crate::model::rule::{Alternative, Filter, FilterSettings, same};
+use crate::routing::condition::Conditions;
+use crate::routing::matcher::MatchInput;
+use crate::schema::conditions;
+use crate::schema::problems::{Findings, ProblemCode};
+use crate::schema::section::Section;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "access", needs_targets: false, repeats: false, read, activate };
+
+/// What `access` says.
+#[derive(Debug, PartialEq)]
+struct Access {
+    allow: Vec<Alternative>,
+    deny: Vec<Alternative>,
+    refusal: Refusal,
+}
+
+/// What becomes of a request that is not let in.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Refusal {
+    Status(StatusCode),
+    Close,
+}
+
+/// The same as requests are checked.
+#[derive(Debug)]
+struct ActiveAccess {
+    allow: Conditions,
+    deny: Conditions,
+    refusal: Refusal,
+}
+
+fn read(
+    settings: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let [allow, deny] = ["allow", "deny"].map(|key| {
+        conditions::list(settings, (key, ALTERNATIVES_PER_RULE), reading.state, findings)
+    });
+    if !settings.has_content("allow") && !settings.has_content("deny") {
+        let detail = "needs at least one condition in allow or deny";
+        findings.note(&settings.at, ProblemCode::Missing, detail);
+    }
+    let status = settings.whole("status", 400..=599, findings);
+    let closes = settings.flag("close", findings).unwrap_or_default();
+    if closes && settings.has("status") {
+        let detail = "a connection that is closed gets no status";
+        findings.note(&settings.place("status"), ProblemCode::Conflict, detail);
+    }
+    let status = status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
+    let refusal = match closes {
+        true => Refusal::Close,
+        false => Refusal::Status(status.unwrap_or(StatusCode::FORBIDDEN)),
+    };
+    Some(Filter::Other(Arc::new(Access { allow, deny, refusal })))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    let Some(Access { allow, deny, refusal }) = filter.settings() else { return };
+    let (allow, deny) = (compiled(allow), compiled(deny));
+    let access = ActiveAccess { allow, deny, refusal: *refusal };
+    activation.answer(Arc::new(access));
+}
+
+impl FilterSettings for Access {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+
+    fn conditions(&self) -> Vec<&Alternative> {
+        self.allow.iter().chain(&self.deny).collect()
+    }
+
+    fn protects(&self) -> bool {
+        true
+    }
+}
+
+impl AnswerRequest for ActiveAccess {
+    fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>> {
+        let is_let_in =
+            !self.deny.hold(request) && (self.allow.is_empty() || self.allow.hold(request));
+        match self.refusal {
+            _ if is_let_in => None,
+            Refusal::Status(status) => Some(Answer::Refuse(status)),
+            Refusal::Close => Some(Answer::Close),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! `basicAuth`: asks clients for a name and a password (RFC 7617).
+
+use std::sync::Arc;
+
+use super::passwords;
+use crate::filters::active::Activation;
+use crate::filters::auth::{BasicAuth, Login, file_name, header, some_text};
+use crate::filters::kind::{Kind, Reading};
+use crate::model::rule::{Filter, FilterSettings, same};
+use crate::schema::problems::{Findings, ProblemCode};
+use crate::schema::section::Section;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "basicAuth", needs_targets: false, repeats: false, read, activate };
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let realm = settings.read("realm", some_text, findings);
+    let users = settings.read_list("users", USERS, passwords::read_line, findings);
+    let file = settings.read("usersFile", file_name, findings);
+    if !settings.has_content("users") && !settings.has("usersFile") {
+        let detail = "needs users or usersFile";
+        findings.note(&settings.at, ProblemCode::Missing, detail);
+    }
+    let forwards = settings.flag("forward", findings).unwrap_or_default();
+    let user_header = settings.read("userHeader", header, findings);
+    let realm = realm.unwrap_or_else(|| "Restricted".to_owned()).replace(['"', '\\'], "");
+    let user_header = user_header.and_then(|name| name.parse().ok());
+    Some(Filter::Other(Arc::new(BasicAuth { realm, users, file, forwards, user_header })))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(basic) = filter.settings::<BasicAuth>() {
+        activation.log_in(Login::Basic(basic.clone()));
+    }
+}
+
+impl FilterSettings for BasicAuth {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+
+    fn protects(&self) -> bool {
+        true
+    }
+}
+
+/// More are better in a file.
+const USERS: usize = 1_000;

@@ -1,0 +1,74 @@
+//! `forwardAuth`: a login service decides about each request.
+//!
+//! The service is a rule of its own: that has its targets, timeouts and health checks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::filters::active::Activation;
+use crate::filters::auth::{ForwardAuth, Login, header};
+use crate::filters::kind::{Kind, Reading};
+use crate::model::ids::RuleId;
+use crate::model::limits::CONDITIONS;
+use crate::model::rule::{Filter, FilterSettings, same};
+use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::quantity::parse_duration_for;
+use crate::schema::section::Section;
+use crate::schema::text;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "forwardAuth", needs_targets: false, repeats: false, read, activate };
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    settings.require("rule", findings);
+    settings.require("path", findings);
+    let rule = settings.read("rule", rule_id, findings);
+    let path = settings.read("path", text::target_path, findings);
+    let copied = settings.read_list("copyHeaders", CONDITIONS, header, findings);
+    let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
+    let remembered = settings.read("remember", remembered, findings).unwrap_or_default();
+    Some(Filter::Other(Arc::new(ForwardAuth {
+        rule: RuleId::parse(&rule?)?,
+        path: path?,
+        copied,
+        remembered,
+    })))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(forward) = filter.settings::<ForwardAuth>() {
+        activation.log_in(Login::Forward(forward.clone()));
+    }
+}
+
+impl FilterSettings for ForwardAuth {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+
+    fn protects(&self) -> bool {
+        true
+    }
+}
+
+fn rule_id(text: &str) -> Result<String, Flaw> {
+    if RuleId::parse(text).is_some() {
+        return Ok(text.to_owned());
+    }
+    let flaw = Flaw::new(format!("{} is not the id of a rule", quoted(text)));
+    Err(flaw.hint("write a rule for the auth service, and its id here"))
+}
+
+fn remembered(text: &str) -> Result<Duration, Flaw> {
+    let time = parse_duration_for(text, |time| time <= LONGEST)?;
+    match time > LONGEST {
+        true => Err(Flaw::new("who logs out stays logged in for so long").hint("at most 5m")),
+        false => Ok(time),
+    }
+}
+
+const LONGEST: Duration = Duration::from_secs(300);

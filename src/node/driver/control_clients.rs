@@ -1,0 +1,77 @@
+//! The clients of a node's control side: HTTP to peers, gRPC to orchestrators.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use tonic::metadata::MetadataValue;
+
+use crate::control_port::own_address::OwnAddress;
+use crate::control_port::signature::Signer;
+use crate::node::net::announced_address::AnnouncedAddress;
+use crate::node::net::connect::Connector;
+use crate::node::options::NodeOptions;
+use crate::node::peers::client::PeerClient;
+use crate::node::reports::metrics::NodeMetrics;
+use crate::node::subscriber::writes::Orchestrators;
+use crate::node::traffic::relays::FleetRelays;
+use crate::node::traffic::shared_limits::SharedLimits;
+use crate::node::view::View;
+use crate::proxy::listener::threads::ProxyConfig;
+use crate::telemetry::clock::Clock;
+
+pub(crate) struct ControlClients {
+    pub(crate) peers: PeerClient,
+    pub(crate) orchestrators: Orchestrators,
+    pub(crate) announced: AnnouncedAddress,
+    pub(crate) shared_limits: SharedLimits,
+    pub(crate) relays: FleetRelays,
+    /// Where this node is a relay, for the orchestrator: see `Hello`.
+    pub(crate) relay_address: String,
+    /// How peers are convinced, for the orchestrator: see `Hello`.
+    pub(crate) peer_auth: &'static str,
+}
+
+impl ControlClients {
+    /// Also gives the traffic threads what they need to relay requests.
+    pub(crate) fn new(
+        options: &NodeOptions,
+        (own, clock): (OwnAddress, Clock),
+        metrics: &NodeMetrics,
+        proxy: &mut ProxyConfig,
+        view: &Arc<ArcSwap<View>>,
+    ) -> ControlClients {
+        let connector = Connector::new(options.simulated_delay.clone());
+        let tls = options.joined.as_ref().map(|joined| joined.tls.clone());
+        // With a token, there may be nodes without certificates.
+        let connector = connector.with_tls(tls, options.token.is_some());
+        let bearer = options.token.as_ref().map(|token| format!("Bearer {token}"));
+        let metadata = bearer.as_ref().and_then(|text| MetadataValue::try_from(text).ok());
+        let header = bearer.as_ref().and_then(|text| http::HeaderValue::from_str(text).ok());
+        let urls = options.orchestrator_urls();
+        let relays = FleetRelays::open(&options.data, &options.relays);
+        let certificate = options.joined.as_ref().map(|joined| joined.tls.clone());
+        let certificate = certificate.map(|tls| (tls, options.port_token(view, clock)));
+        let listen = options.traffic.relay_addresses(&proxy.sockets.addresses);
+        proxy.relaying = relays.for_traffic(&options.region, certificate, listen);
+        let own_relay = proxy.relaying.listen.first();
+        ControlClients {
+            peers: PeerClient::new(
+                connector.clone(),
+                Signer::new(header, options.peer_auth),
+                own,
+                metrics.peer_bytes.clone(),
+            ),
+            orchestrators: Orchestrators::new(urls, metadata, connector),
+            announced: AnnouncedAddress::new(own),
+            shared_limits: SharedLimits::new(
+                options.id.clone(),
+                clock,
+                proxy.limiter.clone(),
+                view.clone(),
+            ),
+            relay_address: own_relay.map_or("none".to_owned(), ToString::to_string),
+            relays,
+            peer_auth: options.token.as_ref().map_or("none", |_| options.peer_auth.as_str()),
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Decides when to log that a node follows no orchestrator, and keeps the reason for its status.
+//!
+//! Pure: takes failures and times. A node tries its orchestrators in turn, so there is one failure
+//! for each URL.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::model::moment::Moment;
+use crate::node::subscriber::failure::FollowFailure;
+
+/// The failures since the node last followed an orchestrator, and what was logged.
+#[derive(Debug, Default)]
+pub(crate) struct FollowReport {
+    failures: BTreeMap<Arc<str>, FollowFailure>,
+    since: Option<Moment>,
+    text: Option<Arc<str>>,
+    /// Whether a warning was logged since the node last followed an orchestrator.
+    warned: bool,
+    /// The last warning. Outlives a short success, so that a stream that always ends soon does not
+    /// fill the log.
+    warned_at: Option<Moment>,
+    warned_of: BTreeMap<Arc<str>, FollowFailure>,
+}
+
+impl FollowReport {
+    /// Records a failure; returns whether to log `text` now.
+    pub(crate) fn failed(&mut self, url: &Arc<str>, failure: FollowFailure, now: Moment) -> bool {
+        let since = *self.since.get_or_insert(now);
+        let is_repetition = self.warned_at.is_some_and(|at| now.since(at) < REPEAT);
+        let is_due = if failure.is_transient {
+            // An orchestrator that starts together with the node needs some time.
+            !is_repetition && now.since(since) >= GRACE
+        } else {
+            !is_repetition || self.warned_of.get(url) != Some(&failure)
+        };
+        if is_due {
+            (self.warned, self.warned_at) = (true, Some(now));
+            self.warned_of.insert(url.clone(), failure.clone());
+        }
+        self.failures.insert(url.clone(), failure);
+        let each = self.failures.iter().map(|(url, failure)| format!("{url}: {}", failure.text));
+        self.text = Some(each.collect::<Vec<_>>().join("; ").into());
+        is_due
+    }
+
+    /// Forgets the failures, because the node follows an orchestrator; returns whether a warning
+    /// was logged.
+    pub(crate) fn following(&mut self) -> bool {
+        self.failures.clear();
+        (self.since, self.text) = (None, None);
+        std::mem::take(&mut self.warned)
+    }
+
+    /// Why the node follows no orchestrator; none while it does, or before the first attempt
+    /// failed.
+    pub(crate) fn text(&self) -> Option<Arc<str>> {
+        self.text.clone()
+    }
+}
+
+/// How long a failure that may resolve itself lasts before it is logged.
+const GRACE: Duration = Duration::from_secs(5);
+/// Time between two warnings about the same failure.
+const REPEAT: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn second(number: u64) -> Moment {
+        Moment::START + Duration::from_secs(number)
+    }
+
+    #[test]
+    fn a_lasting_failure_is_logged_at_once_and_then_once_a_minute() {
+        let (mut report, url) = (FollowReport::default(), Arc::from("http://a:1"));
+        let mut logged = Vec::new();
+        for at in (0..130).step_by(5) {
+            if report.failed(&url, FollowFailure::lasting("wrong token"), second(at)) {
+                logged.push(at);
+            }
+        }
+        assert_eq!(logged, [0, 60, 120]);
+        assert_eq!(report.text().as_deref(), Some("http://a:1: wrong token"));
+        assert!(report.failed(&url, FollowFailure::lasting("other cluster"), second(131)));
+        assert!(report.following(), "a warning was logged");
+        assert_eq!(report.text(), None);
+    }
+
+    #[test]
+    fn a_stream_that_always_ends_soon_does_not_fill_the_log() {
+        let (mut report, url) = (FollowReport::default(), Arc::from("http://a:1"));
+        let ends = |report: &mut FollowReport, at| {
+            let is_logged = report.failed(&url, FollowFailure::lasting("same --id"), second(at));
+            report.following();
+            is_logged
+        };
+        assert_eq!((0..100).filter(|at| ends(&mut report, *at)).count(), 2);
+    }
+
+    #[test]
+    fn a_node_that_starts_before_its_orchestrator_logs_no_warning() {
+        let (mut report, url) = (FollowReport::default(), Arc::from("http://a:1"));
+        let refused = || FollowFailure::transient("connection refused");
+        assert!(!report.failed(&url, refused(), second(0)));
+        assert!(!report.failed(&url, refused(), second(4)));
+        assert!(report.text().is_some(), "the status has the reason meanwhile");
+        assert!(!report.following(), "nothing was logged");
+        assert!(!report.failed(&url, refused(), second(100)));
+        assert!(report.failed(&url, refused(), second(105)), "it does not resolve itself");
+    }
+
+    #[test]
+    fn every_orchestrator_has_a_reason() {
+        let (mut report, now) = (FollowReport::default(), second(0));
+        let [one, two] = ["http://a:1", "http://b:2"].map(Arc::from);
+        assert!(report.failed(&one, FollowFailure::lasting("wrong token"), now));
+        assert!(!report.failed(&two, FollowFailure::transient("refused"), now));
+        assert_eq!(report.text().as_deref(), Some("http://a:1: wrong token; http://b:2: refused"));
+        assert!(!report.failed(&one, FollowFailure::lasting("wrong token"), now));
+    }
+}

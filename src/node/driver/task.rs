@@ -1,0 +1,347 @@
+//! The task that owns the node's engine.
+//!
+//! Inputs arrive through one bounded mailbox. The driver runs each effect of the engine as a task,
+//! whose result becomes an input again; only small rule changes are activated here. After every
+//! input it publishes a snapshot for readers. Requests of clients never reach this task.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::sync::{broadcast, mpsc, oneshot};
+
+use super::control_clients::ControlClients;
+use super::follow::Follow;
+use crate::engine::Engine;
+use crate::engine::port::{Effect, Event, Input, Ticket, WriteRefused, Written};
+use crate::model::digest::{Digest, DigestReply};
+use crate::model::exchange::FromNode;
+use crate::model::ids::PeerAddr;
+use crate::node::activation::Activator;
+use crate::node::blocking::run_blocking;
+use crate::node::disk::Disk;
+use crate::node::message::{End, Message};
+use crate::node::net::address_policy::PeerPolicy;
+use crate::node::reports::metrics::NodeMetrics;
+use crate::node::reports::problems::Problems;
+use crate::node::view::View;
+use crate::telemetry::clock::Clock;
+
+/// Everything that the driver needs to run effects.
+pub(crate) struct Driver {
+    pub(crate) engine: Engine,
+    pub(crate) clock: Clock,
+    pub(crate) mailbox: mpsc::Receiver<Message>,
+    pub(crate) messages: mpsc::Sender<Message>,
+    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) activator: Activator,
+    pub(crate) disk: Disk,
+    pub(crate) policy: Arc<PeerPolicy>,
+    pub(crate) clients: ControlClients,
+    pub(crate) metrics: Arc<NodeMetrics>,
+    pub(crate) events: broadcast::Sender<Arc<str>>,
+    /// Formats an event for the readers of `events`.
+    pub(crate) event_json: fn(&Event) -> String,
+    pub(crate) waiting: Waiting,
+    pub(crate) follow: Follow,
+    pub(crate) problems: Problems,
+    /// What the orchestrator asked for; zero before.
+    pub(crate) summary_interval: Duration,
+}
+
+/// Requests that wait for an answer of the engine.
+#[derive(Default)]
+pub(crate) struct Waiting {
+    tickets: u64,
+    digests: BTreeMap<Ticket, oneshot::Sender<DigestReply>>,
+    writes: BTreeMap<Ticket, oneshot::Sender<Result<Vec<Written>, WriteRefused>>>,
+}
+
+impl Driver {
+    /// Runs until `Message::End`, or until every sender is dropped.
+    pub(crate) async fn run(mut self) {
+        self.publish();
+        self.run_effects();
+        loop {
+            let deadline = self.engine.deadline().map(|at| self.clock.instant(at));
+            let sleep = async {
+                match deadline {
+                    Some(at) => tokio::time::sleep_until(at.into()).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let message = tokio::select! {
+                message = self.mailbox.recv() => message,
+                () = sleep => Some(Message::input(Input::Tick)),
+            };
+            match message {
+                None => return self.end(None).await,
+                Some(Message::End(end, done)) => return self.end(Some((end, done))).await,
+                Some(message) if message.is_long_work() => run_blocking(|| self.process(message)),
+                Some(message) => self.process(message),
+            }
+        }
+    }
+
+    /// Closes the stream, and the disk after it has stored everything pending.
+    async fn end(mut self, done: Option<(End, oneshot::Sender<()>)>) {
+        let (end, done) = done.map_or((End::Replaced, None), |(end, done)| (end, Some(done)));
+        self.follow.stop(end).await;
+        // Don't wait for a disk that hangs: acknowledged writes are stored already.
+        let _ = tokio::time::timeout(DISK_DEADLINE, self.disk.end()).await;
+        if let Some(done) = done {
+            // The receiver may have given up waiting.
+            let _ = done.send(());
+        }
+    }
+
+    fn process(&mut self, message: Message) {
+        let input = match message {
+            Message::Input(input) => *input,
+            Message::Activated(activated) => {
+                self.activator.acknowledge(&activated);
+                activated.input()
+            }
+            Message::RulesFileFailed(why) => return self.rules_file_failed(why),
+            Message::Alarm(alarm) => {
+                self.problems.of_process = alarm;
+                return;
+            }
+            Message::StreamEnded { ticket, failure } => {
+                self.follow.ended(ticket, failure, self.clock.now());
+                Input::StreamClosed { ticket }
+            }
+            Message::Reconnect => match self.follow.let_go() {
+                Some(ticket) => Input::StreamClosed { ticket },
+                None => return,
+            },
+            Message::Measured { url, outcome } => {
+                let now = self.clock.now();
+                let note = |failure| self.follow.unreachable(&url, failure, now);
+                let time = outcome.map_err(note).ok();
+                Input::OrchestratorMeasured { url, time }
+            }
+            Message::Digest { digest, reply } => {
+                let ticket = self.waiting.ticket();
+                self.waiting.digests.insert(ticket, reply);
+                Input::DigestReceived { ticket, digest: *digest }
+            }
+            Message::Write { writes, writer, reply } => {
+                let ticket = self.waiting.ticket();
+                self.waiting.writes.insert(ticket, reply);
+                let (writer, wall) = (writer.map(|writer| *writer), self.clock.wall());
+                Input::WriteByHand { ticket, writes, writer, wall }
+            }
+            Message::Overlays { overlays, reply } => {
+                let ticket = self.waiting.ticket();
+                self.waiting.writes.insert(ticket, reply);
+                Input::SetOverlays { ticket, overlays }
+            }
+            Message::Traffic(summary) => {
+                if !self.summary_interval.is_zero() {
+                    self.follow.send(FromNode::Traffic(summary));
+                }
+                return;
+            }
+            Message::Usage(reports) => return self.follow.send(FromNode::Usage(reports)),
+            Message::Settled(done) => return self.activator.notify_settled(done),
+            Message::End(..) => return,
+        };
+        let mut answered = None;
+        match &input {
+            Input::StreamOpened { ticket, welcome } => {
+                answered = Some(*ticket);
+                self.follow.answered(*ticket, welcome.takes_goodbye);
+                self.summary_interval = welcome.summary_interval;
+            }
+            Input::FileRead { .. } => self.problems.rules_missing = None,
+            _ => {}
+        }
+        self.handle(input);
+        self.run_effects();
+        if let Some(ticket) = answered {
+            self.follow.checked(ticket);
+            self.publish();
+        }
+    }
+
+    fn handle(&mut self, input: Input) {
+        let now = self.clock.now();
+        let before = self.view.load().status.active;
+        self.engine.handle(now, input);
+        // Publish before effects run: a reader notified by one must see the new state.
+        self.publish();
+        self.metrics.observe_propagation(before, &self.view.load().status, self.clock.wall());
+    }
+
+    fn rules_file_failed(&mut self, why: Arc<str>) {
+        // Rules that were loaded earlier stay active.
+        if self.problems.rules_missing.is_some() {
+            self.problems.rules_missing = Some(why);
+            self.publish();
+        }
+    }
+
+    fn publish(&self) {
+        let mut view = View::of(&self.engine, self.clock.now());
+        view.not_following = self.follow.failure();
+        view.orchestrator = self.follow.followed();
+        let known = view.status.orchestrators.iter().map(|(url, _)| url);
+        self.clients.orchestrators.know(known);
+        view.rules_missing.clone_from(&self.problems.rules_missing);
+        view.summary_interval = self.summary_interval;
+        self.view.store(Arc::new(view));
+    }
+
+    fn run_effects(&mut self) {
+        while let Some(effect) = self.engine.poll() {
+            match effect {
+                Effect::OpenStream { ticket, orchestrator, mut hello } => {
+                    hello.peer_auth = self.clients.peer_auth.to_owned();
+                    hello.relay_address.clone_from(&self.clients.relay_address);
+                    let hello = FromNode::Hello(Box::new(hello));
+                    let stream = (ticket, orchestrator);
+                    let now = self.clock.now();
+                    self.follow.open(stream, hello, &self.clients, &self.messages, now);
+                }
+                Effect::MeasureOrchestrators(urls) => self.measure(urls),
+                Effect::CloseStream { ticket } => {
+                    let alarm = self.view.load().status.alarm.clone();
+                    self.follow.close(ticket, &alarm, self.clock.now());
+                }
+                Effect::SendReport(mut report) => {
+                    if report.alarm.is_empty() {
+                        report.alarm = self.local_alarm().unwrap_or_default();
+                    }
+                    self.follow.send(FromNode::Report(Box::new(report)));
+                }
+                Effect::HandIn(overrides) => self.follow.send(FromNode::HandIn(overrides)),
+                Effect::SendLedger(ledger) => {
+                    self.follow.send(FromNode::Ledger(ledger.replacement()))
+                }
+                Effect::SendDigest { to, digest } => self.send_digest(to, digest),
+                Effect::ReplyDigest { ticket, reply } => {
+                    if let Some(waiting) = self.waiting.digests.remove(&ticket) {
+                        // The peer may have closed the connection.
+                        let _ = waiting.send(reply);
+                    }
+                }
+                Effect::Pull { ticket, from, what } => self.pull(ticket, from, what),
+                Effect::FetchNeighbours { from } => self.fetch_neighbours(from),
+                Effect::Activate { changed } => {
+                    let set = self.engine.rule_set();
+                    if let Some(activated) = self.activator.activate(set, changed) {
+                        self.handle(activated.input());
+                    }
+                }
+                Effect::Store { ticket, extra } => {
+                    self.disk.store(self.engine.stored_state(), extra, ticket);
+                }
+                Effect::AnswerWrite { ticket, result } => {
+                    if let Some(waiting) = self.waiting.writes.remove(&ticket) {
+                        let _ = waiting.send(result);
+                    }
+                }
+                Effect::Tell(event) => self.report(&event),
+            }
+        }
+    }
+
+    fn measure(&self, urls: Vec<Arc<str>>) {
+        for url in urls {
+            let (messages, clients) = (self.messages.clone(), self.clients.orchestrators.clone());
+            tokio::spawn(async move {
+                let outcome = clients.measure(&url).await;
+                // The driver may have ended already.
+                let _ = messages.send(Message::Measured { url, outcome }).await;
+            });
+        }
+    }
+
+    fn send_digest(&self, to: PeerAddr, digest: Digest) {
+        let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
+        tokio::spawn(async move {
+            let input = match peers.digest(to, digest).await {
+                Ok((reply, rtt)) => Input::DigestAnswered { to, reply, rtt },
+                Err(_) => Input::DigestFailed { to },
+            };
+            let _ = messages.send(Message::input(input)).await;
+        });
+    }
+
+    fn pull(&self, ticket: Ticket, from: PeerAddr, what: crate::engine::port::PullWhat) {
+        let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
+        tokio::spawn(async move {
+            let input = match peers.pull(from, &what).await {
+                Ok(pulled) => Input::PullAnswered { ticket, pulled },
+                Err(error) => {
+                    tracing::debug!(%from, %error, "could not pull from a peer");
+                    Input::PullFailed { ticket }
+                }
+            };
+            let _ = messages.send(Message::input(input)).await;
+        });
+    }
+
+    fn fetch_neighbours(&self, from: PeerAddr) {
+        let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
+        let policy = self.policy.clone();
+        tokio::spawn(async move {
+            let input = match peers.neighbours(from).await {
+                Ok((list, card, rtt)) => {
+                    let list = list.into_iter().filter(|card| policy.allows(card.address));
+                    Input::NeighboursAnswered { from, card, list: list.collect(), rtt }
+                }
+                Err(_) => Input::NeighboursFailed { from },
+            };
+            let _ = messages.send(Message::input(input)).await;
+        });
+    }
+
+    fn report(&mut self, event: &Event) {
+        self.metrics.count(event);
+        match event {
+            Event::Alarm(alarm) => self.problems.log_alarm(alarm, self.clock.now()),
+            Event::Refused { reason, from } => {
+                tracing::warn!(reason, from = ?from, "rejected an update: verification failed");
+            }
+            Event::Trusted(key, source) => tracing::info!(%key, ?source, "trusting a cluster key"),
+            Event::Feed(state) => {
+                tracing::info!(state = state.as_str(), "the state of the follow stream changed")
+            }
+            Event::Applied { position, rules, path, replaced } => tracing::debug!(
+                epoch = position.epoch.0,
+                revision = position.revision.0,
+                rules,
+                path = path.as_str(),
+                replaced,
+                "applied an update"
+            ),
+            other => tracing::debug!(event = ?other, "event"),
+        }
+        let line = (self.event_json)(event);
+        // Fails if the event stream has no readers.
+        let _ = self.events.send(Arc::from(line));
+    }
+
+    /// A problem of this node that its engine does not know.
+    fn local_alarm(&self) -> Option<String> {
+        let missing =
+            self.problems.rules_missing.as_ref().map(|why| format!("rules are missing: {why}"));
+        let disk = || Some(format!("cannot store its state: {}", self.disk.trouble()?));
+        missing.or_else(disk).or_else(|| self.problems.of_process.clone())
+    }
+}
+
+impl Waiting {
+    fn ticket(&mut self) -> Ticket {
+        // The engine counts its tickets from 1, so these never collide with them.
+        self.tickets += 1;
+        self.digests.retain(|_, waiting| !waiting.is_closed());
+        Ticket(u64::MAX / 2 + self.tickets)
+    }
+}
+
+/// Time for the last write to the disk.
+const DISK_DEADLINE: Duration = Duration::from_secs(3);

@@ -1,0 +1,444 @@
+//! Hands the listening sockets of a process over to its successor, without refusing a connection.
+//!
+//! The protocol over a Unix socket: the new process checks that it can serve and sends a greeting; the old one closes its
+//! database and sends its listening sockets; the new one reports that it serves; the old one
+//! confirms that it stops. Until then either side can give up, and the old process keeps serving. A new
+//! process without rules says so before it serves, and the old one stops only if it has none either.
+//! If the old process dies instead, the new one continues. A process that already shuts down hands
+//! over the sockets that it has not closed. Connections in the accept queue belong to both
+//! processes, so none is lost.
+//!
+//! The sockets of HTTP/3 are sent only to a process that asks for them with another greeting. With them come a
+//! secret and a relay: connections of HTTP/3 stay with the old process, whose sockets the new one reads.
+//!
+//! All calls block, each step with a deadline. Each side accepts only a process of the same user or
+//! of root.
+
+use std::fs;
+use std::io::{self, IoSlice, IoSliceMut, Read, Write};
+use std::mem::MaybeUninit;
+use std::net::{TcpListener, UdpSocket};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags,
+};
+
+use crate::proxy::listener::sockets::{Datagrams, Inherited, RELAY_STATE};
+
+/// The old process, which still serves.
+pub(crate) struct OldProcess {
+    stream: UnixStream,
+    path: PathBuf,
+    /// It has confirmed that it stops.
+    has_left: AtomicBool,
+}
+
+/// No sockets were taken over. The old process keeps serving.
+#[derive(Debug)]
+pub(crate) enum TakeError {
+    /// The new process could not serve, for this reason.
+    Unprepared(String),
+    /// The old process did not hand over.
+    Io(io::Error),
+}
+
+impl From<io::Error> for TakeError {
+    fn from(error: io::Error) -> TakeError {
+        TakeError::Io(error)
+    }
+}
+
+/// Receives the sockets of the process that listens at `path`, if there is one, and those that a
+/// service manager passed (LISTEN_FDS). `prepare` runs only where there is such a process, which
+/// keeps serving if it fails. The sockets of HTTP/3 are received only where that is served here, too.
+pub(crate) fn sockets(
+    path: Option<&Path>,
+    http3: bool,
+    prepare: impl FnOnce() -> Result<(), String>,
+) -> Result<(Option<OldProcess>, Inherited), TakeError> {
+    let taken = path.map(|path| take(path, http3, prepare)).transpose()?.flatten();
+    let (old, mut inherited) = match taken {
+        Some((old, inherited)) => (Some(old), inherited),
+        None => (None, Inherited::default()),
+    };
+    inherited.extend(Inherited::from_service_manager()?);
+    Ok((old, inherited))
+}
+
+/// Receives the listening sockets of the process at `path`; none if no process listens there.
+fn take(
+    path: &Path,
+    mut http3: bool,
+    prepare: impl FnOnce() -> Result<(), String>,
+) -> Result<Option<(OldProcess, Inherited)>, TakeError> {
+    let (mut attempts, mut prepare) = (1, Some(prepare));
+    loop {
+        let received = connect(path).map_err(TakeError::Io).and_then(|stream| {
+            // Once: it may take long, and a second attempt follows at once.
+            prepare.take().map_or(Ok(()), |prepare| prepare()).map_err(TakeError::Unprepared)?;
+            // An earlier release closes the connection then, and gets its own greeting next.
+            let greeting = if std::mem::take(&mut http3) { GREETING_HTTP3 } else { GREETING };
+            Ok(request(stream, path, greeting)?)
+        });
+        match received {
+            Ok(received) => return Ok(Some(received)),
+            Err(TakeError::Io(error)) if is_absent(&error) => return Ok(None),
+            // The old process may just have ended. Giving up now would leave no process running.
+            Err(TakeError::Io(error)) if is_closed(&error) && attempts < ATTEMPTS => attempts += 1,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn connect(path: &Path) -> io::Result<UnixStream> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    trusted(runtime.block_on(tokio::net::UnixStream::connect(path))?)
+}
+
+fn request(
+    mut stream: UnixStream,
+    path: &Path,
+    greeting: &[u8],
+) -> io::Result<(OldProcess, Inherited)> {
+    stream.write_all(greeting)?;
+    let (mut listeners, mut datagrams) = (Vec::new(), Datagrams::default());
+    loop {
+        let (marker, mut handles) = receive(&stream)?;
+        match marker {
+            MORE => listeners.extend(handles.into_iter().map(TcpListener::from)),
+            DATAGRAMS => datagrams.sockets.extend(handles.into_iter().map(UdpSocket::from)),
+            RELAY => {
+                let mut state = [0; RELAY_STATE];
+                stream.read_exact(&mut state)?;
+                datagrams.relay = handles.pop().map(|relay| (relay, state));
+            }
+            _ => break,
+        }
+    }
+    let mut inherited = Inherited::new(listeners);
+    inherited.datagrams = datagrams;
+    let has_left = AtomicBool::new(false);
+    Ok((OldProcess { stream, path: path.to_owned(), has_left }, inherited))
+}
+
+impl OldProcess {
+    /// Reports that this process has no rules; true if the old one has none either, and stops.
+    pub(crate) fn leaves_to_an_empty_one(&self) -> bool {
+        let mut stream = &self.stream;
+        let left = stream.write_all(EMPTY).and_then(|()| expect(&mut stream, STOPPING));
+        self.has_left.store(left.is_ok(), Relaxed);
+        left.is_ok()
+    }
+
+    /// Reports that this process serves, and waits until the old one confirms that it stops. If the
+    /// old process is gone without a confirmation, this one continues, so that one process serves.
+    pub(crate) fn replaced(mut self) -> io::Result<()> {
+        if self.has_left.load(Relaxed) {
+            return Ok(());
+        }
+        let sent = self.stream.write_all(SERVING);
+        let error = match sent.and_then(|()| expect(&mut self.stream, STOPPING)) {
+            Ok(()) => return Ok(()),
+            Err(error) => error,
+        };
+        if !is_closed(&error) || is_running(&self.path) {
+            return Err(error);
+        }
+        tracing::warn!(%error, "the old process ended without a confirmation; this one continues");
+        Ok(())
+    }
+}
+
+/// Whether a process listens at `path`. The sockets of a killed process close one after the other,
+/// so the process must also keep the connection open.
+fn is_running(path: &Path) -> bool {
+    for _ in 0..ATTEMPTS {
+        let mut stream = match UnixStream::connect(path) {
+            Ok(stream) => stream,
+            Err(error) => return !is_absent(&error),
+        };
+        let kept = stream.set_read_timeout(Some(PROBE)).and_then(|()| stream.read(&mut [0]));
+        if kept.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+            return true;
+        }
+    }
+    true
+}
+
+/// No process listens there, though its socket file may still exist.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
+}
+
+/// The other side closed the connection.
+fn is_closed(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset
+    )
+}
+
+/// The socket at which successors find this process. It has a temporary name until `open`, so that
+/// it does not replace the socket of the old process, or of another one that starts at the same
+/// time.
+pub(crate) struct HandoverSocket {
+    listener: Option<tokio::net::UnixListener>,
+    temporary: PathBuf,
+    path: PathBuf,
+}
+
+impl HandoverSocket {
+    /// Binds the socket under its temporary name. Fails if `path` can't be used.
+    pub(crate) fn make(path: &Path) -> io::Result<HandoverSocket> {
+        check_free(path)?;
+        let mut temporary = path.as_os_str().to_owned();
+        temporary.push(format!(".{}", std::process::id()));
+        let temporary = PathBuf::from(temporary);
+        // May exist from a killed process with the same id.
+        let _ = fs::remove_file(&temporary);
+        let listener = Some(tokio::net::UnixListener::bind(&temporary)?);
+        let handover = HandoverSocket { listener, temporary, path: path.to_owned() };
+        fs::set_permissions(&handover.temporary, fs::Permissions::from_mode(0o600))?;
+        Ok(handover)
+    }
+
+    /// Moves the socket to its final name, so that successors find this process.
+    pub(crate) fn open(mut self) -> Option<tokio::net::UnixListener> {
+        let opened = check_free(&self.path).and_then(|()| fs::rename(&self.temporary, &self.path));
+        if let Err(error) = opened {
+            let path = self.path.display();
+            tracing::error!(%path, %error, "no process can take over from this one");
+            return None;
+        }
+        self.listener.take()
+    }
+}
+
+/// Succeeds if `path` does not exist or is a socket.
+fn check_free(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Ok(found) if found.file_type().is_socket() => Ok(()),
+        Ok(_) => Err(io::Error::other("the path exists and is not a socket")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+impl Drop for HandoverSocket {
+    fn drop(&mut self) {
+        // Fails after `open`, which renamed it.
+        let _ = fs::remove_file(&self.temporary);
+    }
+}
+
+/// Checks the user of a new process and reads its greeting; returns whether that serves HTTP/3.
+pub(crate) fn accept(stream: tokio::net::UnixStream) -> io::Result<(UnixStream, bool)> {
+    let mut stream = trusted(stream)?;
+    let mut greeting = [0; GREETING.len()];
+    stream.read_exact(&mut greeting)?;
+    match &greeting {
+        GREETING => Ok((stream, false)),
+        GREETING_HTTP3 => Ok((stream, true)),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+/// A blocking stream with deadlines, if the process at its other end belongs to the same user or to
+/// root. Another user could pass on sockets of its own, or keep the ones that it receives.
+fn trusted(stream: tokio::net::UnixStream) -> io::Result<UnixStream> {
+    let (own, other) = (rustix::process::geteuid().as_raw(), stream.peer_cred()?.uid());
+    if other != own && other != 0 {
+        let why = format!(
+            "it runs as user {other}, and this process as user {own}: run both as the same user"
+        );
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+    }
+    let stream = stream.into_std()?;
+    stream.set_nonblocking(false)?;
+    stream.set_read_timeout(Some(STEP))?;
+    stream.set_write_timeout(Some(STEP))?;
+    Ok(stream)
+}
+
+/// Sends the sockets and waits until the new process serves, or says that it has no rules, which is
+/// enough if there are none here. After `Ok`, this process must stop.
+pub(crate) fn send_sockets(
+    mut stream: UnixStream,
+    sockets: &[TcpListener],
+    http3: Option<&Datagrams>,
+    has_rules: bool,
+) -> io::Result<()> {
+    for chunk in sockets.chunks(PER_MESSAGE) {
+        send(&stream, chunk, MORE)?;
+    }
+    if let Some(Datagrams { sockets, relay: Some((relay, state)) }) = http3 {
+        for chunk in sockets.chunks(PER_MESSAGE) {
+            send(&stream, chunk, DATAGRAMS)?;
+        }
+        send(&stream, std::slice::from_ref(relay), RELAY)?;
+        stream.write_all(state)?;
+    }
+    send::<TcpListener>(&stream, &[], LAST)?;
+    stream.set_read_timeout(Some(START_DEADLINE))?;
+    let mut said = [0; SERVING.len()];
+    stream.read_exact(&mut said)?;
+    match &said {
+        SERVING => stream.write_all(STOPPING),
+        EMPTY if has_rules => Err(io::Error::other("the new process has no rules: see its --data")),
+        EMPTY => stream.write_all(STOPPING),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+fn send<T: AsFd>(stream: &UnixStream, sockets: &[T], marker: u8) -> io::Result<()> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(PER_MESSAGE))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    let handles: Vec<BorrowedFd<'_>> = sockets.iter().map(AsFd::as_fd).collect();
+    if !handles.is_empty() {
+        control.push(SendAncillaryMessage::ScmRights(&handles));
+    }
+    rustix::net::sendmsg(stream, &[IoSlice::new(&[marker])], &mut control, SendFlags::empty())?;
+    Ok(())
+}
+
+fn receive(stream: &UnixStream) -> io::Result<(u8, Vec<OwnedFd>)> {
+    let mut received_handles = Vec::new();
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(PER_MESSAGE))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let mut marker = [0];
+    let flags = RecvFlags::CMSG_CLOEXEC;
+    let received =
+        rustix::net::recvmsg(stream, &mut [IoSliceMut::new(&mut marker)], &mut control, flags)?;
+    for message in control.drain() {
+        if let RecvAncillaryMessage::ScmRights(handles) = message {
+            received_handles.extend(handles);
+        }
+    }
+    if received.bytes == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok((marker[0], received_handles))
+}
+
+fn expect(stream: &mut impl Read, expected: &[u8]) -> io::Result<()> {
+    let mut received = vec![0; expected.len()];
+    stream.read_exact(&mut received)?;
+    if received == expected { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
+}
+
+const GREETING: &[u8; 22] = b"tradewind hand-over 1\n";
+/// Of a process that takes over the sockets of HTTP/3, too.
+const GREETING_HTTP3: &[u8; 22] = b"tradewind hand-over 2\n";
+const SERVING: &[u8; 8] = b"serving\n";
+/// In place of it, from a process without rules. Earlier releases go on then.
+const EMPTY: &[u8; 8] = b"norules\n";
+const STOPPING: &[u8] = b"leaving\n";
+/// Marks a message with sockets; another message follows.
+const MORE: u8 = b'+';
+/// Marks a message with sockets of HTTP/3.
+const DATAGRAMS: u8 = b'u';
+/// Marks the message with the relay for its datagrams; the state follows.
+const RELAY: u8 = b'r';
+/// Marks the last message.
+const LAST: u8 = b'.';
+/// Sockets per message; the kernel allows 253.
+const PER_MESSAGE: usize = 64;
+/// Time for each step that needs no work.
+const STEP: Duration = Duration::from_secs(10);
+/// Time in which a killed process closes its connections.
+const PROBE: Duration = Duration::from_secs(1);
+/// Attempts to connect: the first connection may close with the process, and a later one then
+/// fails.
+const ATTEMPTS: usize = 3;
+/// Time for a new process to load its rules and serve.
+const START_DEADLINE: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    /// The socket of an old process, its end of a connection, and the new process's end.
+    fn connected(directory: &Path) -> (UnixListener, UnixStream, OldProcess) {
+        let path = directory.join("handover");
+        let handover = UnixListener::bind(&path).unwrap();
+        let stream = UnixStream::connect(&path).unwrap();
+        let (accepted, _) = handover.accept().unwrap();
+        (handover, accepted, OldProcess { stream, path, has_left: AtomicBool::new(false) })
+    }
+
+    #[test]
+    fn an_old_process_that_dies_before_its_confirmation_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let (handover, accepted, old) = connected(directory.path());
+        drop((handover, accepted));
+        old.replaced().unwrap();
+        fs::remove_file(directory.path().join("handover")).unwrap();
+        let (handover, accepted, old) = connected(directory.path());
+        drop(accepted);
+        std::thread::scope(|scope| {
+            let replaced = scope.spawn(|| old.replaced());
+            // The listening socket of a killed process may close last.
+            let probe = handover.accept().unwrap();
+            drop(handover);
+            drop(probe);
+            replaced.join().unwrap().unwrap();
+        });
+    }
+
+    #[test]
+    fn an_old_process_that_ends_before_its_answer_counts_as_absent() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("handover");
+        let handover = UnixListener::bind(&path).unwrap();
+        std::thread::scope(|scope| {
+            let taken = scope.spawn(|| take(&path, false, || Ok(())));
+            let request = handover.accept().unwrap();
+            drop(handover);
+            drop(request);
+            assert!(taken.join().unwrap().unwrap().is_none());
+        });
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn sockets_of_another_user_are_refused() {
+        use rustix::thread::set_thread_res_uid;
+        if !rustix::process::geteuid().is_root() {
+            // Only root can listen as another user.
+            return;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o777)).unwrap();
+        let path = directory.path().join("handover");
+        let listen = || {
+            let other = rustix::process::Uid::from_raw(65_534);
+            // Changes this thread only.
+            set_thread_res_uid(other, other, other).unwrap();
+            UnixListener::bind(&path).unwrap()
+        };
+        let handover = std::thread::scope(|scope| scope.spawn(listen).join().unwrap());
+        let Err(TakeError::Io(error)) = take(&path, false, || Ok(())) else {
+            panic!("the process of another user is refused")
+        };
+        assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}");
+        let (mut accepted, _) = handover.accept().unwrap();
+        assert_eq!(accepted.read(&mut [0]).unwrap(), 0, "it receives no greeting");
+    }
+
+    #[test]
+    fn an_old_process_that_keeps_running_is_not_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let (_handover, accepted, old) = connected(directory.path());
+        drop(accepted);
+        old.replaced().unwrap_err();
+    }
+}

@@ -1,0 +1,5 @@
+//! How a node starts, ends, and hands its sockets over to another process.
+
+pub(crate) mod hand_over;
+mod shutdown;
+mod start;

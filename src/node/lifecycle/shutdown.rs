@@ -1,0 +1,154 @@
+//! Ends a node: gracefully, by a hand-over to another process, or at once.
+
+use std::io;
+use std::net::TcpListener;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use super::hand_over;
+use crate::engine::port::Input;
+use crate::node::Node;
+use crate::node::disk::Disk;
+use crate::node::message::{End, Message};
+use crate::proxy::listener::quic::sockets::RunningSockets;
+use crate::proxy::listener::sockets::Datagrams;
+use crate::proxy::listener::threads::ProxyHandle;
+use crate::proxy::routes::sites::Routes;
+
+impl Node {
+    /// Serves until `stopping`, then shuts down gracefully: reports itself as not ready for
+    /// `delay`, accepts no more connections, and gives requests in progress `patience` to end.
+    /// `hurry` cuts both waits short. A process that connects to `handover`, before or during the
+    /// shutdown, takes over from this node, which triggers `stopping` too.
+    pub(crate) async fn serve(
+        self,
+        handover: Option<&UnixListener>,
+        (delay, patience): (Duration, Duration),
+        stopping: &CancellationToken,
+        hurry: &CancellationToken,
+    ) {
+        let Node { peer_socket, messages, ended, server, disk, proxy, .. } = self;
+        let proxy = Mutex::new(Some(proxy));
+        let resources =
+            HandedOver { disk, peer_socket, proxy: &proxy, rules: server.published.clone() };
+        let replaced = async {
+            match handover {
+                Some(handover) => resources.hand_over(handover).await,
+                None => std::future::pending().await,
+            }
+            tracing::info!("another process has taken over");
+            // This process only finishes its requests; the other one does everything else.
+            ended.send_replace(true);
+            let (done, _) = oneshot::channel();
+            // The driver may have ended already.
+            let _ = messages.send(Message::End(End::Replaced, done)).await;
+            stopping.cancel();
+            std::future::pending::<()>().await;
+        };
+        let drained = async {
+            stopping.cancelled().await;
+            server.ended.store(true, Relaxed);
+            let _ = messages.send(Message::input(Input::Drain(true))).await;
+            let mut over = ended.subscribe();
+            tokio::select! {
+                () = tokio::time::sleep(delay) => {}
+                () = hurry.cancelled() => {}
+                // After a hand-over, the other process answers the readiness probes.
+                _ = over.wait_for(|over| *over) => {}
+            }
+            let proxy = proxy.lock().unwrap_or_else(PoisonError::into_inner).take();
+            if let Some(proxy) = proxy {
+                proxy.drain(patience, hurry.clone()).await;
+            }
+        };
+        tokio::select! {
+            () = drained => {}
+            () = replaced => {}
+        }
+        let (done, waiting) = oneshot::channel();
+        if messages.send(Message::End(End::ForGood, done)).await.is_ok() {
+            // The driver answers after the disk is closed.
+            let _ = waiting.await;
+        }
+        ended.send_replace(true);
+    }
+
+    /// Shuts down gracefully without a successor.
+    pub(crate) async fn shutdown(
+        self,
+        delay: Duration,
+        patience: Duration,
+        hurry: CancellationToken,
+    ) {
+        let stopping = CancellationToken::new();
+        stopping.cancel();
+        self.serve(None, (delay, patience), &stopping, &hurry).await;
+    }
+
+    /// Ends at once, like a crash: sends and stores nothing more.
+    pub(crate) fn kill(self) {
+        self.driver.abort();
+        self.ended.send_replace(true);
+    }
+}
+
+/// Resources that go to the successor.
+struct HandedOver<'a> {
+    disk: Disk,
+    peer_socket: TcpListener,
+    /// None after this node has closed its traffic sockets; the successor then opens its own.
+    proxy: &'a Mutex<Option<ProxyHandle>>,
+    rules: Arc<ArcSwap<Routes>>,
+}
+
+impl HandedOver<'_> {
+    /// Resolves when another process has taken over. Consumes the peer socket: an open copy would
+    /// accept connections that this process never answers.
+    async fn hand_over(self, handover: &UnixListener) {
+        loop {
+            let Ok((stream, _)) = handover.accept().await else {
+                // Descriptors may have run out: wait instead of retrying in a busy loop.
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                continue;
+            };
+            match self.give(stream).await {
+                Ok(()) => return,
+                Err(error) => {
+                    tracing::warn!(%error, "the hand-over failed; this process keeps serving")
+                }
+            }
+            self.disk.take_back();
+        }
+    }
+
+    async fn give(&self, stream: UnixStream) -> io::Result<()> {
+        let blocking = tokio::task::spawn_blocking(|| hand_over::accept(stream));
+        let (stream, serves_http3) = blocking.await??;
+        // If the disk hangs, the successor finds the directory in use and gives up.
+        let _ = tokio::time::timeout(LEND_DEADLINE, self.disk.lend()).await;
+        let (sockets, has_rules) = (self.sockets()?, !self.rules.load().is_empty());
+        let http3 = if serves_http3 { self.http3()? } else { None };
+        let sending = move || hand_over::send_sockets(stream, &sockets, http3.as_ref(), has_rules);
+        tokio::task::spawn_blocking(sending).await?
+    }
+
+    fn http3(&self) -> io::Result<Option<Datagrams>> {
+        let proxy = self.proxy.lock().unwrap_or_else(PoisonError::into_inner);
+        proxy.as_ref().and_then(ProxyHandle::http3).map(RunningSockets::pass_on).transpose()
+    }
+
+    fn sockets(&self) -> io::Result<Vec<TcpListener>> {
+        let proxy = self.proxy.lock().unwrap_or_else(PoisonError::into_inner);
+        let traffic = proxy.iter().flat_map(ProxyHandle::sockets);
+        traffic.chain([&self.peer_socket]).map(TcpListener::try_clone).collect()
+    }
+}
+
+/// Time for the disk to close its database.
+const LEND_DEADLINE: Duration = Duration::from_secs(3);

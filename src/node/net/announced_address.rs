@@ -1,0 +1,76 @@
+//! The address of the peer port that this node tells an orchestrator, which passes it on to others.
+//!
+//! Peers are told another one where they are in another network: see `peer_client`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::address_policy::PeerPolicy;
+use crate::control_port::own_address::OwnAddress;
+use crate::model::follow::Hello;
+use crate::model::ids::PeerAddr;
+
+/// The address that orchestrators know.
+#[derive(Clone, Debug)]
+pub(crate) struct AnnouncedAddress {
+    own: OwnAddress,
+    /// The last one that a connection showed. It is kept while this machine has it, so that all
+    /// orchestrators know the node under the same address.
+    shown: Arc<Mutex<Option<SocketAddr>>>,
+}
+
+impl AnnouncedAddress {
+    pub(crate) fn new(own: OwnAddress) -> AnnouncedAddress {
+        AnnouncedAddress { own, shown: Arc::default() }
+    }
+
+    /// Which peers an orchestrator may name.
+    pub(crate) fn policy(&self) -> PeerPolicy {
+        PeerPolicy::new(self.own, Vec::new())
+    }
+
+    /// Completes what the node says to an orchestrator, over a connection that comes from `local`.
+    pub(crate) fn complete(&self, hello: &mut Hello, local: Option<IpAddr>) {
+        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.own.varies() && shown.is_none_or(|at| !self.own.is_own(at)) {
+            let local = local.filter(|ip| !ip.to_canonical().is_loopback());
+            *shown = local.and_then(|ip| self.own.at(ip));
+        }
+        match *shown {
+            Some(at) => hello.peer_address = Some(PeerAddr(at)),
+            // An orchestrator on this machine is where the node is, and others know where that is.
+            None => hello.beside_orchestrator = self.own.varies(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::followers::tests::hello;
+
+    /// What the orchestrator is told, and whether the node is beside it.
+    fn told(announced: &AnnouncedAddress, local: &str) -> (Option<PeerAddr>, bool) {
+        let mut said = hello("a");
+        announced.complete(&mut said, local.parse().ok());
+        (said.peer_address, said.beside_orchestrator)
+    }
+
+    #[test]
+    fn an_orchestrator_is_told_the_address_of_the_connection() {
+        let of = |bound: &str| {
+            AnnouncedAddress::new(OwnAddress::new(None, bound.parse().unwrap(), false))
+        };
+        let everywhere = of("[::]:7500");
+        assert_eq!(told(&everywhere, "127.0.0.1"), (None, true), "that is no address for others");
+        let address = PeerAddr::parse("http://192.0.2.7:7500");
+        assert_eq!(told(&everywhere, "::ffff:192.0.2.7"), (address, false));
+        let moved = PeerAddr::parse("http://192.0.2.8:7500");
+        assert_eq!(
+            told(&everywhere, "192.0.2.8"),
+            (moved, false),
+            "the machine has the first no more"
+        );
+        assert_eq!(told(&of("10.0.0.1:7500"), "192.0.2.8"), (None, false), "the engine knows it");
+    }
+}

@@ -1,0 +1,389 @@
+//! The HTTP client for peers: digests, pulls, neighbour lists, latency.
+//!
+//! HTTP/1.1 with kept connections; every call has a deadline and a limit on what it reads; no
+//! redirects are followed. Requests are signed with the cluster's token. The engine decides which
+//! peer is asked for what.
+
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+
+use super::bytes::{Direction, PeerBytes};
+use crate::control_port::own_address::OwnAddress;
+use crate::control_port::signature::{Credentials, Signer};
+use crate::engine::port::{PullWhat, Pulled};
+use crate::engine::times::TIMES;
+use crate::identity::sealing::SealingKey;
+use crate::model::digest::{Digest, DigestReply};
+use crate::model::exchange::PullFrame;
+use crate::model::ids::{NodeId, PeerAddr, RuleId, Version};
+use crate::model::latency::LatencyInfoRow;
+use crate::model::peer::PeerCard;
+use crate::model::rate_limit::UsageReport;
+use crate::model::record;
+use crate::model::traffic::TrafficSummary;
+use crate::node::net::connect::Connector;
+use crate::wire::error::WireError;
+use crate::wire::peer::json;
+use crate::wire::peer::pull::PullDecoder;
+use crate::wire::rules::document::rule_data_from_json;
+use crate::wire::stream::traffic_proto;
+use crate::wire::stream::usage_proto;
+
+/// Media type of pulled bodies.
+pub(crate) const PROTOBUF: &str = "application/x-protobuf";
+/// The id of the node that answers; a peer may only know its address.
+pub(crate) const NODE_HEADER: &str = "x-tradewind-node";
+/// Its region.
+pub(crate) const REGION_HEADER: &str = "x-tradewind-region";
+
+/// The number of a traffic summary: the same one is not counted twice.
+pub(crate) const SUMMARY_HEADER: &str = "x-tradewind-summary";
+
+/// Sends requests to peers.
+#[derive(Clone)]
+pub(crate) struct PeerClient {
+    client: Client<Connector, Full<Bytes>>,
+    signer: Signer,
+    own: OwnAddress,
+    bytes: PeerBytes,
+}
+
+/// A request to a peer failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerError {
+    /// No connection, or it broke.
+    #[error("the peer cannot be reached")]
+    Unreachable,
+    /// No response in time.
+    #[error("the peer did not respond in time")]
+    Late,
+    /// A response with a status other than success.
+    #[error("the peer responded {0}")]
+    Status(StatusCode),
+    /// A response that is malformed or too large.
+    #[error("the peer's response is malformed: {0}")]
+    Unreadable(&'static str),
+}
+
+/// When the request was sent that a response answers: earlier ones may have asked for a challenge.
+#[derive(Clone, Copy)]
+struct SentAt(Instant);
+
+impl PeerClient {
+    pub(crate) fn new(
+        connector: Connector,
+        signer: Signer,
+        own: OwnAddress,
+        bytes: PeerBytes,
+    ) -> PeerClient {
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(Duration::from_secs(60))
+            .pool_max_idle_per_host(2)
+            .build(connector);
+        PeerClient { client, signer, own, bytes }
+    }
+
+    /// POST configuration-update. Gives this node the address under which that peer reaches it.
+    pub(crate) async fn digest(
+        &self,
+        to: PeerAddr,
+        mut digest: Digest,
+    ) -> Result<(DigestReply, Duration), PeerError> {
+        digest.from.address = self.own.towards(to.0).map_or(digest.from.address, PeerAddr);
+        let body = Bytes::from(json::digest_to_json(&digest));
+        let call = async {
+            let response =
+                self.call(Method::POST, to, "/v1/configuration-update", JSON, body).await?;
+            let sent = sent_at(&response);
+            let bytes = gather(response, REPLY_BYTES).await?;
+            Ok((json::reply_from_json(&bytes)?, sent.elapsed()))
+        };
+        within(TIMES.peer_request, call).await
+    }
+
+    /// GET configuration, as the engine asks for it.
+    pub(crate) async fn pull(&self, from: PeerAddr, what: &PullWhat) -> Result<Pulled, PeerError> {
+        let path = match what {
+            PullWhat::Since(position) => {
+                let (epoch, revision) = position.map_or((0, 0), |at| (at.epoch.0, at.revision.0));
+                format!("/v1/configuration?since={epoch}:{revision}")
+            }
+            PullWhat::Overrides(ids) => {
+                let ids: Vec<String> = ids.iter().map(|id| format!("rule={id}")).collect();
+                format!("/v1/configuration?{}", ids.join("&"))
+            }
+            PullWhat::Plain(ids) => return self.plain(from, ids).await,
+        };
+        within(TIMES.pull_request, self.pull_frames(from, &path)).await
+    }
+
+    async fn pull_frames(&self, from: PeerAddr, path: &str) -> Result<Pulled, PeerError> {
+        let response = self.get(from, path, PROTOBUF).await?;
+        let protobuf = response
+            .headers()
+            .get(CONTENT_TYPE)
+            .is_some_and(|kind| kind.as_bytes() == PROTOBUF.as_bytes());
+        if !protobuf {
+            return Err(PeerError::Unreadable("content type"));
+        }
+        let mut body = response.into_body();
+        let mut decoder = PullDecoder::new();
+        let mut pulled = Pulled::default();
+        let mut read = 0;
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|_| PeerError::Unreachable)?;
+            let Some(bytes) = frame.data_ref() else { continue };
+            read += bytes.len();
+            if read > PULL_BYTES {
+                return Err(PeerError::Unreadable("length"));
+            }
+            decoder.feed(bytes);
+            while let Some(frame) = decoder.next()? {
+                match frame {
+                    PullFrame::Link(link) => pulled.links.push(link),
+                    PullFrame::Delta(delta) => pulled.delta = Some(delta),
+                    PullFrame::Beacon(beacon) => pulled.beacon = Some(beacon),
+                    PullFrame::Override(offered) => pulled.overrides.push(offered),
+                    PullFrame::Current => {}
+                }
+            }
+        }
+        decoder.finish()?;
+        Ok(pulled)
+    }
+
+    /// Rules of a peer that knows only versions, one by one.
+    async fn plain(&self, from: PeerAddr, ids: &[RuleId]) -> Result<Pulled, PeerError> {
+        let mut pulled = Pulled::default();
+        for id in ids.iter().take(PLAIN_AT_ONCE) {
+            let one = within(TIMES.peer_request, self.plain_rule(from, id)).await?;
+            pulled.plain.extend(one.map(|(version, body)| (id.clone(), version, body)));
+        }
+        Ok(pulled)
+    }
+
+    async fn plain_rule(
+        &self,
+        from: PeerAddr,
+        id: &RuleId,
+    ) -> Result<Option<(Version, record::Body)>, PeerError> {
+        let path = format!("/v1/configuration/{id}");
+        let response = self.send(Method::GET, from, &path, JSON, Bytes::new()).await?;
+        let status = response.status();
+        let bytes = gather(response, crate::model::limits::RULE_BYTES * 2).await?;
+        let json: serde_json::Value =
+            serde_json::from_slice(&bytes).map_err(|_| PeerError::Unreadable("rule"))?;
+        let Some(version) = json["version"].as_u64().and_then(Version::new) else {
+            return Ok(None);
+        };
+        match status {
+            StatusCode::OK => {
+                let parsed = rule_data_from_json(id.as_str(), &json["data"])
+                    .map_err(|_| PeerError::Unreadable("data"))?;
+                Ok(Some((version, record::Body::Live(parsed.data))))
+            }
+            StatusCode::NOT_FOUND if json["retired"] == true => {
+                Ok(Some((version, record::Body::Retired)))
+            }
+            other => Err(PeerError::Status(other)),
+        }
+    }
+
+    /// GET neighbours: the peer's neighbours, the peer itself, and the round trip.
+    pub(crate) async fn neighbours(
+        &self,
+        from: PeerAddr,
+    ) -> Result<(Vec<PeerCard>, Option<PeerCard>, Duration), PeerError> {
+        let call = async {
+            let response = self.get(from, "/v1/neighbours", JSON).await?;
+            let sent = sent_at(&response);
+            let headers = response.headers();
+            let word = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+            let node = word(NODE_HEADER).and_then(NodeId::parse);
+            let region = word(REGION_HEADER).unwrap_or_default().to_string();
+            let card = node.map(|node| PeerCard { address: from, node: Some(node), region });
+            let bytes = gather(response, REPLY_BYTES).await?;
+            let list = json::neighbour_list_from_json(&bytes)?;
+            Ok((list.into_iter().map(|listed| listed.card).collect(), card, sent.elapsed()))
+        };
+        within(TIMES.peer_request, call).await
+    }
+
+    /// GET latency-info.
+    pub(crate) async fn latency_info(
+        &self,
+        from: PeerAddr,
+    ) -> Result<Vec<LatencyInfoRow>, PeerError> {
+        let call = async {
+            let response = self.get(from, "/v1/latency-info", JSON).await?;
+            let bytes = gather(response, LATENCY_BYTES).await?;
+            Ok(json::latency_info_from_json(&bytes)?)
+        };
+        within(TIMES.peer_request, call).await
+    }
+
+    /// GET traffic: the last summary of the peer, with its number.
+    pub(crate) async fn traffic_summary(
+        &self,
+        from: PeerAddr,
+    ) -> Result<(u64, TrafficSummary), PeerError> {
+        let call = async {
+            let response = self.get(from, "/v1/traffic", PROTOBUF).await?;
+            let number = response.headers().get(SUMMARY_HEADER);
+            let number = number.and_then(|number| number.to_str().ok()?.parse().ok());
+            let number = number.ok_or(PeerError::Unreadable(SUMMARY_HEADER))?;
+            let bytes = gather(response, REPLY_BYTES).await?;
+            Ok((number, traffic_proto::decode(&bytes)?))
+        };
+        within(TIMES.peer_request, call).await
+    }
+
+    /// GET sealing-keys: what opens the private keys of the fleet's certificates.
+    pub(crate) async fn sealing_keys(&self, from: PeerAddr) -> Result<Vec<SealingKey>, PeerError> {
+        let call = async {
+            let response = self.get(from, "/v1/sealing-keys", JSON).await?;
+            let bytes = gather(response, REPLY_BYTES).await?;
+            let keys: Vec<String> =
+                serde_json::from_slice(&bytes).map_err(|_| PeerError::Unreadable("keys"))?;
+            Ok(keys.iter().filter_map(|key| SealingKey::parse(key)).collect())
+        };
+        within(TIMES.peer_request, call).await
+    }
+
+    /// POST usage: what clients have used of shared rate limits; gives what the peer knows.
+    pub(crate) async fn usage(
+        &self,
+        to: PeerAddr,
+        reports: &[UsageReport],
+    ) -> Result<Vec<UsageReport>, PeerError> {
+        let call = async {
+            let body = usage_proto::encode(reports);
+            let response = self.call(Method::POST, to, "/v1/usage", PROTOBUF, body).await?;
+            Ok(usage_proto::decode(&gather(response, REPLY_BYTES).await?)?)
+        };
+        within(TIMES.peer_request, call).await
+    }
+
+    async fn get(
+        &self,
+        from: PeerAddr,
+        path: &str,
+        accept: &'static str,
+    ) -> Result<Response<Body>, PeerError> {
+        self.call(Method::GET, from, path, accept, Bytes::new()).await
+    }
+
+    async fn call(
+        &self,
+        method: Method,
+        peer: PeerAddr,
+        path: &str,
+        accept: &'static str,
+        body: Bytes,
+    ) -> Result<Response<Body>, PeerError> {
+        let response = self.send(method, peer, path, accept, body).await?;
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(PeerError::Status(response.status()))
+        }
+    }
+
+    /// Returns the response, whatever its status. Sends the request again where the peer wants
+    /// other credentials.
+    async fn send(
+        &self,
+        method: Method,
+        peer: PeerAddr,
+        path: &str,
+        accept: &'static str,
+        body: Bytes,
+    ) -> Result<Response<Body>, PeerError> {
+        let mut left = ATTEMPTS;
+        loop {
+            left -= 1;
+            let credentials = self.signer.credentials(peer);
+            // A request for a challenge needs no body.
+            let sends_body = credentials != Credentials::Unknown;
+            let content = if sends_body { body.clone() } else { Bytes::new() };
+            self.bytes.count(path, Direction::Out, &content);
+            let mut request = request(&method, peer, path, accept, content.clone())?;
+            let covered = (&method, peer, path);
+            self.signer.apply(&credentials, covered, &content, request.headers_mut());
+            let sent = SentAt(Instant::now());
+            let response =
+                self.client.request(request).await.map_err(|_| PeerError::Unreachable)?;
+            let (status, headers) = (response.status(), response.headers());
+            let again = self.signer.learn(peer, &credentials, status, headers);
+            let is_answer = status != StatusCode::UNAUTHORIZED && (sends_body || body.is_empty());
+            if again && !is_answer && left > 0 {
+                // Read to its end, so that the connection is used again.
+                gather(response.map(Body::new), REPLY_BYTES).await?;
+                continue;
+            }
+            let mut response = response.map(|body| self.bytes.watch(path, Direction::In, body));
+            response.extensions_mut().insert(sent);
+            return Ok(response);
+        }
+    }
+}
+
+fn request(
+    method: &Method,
+    peer: PeerAddr,
+    path: &str,
+    accept: &'static str,
+    body: Bytes,
+) -> Result<Request<Full<Bytes>>, PeerError> {
+    let request = Request::builder().method(method).uri(format!("{peer}{path}"));
+    let mut request = request.header(ACCEPT, accept);
+    if !body.is_empty() {
+        // What is sent is of the kind that is expected back.
+        request = request.header(CONTENT_TYPE, accept);
+    }
+    request.body(Full::new(body)).map_err(|_| PeerError::Unreadable("address"))
+}
+
+fn sent_at(response: &Response<Body>) -> Instant {
+    response.extensions().get::<SentAt>().map_or_else(Instant::now, |sent| sent.0)
+}
+
+async fn gather(response: Response<Body>, most: usize) -> Result<Bytes, PeerError> {
+    let limited = http_body_util::Limited::new(response.into_body(), most);
+    let gathered = limited.collect().await.map_err(|_| PeerError::Unreadable("body"))?;
+    Ok(gathered.to_bytes())
+}
+
+async fn within<T>(
+    deadline: Duration,
+    call: impl Future<Output = Result<T, PeerError>>,
+) -> Result<T, PeerError> {
+    tokio::time::timeout(deadline, call).await.map_err(|_| PeerError::Late)?
+}
+
+impl From<WireError> for PeerError {
+    fn from(error: WireError) -> PeerError {
+        PeerError::Unreadable(error.field())
+    }
+}
+
+const JSON: &str = "application/json";
+/// The largest response to a digest or a request for neighbours.
+const REPLY_BYTES: usize = 1 << 20;
+/// The largest latency table.
+const LATENCY_BYTES: usize = 8 << 20;
+/// The largest pull: the ledger of a large fleet.
+const PULL_BYTES: usize = 1 << 30;
+/// Rules requested from a plain peer at a time.
+const PLAIN_AT_ONCE: usize = 64;
+/// For the credentials to be found: a request for a challenge, one that the peer has forgotten since,
+/// and the new one.
+const ATTEMPTS: usize = 3;

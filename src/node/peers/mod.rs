@@ -1,0 +1,6 @@
+//! Requests to other nodes, and the names of configured peers.
+
+pub(super) mod bytes;
+pub(super) mod client;
+pub(super) mod names;
+pub(super) mod priors;

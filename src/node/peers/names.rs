@@ -1,0 +1,293 @@
+//! Resolves the host names of configured peers, periodically and in the background.
+//!
+//! The start of a node never waits for a resolver. A name without an address is retried, not an
+//! error: the peers of a new fleet start in any order. Addresses stay in use until a lookup returns
+//! others. Peers exchange address literals, never names.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::engine::port::Input;
+use crate::model::ids::PeerAddr;
+use crate::node::message::Message;
+use crate::node::net::address_policy::PeerPolicy;
+
+/// Failed lookups: the reason by URL.
+pub(crate) type Unresolved = Arc<ArcSwap<BTreeMap<String, String>>>;
+
+/// The result of one lookup.
+type Lookup = io::Result<Vec<SocketAddr>>;
+
+/// The configured peers.
+pub(crate) struct Names {
+    pub(crate) seeds: Vec<String>,
+    pub(crate) fixed: Vec<String>,
+}
+
+/// Where results go.
+pub(crate) struct Outputs {
+    pub(crate) policy: Arc<PeerPolicy>,
+    pub(crate) unresolved: Unresolved,
+    pub(crate) messages: mpsc::Sender<Message>,
+}
+
+/// The `HOST:PORT` of a peer's URL; none if the URL is invalid.
+pub(crate) fn authority(url: &str) -> Option<&str> {
+    let authority = url.strip_prefix("http://")?.trim_end_matches('/');
+    let (host, port) = authority.rsplit_once(':')?;
+    let host_like = !host.is_empty() && !host.contains(['/', '@', '?', '#', ' ']);
+    (host_like && port.parse::<u16>().is_ok_and(|port| port > 0)).then_some(authority)
+}
+
+/// The URLs that contain an address literal.
+pub(crate) fn literals(urls: &[String]) -> Vec<PeerAddr> {
+    urls.iter().filter_map(|url| PeerAddr::parse(url)).collect()
+}
+
+/// Asks the system's resolver.
+pub(crate) async fn look_up(authority: String) -> Lookup {
+    Ok(tokio::net::lookup_host(authority).await?.collect())
+}
+
+impl Names {
+    /// Resolves the names until the node ends. Returns at once if there are only literals.
+    pub(crate) async fn run<F: Future<Output = Lookup> + Send + 'static>(
+        self,
+        look_up: impl Fn(String) -> F,
+        outputs: Outputs,
+        mut ended: watch::Receiver<bool>,
+    ) {
+        let urls = self.seeds.iter().chain(&self.fixed);
+        let names: Vec<&String> = urls.filter(|url| PeerAddr::parse(url).is_none()).collect();
+        if names.is_empty() {
+            return;
+        }
+        let (mut known, mut sent) = (BTreeMap::new(), BTreeMap::new());
+        let (mut failing, mut wait) = (BTreeMap::new(), FIRST_WAIT);
+        loop {
+            let mut problems = BTreeMap::new();
+            for (url, found) in look_up_all(&names, &look_up).await {
+                match found {
+                    Ok(addresses) => {
+                        known.insert(url, addresses);
+                    }
+                    Err(why) => {
+                        problems.insert(url, why);
+                    }
+                }
+            }
+            outputs.report_failures(problems, &mut failing);
+            if known != sent {
+                sent.clone_from(&known);
+                if outputs.send(self.resolved(&known)).await.is_err() {
+                    return;
+                }
+            }
+            let all = names.iter().all(|url| known.contains_key(*url));
+            wait = if all { REFRESH } else { (wait * 2).min(LONGEST_WAIT) };
+            tokio::select! {
+                () = tokio::time::sleep(wait.mul_f64(rand::random_range(0.8..1.2))) => {}
+                _ = ended.wait_for(|ended| *ended) => return,
+            }
+        }
+    }
+
+    fn resolved(&self, known: &BTreeMap<String, Vec<PeerAddr>>) -> Input {
+        let addresses_of = |urls: &[String]| -> Vec<PeerAddr> {
+            let each = urls.iter().map(|url| match PeerAddr::parse(url) {
+                Some(literal) => vec![literal],
+                None => known.get(url).cloned().unwrap_or_default(),
+            });
+            each.flatten().collect()
+        };
+        let (seeds, fixed) = (addresses_of(&self.seeds), addresses_of(&self.fixed));
+        Input::Resolved { seeds, fixed }
+    }
+}
+
+impl Outputs {
+    /// Publishes failed lookups. Logs each name once, when it has failed for some time: the peers
+    /// of a fleet that starts may get their names later than this node. `failing` has the first
+    /// failure of each name, and none after it was logged.
+    fn report_failures(
+        &self,
+        problems: BTreeMap<String, String>,
+        failing: &mut BTreeMap<String, Option<Instant>>,
+    ) {
+        let now = Instant::now();
+        failing.retain(|url, _| problems.contains_key(url));
+        for (url, why) in &problems {
+            let since = failing.entry(url.clone()).or_insert(Some(now));
+            if since.is_some_and(|since| now - since >= GRACE) {
+                tracing::warn!(%url, %why, "cannot resolve the host name of a peer; retrying");
+                *since = None;
+            }
+        }
+        self.unresolved.store(Arc::new(problems));
+    }
+
+    async fn send(&self, resolved: Input) -> Result<(), mpsc::error::SendError<Message>> {
+        if let Input::Resolved { seeds, fixed } = &resolved {
+            tracing::info!(?seeds, neighbours = ?fixed, "resolved the host names of peers");
+            self.policy.set_configured(seeds.iter().chain(fixed).copied().collect());
+        }
+        self.messages.send(Message::input(resolved)).await
+    }
+}
+
+async fn look_up_all<F: Future<Output = Lookup> + Send + 'static>(
+    names: &[&String],
+    look_up: &impl Fn(String) -> F,
+) -> Vec<(String, Result<Vec<PeerAddr>, String>)> {
+    let mut lookups = JoinSet::new();
+    for url in names {
+        let answer = look_up(authority(url).unwrap_or_default().to_string());
+        let url = (*url).clone();
+        lookups.spawn(async move {
+            let answer = tokio::time::timeout(DEADLINE, answer).await;
+            (url, answer.map_err(|_| "the resolver did not answer in time".to_string()))
+        });
+    }
+    let answers = lookups.join_all().await;
+    let results = answers.into_iter().map(|(url, answer)| {
+        let found = answer.and_then(|found| found.map_err(|error| error.to_string()));
+        (url, found.and_then(addresses))
+    });
+    results.collect()
+}
+
+/// Keeps the IPv4 addresses, or the IPv6 addresses if there are no others: a dual-stack host is one
+/// peer.
+fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
+    let four = found.iter().any(SocketAddr::is_ipv4);
+    let mut kept: Vec<PeerAddr> =
+        found.into_iter().filter(|at| at.is_ipv4() == four).map(PeerAddr).collect();
+    if kept.is_empty() {
+        return Err("the name has no address".to_string());
+    }
+    kept.sort();
+    kept.dedup();
+    kept.truncate(PER_NAME);
+    Ok(kept)
+}
+
+/// Wait before retrying a failed lookup; doubled up to the longest.
+const FIRST_WAIT: Duration = Duration::from_millis(250);
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// Wait while all names are resolved: addresses may change.
+const REFRESH: Duration = Duration::from_secs(30);
+/// How long a name fails before it is logged.
+const GRACE: Duration = Duration::from_secs(5);
+/// Time for one lookup.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// Most addresses used of one name.
+const PER_NAME: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+    use crate::control_port::own_address::OwnAddress;
+
+    type Zone = Arc<Mutex<BTreeMap<String, Vec<&'static str>>>>;
+
+    struct Fixture {
+        zone: Zone,
+        unresolved: Unresolved,
+        policy: Arc<PeerPolicy>,
+        mailbox: mpsc::Receiver<Message>,
+        ended: watch::Sender<bool>,
+    }
+
+    fn start(seeds: &[&str]) -> Fixture {
+        let (messages, mailbox) = mpsc::channel(8);
+        let (ended, over) = watch::channel(false);
+        let own = OwnAddress::new(None, "10.0.0.1:7500".parse().unwrap(), false);
+        let policy = Arc::new(PeerPolicy::new(own, Vec::new()));
+        let (zone, unresolved) = (Zone::default(), Unresolved::default());
+        let names =
+            Names { seeds: seeds.iter().map(ToString::to_string).collect(), fixed: Vec::new() };
+        let outputs = Outputs { policy: policy.clone(), unresolved: unresolved.clone(), messages };
+        let asked = zone.clone();
+        let look_up = move |name: String| {
+            let found = asked.lock().unwrap().get(&name).cloned();
+            async move {
+                match found {
+                    Some(list) => Ok(list.iter().map(|at| at.parse().unwrap()).collect()),
+                    None => std::future::pending().await,
+                }
+            }
+        };
+        tokio::spawn(names.run(look_up, outputs, over));
+        Fixture { zone, unresolved, policy, mailbox, ended }
+    }
+
+    impl Fixture {
+        async fn seeds(&mut self) -> Vec<String> {
+            match self.mailbox.recv().await {
+                Some(Message::Input(input)) => match *input {
+                    Input::Resolved { seeds, .. } => {
+                        seeds.iter().map(ToString::to_string).collect()
+                    }
+                    other => panic!("{other:?}"),
+                },
+                _ => panic!("no message"),
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_name_is_resolved_periodically() {
+        let mut fixture = start(&["http://a.example:7500", "http://10.0.0.9:7500"]);
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let failures = fixture.unresolved.load_full();
+        assert!(failures["http://a.example:7500"].contains("did not answer"), "{failures:?}");
+        assert!(fixture.mailbox.try_recv().is_err(), "no message without a result");
+
+        let name = "a.example:7500".to_string();
+        let list = vec!["10.0.0.3:7500", "10.0.0.2:7500", "[fd00::1]:7500"];
+        fixture.zone.lock().unwrap().insert(name.clone(), list);
+        let both = ["http://10.0.0.2:7500", "http://10.0.0.3:7500", "http://10.0.0.9:7500"];
+        assert_eq!(fixture.seeds().await, both);
+        assert!(fixture.unresolved.load().is_empty());
+        assert!(fixture.policy.allows(PeerAddr::parse(both[0]).unwrap()));
+
+        fixture.zone.lock().unwrap().insert(name.clone(), vec!["10.0.0.7:7500"]);
+        assert_eq!(fixture.seeds().await, ["http://10.0.0.7:7500", "http://10.0.0.9:7500"]);
+        fixture.zone.lock().unwrap().insert(name, Vec::new());
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert!(fixture.mailbox.try_recv().is_err(), "known addresses stay in use");
+        assert_eq!(fixture.unresolved.load().len(), 1, "the failure is reported");
+        fixture.ended.send_replace(true);
+        assert!(fixture.mailbox.recv().await.is_none(), "the task ends with the node");
+    }
+
+    #[test]
+    fn only_peer_urls_are_accepted() {
+        for good in ["http://a:7500", "http://a.b-c.example:1/", "http://[::1]:7500"] {
+            assert!(authority(good).is_some(), "{good}");
+        }
+        for bad in [
+            "a:7500",
+            "https://a:7500",
+            "http://a",
+            "http://a:0",
+            "http://a:7500/x",
+            "http://u@a:7500",
+            "http://:7500",
+            "http://a:99999",
+        ] {
+            assert!(authority(bad).is_none(), "{bad}");
+        }
+    }
+}

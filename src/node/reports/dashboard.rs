@@ -1,0 +1,327 @@
+//! What this node's page shows: the document of its orchestrator, or without one what the node and
+//! its neighbours know.
+//!
+//! The orchestrator is asked every second while somebody reads the page, and once a minute
+//! otherwise, so that a node that loses it still has the changes of the last hour.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use serde_json::Value;
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+use crate::engine::fleet_traffic::FleetTraffic;
+use crate::engine::node_state::{Severity, correct};
+use crate::engine::overview::{Overview, Rules};
+use crate::engine::problems::Problem;
+use crate::engine::refused_clients::refused_clients;
+use crate::engine::traffic_problems::traffic_problems;
+use crate::model::follow::FeedState;
+use crate::model::head::Position;
+use crate::model::ids::{Epoch, NodeId, PeerAddr, Revision};
+use crate::model::moment::Moment;
+use crate::model::rule::RULE_FORMAT;
+use crate::model::traffic::TrafficSummary;
+use crate::node::options::NodeOptions;
+use crate::node::peers::client::{PeerClient, PeerError};
+use crate::node::subscriber::writes::Orchestrators;
+use crate::node::view::View;
+use crate::proxy::routes::sites::Routes;
+use crate::telemetry::clock::Clock;
+use crate::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
+
+/// The state behind the page.
+pub(crate) struct FleetPage {
+    node: NodeId,
+    region: String,
+    view: Arc<ArcSwap<View>>,
+    routes: Arc<ArcSwap<Routes>>,
+    clock: Clock,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The requests of this node, and of its neighbours while there is no orchestrator.
+    traffic: FleetTraffic,
+    /// The last summary of this node, with its number.
+    summary: (u64, TrafficSummary),
+    received: Option<(Moment, Value)>,
+    /// Neighbours since the orchestrator was last there: one that is gone is missing, not forgotten.
+    neighbours: BTreeMap<NodeId, Known>,
+    last_read: Option<Moment>,
+}
+
+/// A node that is or was a neighbour.
+#[derive(Clone)]
+struct Known {
+    address: PeerAddr,
+    region: String,
+    /// Since when it does not answer.
+    silent: Option<Moment>,
+}
+
+impl FleetPage {
+    pub(crate) fn new(
+        options: &NodeOptions,
+        view: Arc<ArcSwap<View>>,
+        routes: Arc<ArcSwap<Routes>>,
+        clock: Clock,
+    ) -> Arc<FleetPage> {
+        let (node, region) = (options.id.clone(), options.region.clone());
+        Arc::new(FleetPage { node, region, view, routes, clock, state: Mutex::default() })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes in what the requests of this node were like.
+    pub(crate) fn note_own(&self, summary: &TrafficSummary) {
+        let mut state = self.state();
+        state.traffic.heard(&self.node, &self.region, summary, self.clock.now());
+        state.summary = (state.summary.0 + 1, summary.clone());
+    }
+
+    /// The last summary of this node, with its number.
+    pub(crate) fn own_summary(&self) -> (u64, TrafficSummary) {
+        self.state().summary.clone()
+    }
+
+    /// The document as JSON text.
+    pub(crate) fn document(&self) -> Bytes {
+        let now = self.clock.now();
+        let without = self.without_orchestrator();
+        let mut state = self.state();
+        state.last_read = Some(now);
+        let mut document = match (&state.received, &without) {
+            (Some((at, document)), None) => {
+                let mut document = document.clone();
+                let age = u64::try_from(now.since(*at).as_millis()).unwrap_or(u64::MAX);
+                document["ageMs"] = age.into();
+                document
+            }
+            _ => self.own_document(&state, now),
+        };
+        if let Some(why) = without {
+            document["detached"] = why.into();
+            if let Some((_, last)) = &state.received {
+                document["changes"] = last["changes"].clone();
+            }
+        }
+        document["source"] = serde_json::json!({ "kind": "node", "name": self.node.as_str() });
+        Bytes::from(document.to_string())
+    }
+
+    /// Why there is no orchestrator, if so.
+    fn without_orchestrator(&self) -> Option<String> {
+        let view = self.view.load();
+        match &view.not_following {
+            Some(why) => Some(why.to_string()),
+            None if view.status.feed == FeedState::Lost => {
+                Some("no orchestrator has been heard of lately".to_owned())
+            }
+            None => None,
+        }
+    }
+
+    fn own_document(&self, state: &State, now: Moment) -> Value {
+        let view = self.view.load();
+        let routes = self.routes.load();
+        let busy = state.traffic.rules(now);
+        let busy = busy.into_iter().filter_map(|id| routes.route(id));
+        let listed = busy.chain(routes.routes().take(RULES)).filter_map(|route| {
+            Some((route.id.clone(), (route.payload.version?, route.rule.clone())))
+        });
+        let rules: Rules = listed.collect();
+        let overview = Overview::new(&state.traffic, &rules, now);
+        let mut problems = traffic_problems(&overview, &state.traffic, &rules, now);
+        problems.extend(refused_clients(&state.traffic, now));
+        problems.extend(own_problems(&view));
+        let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
+        let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };
+        fleet_document(FleetFacts {
+            source: ("node", self.node.as_str()),
+            cluster: head.map(|head| head.cluster.to_string()).unwrap_or_default(),
+            position: view.status.active.unwrap_or(nowhere),
+            now,
+            wall: self.clock.wall(),
+            traffic: &state.traffic,
+            overview: &overview,
+            rules: &rules,
+            rules_total: routes.len(),
+            never_matching: &[],
+            problems: &problems,
+            nodes: self.node_rows(&view, state, now),
+            changes: Vec::new(),
+        })
+    }
+
+    /// This node, its neighbours, and the others that the orchestrator knew.
+    fn node_rows(&self, view: &View, state: &State, now: Moment) -> Vec<NodeRow> {
+        let heard: BTreeMap<&NodeId, Moment> =
+            state.traffic.nodes(now).map(|(node, traffic)| (node, traffic.heard)).collect();
+        let row = |name: &NodeId, region: &str, detail: &str| NodeRow {
+            name: name.clone(),
+            region: region.to_owned(),
+            state: "live",
+            needs_attention: false,
+            draining: false,
+            detail: detail.to_owned(),
+            next: String::new(),
+            revision: None,
+            program_version: String::new(),
+            last_message: heard.get(name).copied(),
+        };
+        let own = NodeRow {
+            state: if view.status.draining { "draining" } else { "live" },
+            draining: view.status.draining,
+            revision: view.status.active.map(|active| active.revision.0),
+            program_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..row(&self.node, &self.region, "this node")
+        };
+        let neighbours = state.neighbours.iter().map(|(name, known)| {
+            let row = row(name, &known.region, "a neighbour");
+            if known.silent.is_some_and(|since| now.since(since) >= SILENT) {
+                let next = "check its process and its network".to_owned();
+                let detail = "does not answer this node".to_owned();
+                return NodeRow { state: "silent", needs_attention: true, detail, next, ..row };
+            }
+            let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENT);
+            if is_heard { row } else { NodeRow { state: "unknown", ..row } }
+        });
+        let listed = state.received.iter().filter_map(|(_, last)| last["nodes"].as_array());
+        let others = listed.flatten().filter_map(|node| {
+            let name = NodeId::parse(node["name"].as_str()?)?;
+            let is_other = name != self.node && !state.neighbours.contains_key(&name);
+            let region = node["region"].as_str().unwrap_or_default();
+            // Without an orchestrator, nobody says whether it runs.
+            let (state, detail) = match node["state"].as_str() {
+                Some("gone") => ("gone", "before the orchestrator was lost"),
+                Some("shut_down") => ("shut_down", "before the orchestrator was lost"),
+                _ => ("unknown", "not a neighbour of this node"),
+            };
+            is_other.then(|| NodeRow { state, ..row(&name, region, detail) })
+        });
+        std::iter::once(own).chain(neighbours).chain(others).collect()
+    }
+
+    /// Notes the neighbours; those before them only while there is no orchestrator that knows better.
+    fn note_neighbours(&self, keep: bool) {
+        let view = self.view.load();
+        let mut state = self.state();
+        if !keep {
+            state.neighbours.clear();
+        }
+        for neighbour in &view.neighbours {
+            let Some(name) = neighbour.card.node.clone().filter(|name| *name != self.node) else {
+                continue;
+            };
+            let silent = state.neighbours.get(&name).and_then(|known| known.silent);
+            let (address, region) = (neighbour.card.address, neighbour.card.region.clone());
+            if state.neighbours.len() < KNOWN || state.neighbours.contains_key(&name) {
+                state.neighbours.insert(name, Known { address, region, silent });
+            }
+        }
+    }
+
+    /// Keeps the documents coming until the node ends.
+    pub(crate) async fn run(
+        self: Arc<FleetPage>,
+        orchestrators: Orchestrators,
+        peers: PeerClient,
+        mut ended: watch::Receiver<bool>,
+    ) {
+        let mut channel: Option<Channel> = None;
+        let mut asked: Option<Moment> = None;
+        let mut numbers: BTreeMap<PeerAddr, u64> = BTreeMap::new();
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(INTERVAL) => {}
+                _ = ended.wait_for(|ended| *ended) => return,
+            }
+            let now = self.clock.now();
+            let is_read = self.state().last_read.is_some_and(|at| now.since(at) < READING);
+            let is_due = is_read || asked.is_none_or(|at| now.since(at) >= IDLE);
+            let is_followed = self.without_orchestrator().is_none();
+            self.note_neighbours(!is_followed);
+            if is_followed {
+                if is_due {
+                    asked = Some(now);
+                    let document = orchestrators.fleet_document(&mut channel).await;
+                    let document = document.and_then(|text| serde_json::from_str(&text).ok());
+                    if let Some(document) = document {
+                        self.state().received = Some((self.clock.now(), document));
+                    }
+                }
+            } else if is_read {
+                self.ask_neighbours(&peers, &mut numbers).await;
+            }
+        }
+    }
+
+    async fn ask_neighbours(&self, peers: &PeerClient, numbers: &mut BTreeMap<PeerAddr, u64>) {
+        let neighbours = self.state().neighbours.clone();
+        let mut asking = tokio::task::JoinSet::new();
+        for (node, Known { address, region, .. }) in neighbours.clone() {
+            let peers = peers.clone();
+            asking.spawn(async move {
+                let answer = tokio::time::timeout(ANSWER, peers.traffic_summary(address)).await;
+                (address, node, region, answer)
+            });
+        }
+        while let Some(answered) = asking.join_next().await {
+            let Ok((address, node, region, answer)) = answered else { continue };
+            let (mut state, now) = (self.state(), self.clock.now());
+            // A node of an earlier release may have no summaries.
+            let runs = matches!(answer, Ok(Ok(_) | Err(PeerError::Status(_))));
+            if let Some(known) = state.neighbours.get_mut(&node) {
+                known.silent = known.silent.or(Some(now)).filter(|_| !runs);
+            }
+            // The same summary again is no news.
+            if let Ok(Ok((number, summary))) = answer
+                && numbers.insert(address, number) != Some(number)
+            {
+                state.traffic.heard(&node, &region, &summary, now);
+            }
+        }
+        numbers.retain(|address, _| neighbours.values().any(|known| known.address == *address));
+    }
+}
+
+/// What this node says of itself.
+fn own_problems(view: &View) -> Vec<Problem> {
+    let status = &view.status;
+    let mut problems = Vec::new();
+    if !status.alarm.is_empty() {
+        let text = format!("this node: {}", status.alarm);
+        problems.push(Problem::new(Severity::Error, "alarm", text, String::new()));
+    }
+    for one in status.rejected.iter().take(REJECTED) {
+        let text = format!("rule {} v{} is rejected: {}", one.id, one.version.get(), one.why);
+        let rule = Some(one.id.clone());
+        let next = correct(one, RULE_FORMAT);
+        let problem = Problem::new(Severity::Error, "rule_rejected", text, next);
+        problems.push(Problem { rule, ..problem });
+    }
+    problems
+}
+
+/// A neighbour that is read each second and has said nothing for this long may not run.
+const SILENT: Duration = Duration::from_secs(4);
+/// From one look to the next.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The orchestrator is asked so often while nobody reads the page.
+const IDLE: Duration = Duration::from_secs(60);
+/// Somebody reads the page until so long after the last request for it.
+const READING: Duration = Duration::from_secs(10);
+/// Neighbours that are remembered, and asked for their traffic.
+const KNOWN: usize = 32;
+/// Time for their answers: one that hangs does not make the others seem silent.
+const ANSWER: Duration = Duration::from_secs(2);
+/// Rejected rules that are named.
+const REJECTED: usize = 20;

@@ -1,0 +1,145 @@
+//! Metrics of the node's control side in Prometheus text format.
+//!
+//! Counts events, and reads gauges from the published view at each scrape.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::engine::config::Status;
+use crate::engine::port::Event;
+use crate::model::follow::{FeedState, Path};
+use crate::model::head::Position;
+use crate::model::latency::LatencyInfoRow;
+use crate::model::moment::{Moment, WallTime};
+use crate::node::activation::Activator;
+use crate::node::peers::bytes::PeerBytes;
+use crate::node::view::View;
+use crate::telemetry::histogram::{self, FROM_A_MILLISECOND, Histogram};
+use crate::telemetry::metric_text::{samples, value};
+
+/// Counters and histograms of the control side.
+#[derive(Debug)]
+pub(crate) struct NodeMetrics {
+    deltas: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
+    refused: Mutex<BTreeMap<&'static str, u64>>,
+    by_stream: Histogram<14>,
+    by_peer: Histogram<14>,
+    pub(crate) peer_bytes: PeerBytes,
+}
+
+impl Default for NodeMetrics {
+    fn default() -> NodeMetrics {
+        NodeMetrics {
+            deltas: Mutex::default(),
+            refused: Mutex::default(),
+            by_stream: Histogram::new(&FROM_A_MILLISECOND),
+            by_peer: Histogram::new(&FROM_A_MILLISECOND),
+            peer_bytes: PeerBytes::default(),
+        }
+    }
+}
+
+impl NodeMetrics {
+    /// Counts an event.
+    pub(crate) fn count(&self, event: &Event) {
+        match event {
+            Event::Applied { path, replaced, .. } => {
+                let result = if *replaced { "replaced" } else { "applied" };
+                let mut deltas = self.deltas.lock().unwrap_or_else(PoisonError::into_inner);
+                *deltas.entry((path.as_str(), result)).or_default() += 1;
+            }
+            Event::Refused { reason, .. } => {
+                let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+                *refused.entry(reason).or_default() += 1;
+            }
+            _ => {}
+        }
+    }
+
+    /// Observes the propagation time of changes that became active since position `before`. Rules
+    /// that a node loads from its disk don't count.
+    pub(crate) fn observe_propagation(
+        &self,
+        before: Option<Position>,
+        status: &Status,
+        now: WallTime,
+    ) {
+        let (Some(before), Some(active)) = (before, status.active) else { return };
+        let histogram = match status.path {
+            Path::Stream => &self.by_stream,
+            Path::Peer => &self.by_peer,
+            Path::Disk => return,
+        };
+        if before >= active || before.epoch != active.epoch {
+            return;
+        }
+        let changed = status.rule_set.ledger.iter().flat_map(|l| l.changed_after(before.revision));
+        for record in changed.take_while(|record| record.revision <= active.revision) {
+            histogram.observe(Duration::from_millis(now.0.saturating_sub(record.changed.0)));
+        }
+    }
+
+    /// Writes these metrics, and gauges from the view and the targets' latencies.
+    pub(crate) fn write(
+        &self,
+        view: &View,
+        activator: &Activator,
+        rows: &[LatencyInfoRow],
+        now: Moment,
+        out: &mut String,
+    ) {
+        let deltas = self.deltas.lock().unwrap_or_else(PoisonError::into_inner);
+        let deltas = deltas
+            .iter()
+            .map(|((path, result), count)| (format!("path=\"{path}\",result=\"{result}\""), count));
+        samples("tradewind_deltas_total", "counter", "Changes of rules taken.", deltas, out);
+        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = refused.iter().map(|(reason, count)| (format!("reason=\"{reason}\""), count));
+        let help = "Changes of rules that were not believed.";
+        samples("tradewind_verification_failures_total", "counter", help, refused, out);
+        let help = "Time from writing a rule change to its activation here, by both clocks.";
+        let series = [("path=\"stream\"", &self.by_stream), ("path=\"peer\"", &self.by_peer)];
+        histogram::write("tradewind_rule_propagation_seconds", help, &series, out);
+        let help = "Time to activate a change of one or many rules at this node.";
+        let series = [("", &*activator.duration)];
+        histogram::write("tradewind_apply_duration_seconds", help, &series, out);
+        self.peer_bytes.write(out);
+        write_rules(view, activator, now, out);
+        let rtts = view.neighbours.iter().filter_map(|neighbour| {
+            let node = neighbour.card.node.as_ref()?;
+            Some((format!("peer=\"{node}\""), neighbour.rtt?.as_secs_f64()))
+        });
+        samples("tradewind_peer_rtt_seconds", "gauge", "Round trip to a neighbour.", rtts, out);
+        let latencies = rows.iter().map(|row| {
+            let source = row.source.as_str();
+            (format!("target=\"{}\",source=\"{source}\"", row.target), row.latency_ms / 1e3)
+        });
+        let help = "Expected time until a target responds.";
+        samples("tradewind_target_latency_seconds", "gauge", help, latencies, out);
+    }
+}
+
+fn write_rules(view: &View, activator: &Activator, now: Moment, out: &mut String) {
+    let status = &view.status;
+    let state = |state: &str| format!("state=\"{state}\"");
+    let (active, elsewhere, rejected) = activator.counts();
+    let rules = [("active", active), ("not_here", elsewhere), ("rejected", rejected)];
+    let rules = rules.map(|(of, count)| (state(of), count));
+    samples("tradewind_rules", "gauge", "Rules by their state here.", rules, out);
+    let revisions = [("kind=\"active\"", status.active), ("kind=\"known\"", status.known)];
+    let revisions = revisions.map(|(kind, at)| (kind, at.map_or(0, |at| at.revision.0)));
+    let help = "The revision in force, and the newest one known.";
+    samples("tradewind_ledger_revision", "gauge", help, revisions, out);
+    let overrides = status.rule_set.overrides.len();
+    value("tradewind_overrides", "gauge", "Rules written at nodes.", overrides, out);
+    let behind = match status.behind {
+        Duration::ZERO => Duration::ZERO,
+        behind => behind + now.since(view.at),
+    };
+    let help = "Since when a newer revision is known.";
+    value("tradewind_lag_seconds", "gauge", help, behind.as_secs_f64(), out);
+    let feeds = [FeedState::Live, FeedState::Lagging, FeedState::Lost];
+    let feeds = feeds.map(|feed| (state(feed.as_str()), u8::from(status.feed == feed)));
+    samples("tradewind_feed_state", "gauge", "The stream from the orchestrator.", feeds, out);
+}

@@ -1,0 +1,9 @@
+//! What a node reports about itself: metrics, problems, traffic summaries and the dashboard.
+
+pub(super) mod dashboard;
+pub(super) mod limit_reports;
+pub(super) mod metrics;
+pub(super) mod own_certificates;
+pub(super) mod problems;
+mod recent_figures;
+pub(super) mod traffic_summary;

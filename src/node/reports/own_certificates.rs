@@ -1,0 +1,55 @@
+//! The certificates of this node that have expired or should have been renewed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::identity::tls::ControlTls;
+use crate::model::expiry::{Expiry, is_ending};
+use crate::model::moment::{Moment, WallTime};
+use crate::tls::store::Certificates;
+
+/// Where they are, and what the last look at them has found.
+pub(crate) struct OwnCertificates {
+    /// Those for clients.
+    for_clients: Option<Arc<Certificates>>,
+    /// The one that the orchestrator issued.
+    own: Option<Arc<ControlTls>>,
+    found: Option<(Moment, Vec<Expiry>)>,
+}
+
+impl OwnCertificates {
+    pub(crate) fn new(
+        for_clients: Option<Arc<Certificates>>,
+        own: Option<Arc<ControlTls>>,
+    ) -> OwnCertificates {
+        OwnCertificates { for_clients, own, found: None }
+    }
+
+    /// Those that need attention, the first to expire first. Looks once in a minute.
+    pub(crate) fn expiring(&mut self, now: Moment, wall: WallTime) -> Vec<Expiry> {
+        if let Some((at, found)) = &self.found
+            && now.since(*at) < LOOK
+        {
+            return found.clone();
+        }
+        let found = self.look(wall);
+        self.found = Some((now, found.clone()));
+        found
+    }
+
+    fn look(&self, now: WallTime) -> Vec<Expiry> {
+        let for_clients = self.for_clients.iter().flat_map(|all| all.used());
+        let for_clients = for_clients
+            .map(|(path, from, to)| (format!("the certificate {}", path.display()), from, to));
+        let own = self.own.iter().filter_map(|tls| tls.validity());
+        let own = own.map(|(from, to)| ("the own certificate".to_owned(), from, to));
+        let at = |seconds: u64| WallTime(seconds.saturating_mul(1_000));
+        let all = for_clients.chain(own).map(|(what, from, to)| (what, at(from), at(to)));
+        let ending = all.filter(|(_, from, to)| is_ending(*from, *to, now));
+        let mut ending: Vec<Expiry> = ending.map(|(what, _, to)| (what, to)).collect();
+        ending.sort_by_key(|(_, to)| *to);
+        ending
+    }
+}
+
+const LOOK: Duration = Duration::from_secs(60);

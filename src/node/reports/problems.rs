@@ -1,0 +1,40 @@
+//! Problems of a node that its engine does not know, for the log, the status and the orchestrator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::model::moment::Moment;
+
+/// The current problems, and what was logged.
+pub(crate) struct Problems {
+    /// Why the rules of the rules file are missing; none once they were loaded, or without a file.
+    pub(crate) rules_missing: Option<Arc<str>>,
+    /// What the process around the node has reported.
+    pub(crate) of_process: Option<String>,
+    logged_alarm: Option<(String, Moment)>,
+}
+
+impl Problems {
+    /// At the start of a node.
+    pub(crate) fn new(has_rules_file: bool) -> Problems {
+        let not_loaded = || Arc::from("the rules file is not loaded yet");
+        Problems {
+            rules_missing: has_rules_file.then(not_loaded),
+            of_process: None,
+            logged_alarm: None,
+        }
+    }
+
+    /// Logs an alarm of the engine, and the same one again once a minute at most: the engine raises
+    /// it with every attempt to follow an orchestrator.
+    pub(crate) fn log_alarm(&mut self, alarm: &str, now: Moment) {
+        let is_repeated = |(text, at): &(String, Moment)| text == alarm && now.since(*at) < REPEAT;
+        if !self.logged_alarm.as_ref().is_some_and(is_repeated) {
+            tracing::error!(%alarm, "the node needs attention");
+            self.logged_alarm = Some((alarm.to_string(), now));
+        }
+    }
+}
+
+/// Time between two log entries about the same alarm.
+const REPEAT: Duration = Duration::from_secs(60);

@@ -1,0 +1,270 @@
+//! Summarises the requests of this node, for the orchestrator and for the node's own page.
+//!
+//! Reads the counters of all rules: two or three cache lines each, so that with very many rules it
+//! is done less often. Invariant: a request is in one summary only, and never in an earlier one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::sync::{mpsc, watch};
+
+use super::dashboard::FleetPage;
+use super::own_certificates::OwnCertificates;
+use super::recent_figures::RecentFigures;
+use crate::model::ids::RuleId;
+use crate::model::latencies::Latencies;
+use crate::model::moment::Moment;
+use crate::model::rule::TargetAddress;
+use crate::model::traffic::{
+    Attempts, Requests, RolloutFigures, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+};
+use crate::node::activation::Activator;
+use crate::node::message::Message;
+use crate::node::view::View;
+use crate::proxy::phases::rate_limit::limiter::RateLimiter;
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule, Upstream};
+use crate::proxy::routes::sites::Routes;
+use crate::routing::cell::Standing;
+use crate::telemetry::clock::Clock;
+use crate::telemetry::request_metrics::{RequestMetrics, RuleCounters};
+
+/// Makes the summaries.
+pub(crate) struct Summarizer {
+    routes: Arc<ArcSwap<Routes>>,
+    requests: Arc<RequestMetrics>,
+    limiter: Arc<RateLimiter>,
+    view: Arc<ArcSwap<View>>,
+    clock: Clock,
+    certificates: OwnCertificates,
+    /// What was read before of the rules in the last summary, or of all if they are few.
+    before: BTreeMap<RuleId, Vec<Reading>>,
+    activator: Activator,
+    recent: RecentFigures,
+    /// The rule in a rollout with which the next summary begins: they take turns.
+    turn: usize,
+    last: Moment,
+}
+
+/// The counters of one target of a rule at a time.
+#[derive(Clone)]
+struct Reading {
+    target: Arc<TargetAddress>,
+    attempts: Attempts,
+    latencies: Latencies,
+}
+
+/// Sends a summary to the driver at every interval, until the node ends.
+pub(crate) async fn run(
+    mut summarizer: Summarizer,
+    page: Arc<FleetPage>,
+    messages: mpsc::Sender<Message>,
+    mut ended: watch::Receiver<bool>,
+) {
+    // Requests from before the first summary are no news.
+    summarizer.summarize();
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(summarizer.interval()) => {}
+            _ = ended.wait_for(|ended| *ended) => return,
+        }
+        let summary = Box::new(summarizer.summarize());
+        page.note_own(&summary);
+        if messages.send(Message::Traffic(summary)).await.is_err() {
+            return;
+        }
+    }
+}
+
+impl Summarizer {
+    pub(crate) fn new(
+        (routes, requests): (Arc<ArcSwap<Routes>>, Arc<RequestMetrics>),
+        limiter: Arc<RateLimiter>,
+        activator: Activator,
+        view: Arc<ArcSwap<View>>,
+        (clock, certificates): (Clock, OwnCertificates),
+    ) -> Summarizer {
+        let (before, last) = (BTreeMap::new(), clock.now());
+        Summarizer {
+            routes,
+            requests,
+            limiter,
+            view,
+            clock,
+            certificates,
+            before,
+            activator,
+            recent: RecentFigures::default(),
+            turn: 0,
+            last,
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        let rules = u32::try_from(self.routes.load().len()).unwrap_or(u32::MAX);
+        let mut wanted = self.view.load().summary_interval.max(LEAST_INTERVAL);
+        if self.activator.staged().iter().any(|(_, staged)| staged.uses_new && staged.is_single) {
+            // A rollout waits for this node.
+            wanted = LEAST_INTERVAL;
+        }
+        wanted.max(LEAST_INTERVAL * (rules / RULES_PER_SECOND))
+    }
+
+    /// What happened since the last summary.
+    fn summarize(&mut self) -> TrafficSummary {
+        let now = self.clock.now();
+        let routes = self.routes.load_full();
+        let is_small = routes.len() <= SMALL;
+        let mut total = self.requests.unrouted.newly_answered();
+        // The failures of requests without a rule are those of their clients.
+        total.failed = 0;
+        let mut busy: Vec<(Requests, &Arc<ActiveRoute>)> = Vec::new();
+        for route in routes.routes() {
+            let mut new = route.payload.stats.counters.newly_answered();
+            if route.payload.upstreams.is_empty() {
+                // The rule itself responds so.
+                new.failed = 0;
+            }
+            total.add(new);
+            if new.answered > 0 || is_small {
+                busy.push((new, route));
+            }
+        }
+        busy.sort_by_key(|(new, _)| std::cmp::Reverse((new.failed, new.answered)));
+        if !is_small {
+            busy.truncate(SHOWN);
+        }
+        let mut before = std::mem::take(&mut self.before);
+        let mut latencies = Latencies::default();
+        let mut rules = Vec::new();
+        for (requests, route) in busy {
+            let counters = &route.payload.stats.counters;
+            let readings = readings(counters, &route.payload.upstreams);
+            // A busy rule whose counters were not read before has no news yet but its requests.
+            let earlier = before
+                .remove(&route.id)
+                .unwrap_or_else(|| if is_small { Vec::new() } else { readings.clone() });
+            let targets = targets(&readings, &earlier, &route.payload.upstreams, now);
+            targets.iter().for_each(|target| latencies += &target.latencies);
+            self.before.insert(route.id.clone(), readings);
+            if rules.len() < SHOWN && (requests.answered > 0 || !targets.is_empty()) {
+                let failed_with = if requests.failed > 0 { counters.failed_with() } else { 0 };
+                let (rule, version) = (route.id.clone(), route.payload.version);
+                rules.push(RuleTraffic { rule, version, requests, failed_with, targets });
+            }
+        }
+        let window = now.since(std::mem::replace(&mut self.last, now));
+        let (rollouts, distances) = (self.rollouts(&routes, &mut rules), self.distances());
+        let made = self.clock.wall();
+        TrafficSummary {
+            window,
+            total,
+            latencies,
+            rules,
+            distances,
+            rollouts,
+            takes_rollouts: true,
+            made,
+            expiring: self.certificates.expiring(now, made),
+            refused: self.limiter.refused(),
+        }
+    }
+
+    /// The figures of all rules in a rollout, those with requests first. A summary may have no room for
+    /// all: another one is the first each time.
+    fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<RolloutFigures> {
+        let staged = self.activator.staged();
+        self.recent.update(routes, &staged, self.last);
+        if staged.is_empty() {
+            return Vec::new();
+        }
+        for rule in rules {
+            let held = staged.binary_search_by(|(id, _)| id.cmp(&rule.rule));
+            if held.is_ok_and(|at| staged[at].1.uses_new) {
+                // The places of targets are those of the old version.
+                rule.version = None;
+            }
+        }
+        let figures = staged.iter().filter_map(|(rule, staged)| {
+            let route = routes.route(rule)?;
+            let ActiveRule { upstreams, version, .. } = &route.payload;
+            let waiting = upstreams.iter().map(|one| one.known.cell.in_flight()).sum();
+            (*version == Some(staged.version)).then(|| RolloutFigures {
+                rule: rule.clone(),
+                version: staged.version,
+                uses_new: staged.uses_new,
+                now: route.payload.figures().since(&staged.from),
+                before: self.recent.before(rule, staged),
+                waiting,
+            })
+        });
+        let mut figures: Vec<RolloutFigures> = figures.collect();
+        self.turn = (self.turn + TURN) % figures.len().max(1);
+        figures.rotate_left(self.turn);
+        figures.sort_by_key(|one| one.now.requests.answered == 0 && one.waiting == 0);
+        figures
+    }
+
+    /// The shortest round trip to a neighbour in each other region.
+    fn distances(&self) -> Vec<(String, Duration)> {
+        let mut shortest: BTreeMap<String, Duration> = BTreeMap::new();
+        for neighbour in &self.view.load().neighbours {
+            if let Some(rtt) = neighbour.rtt.filter(|_| !neighbour.card.region.is_empty()) {
+                let held = shortest.entry(neighbour.card.region.clone()).or_insert(rtt);
+                *held = rtt.min(*held);
+            }
+        }
+        shortest.into_iter().collect()
+    }
+}
+
+fn readings(counters: &RuleCounters, upstreams: &[Upstream]) -> Vec<Reading> {
+    let read = |upstream: &Upstream| {
+        let (attempts, latencies) = counters.readings(&upstream.counted_at);
+        Reading { target: upstream.known.endpoint.address.clone(), attempts, latencies }
+    };
+    upstreams.iter().take(TARGETS).map(read).collect()
+}
+
+/// The targets with news or in trouble, those in trouble first.
+fn targets(
+    readings: &[Reading],
+    earlier: &[Reading],
+    upstreams: &[Upstream],
+    now: Moment,
+) -> Vec<TargetTraffic> {
+    let mut found: Vec<TargetTraffic> = Vec::new();
+    for (place, (reading, upstream)) in (0..).zip(readings.iter().zip(upstreams)) {
+        let same = earlier.iter().find(|earlier| earlier.target == reading.target);
+        let attempts = same.map_or(reading.attempts, |same| reading.attempts.since(same.attempts));
+        let latencies =
+            same.map_or(reading.latencies, |same| reading.latencies.since(&same.latencies));
+        let state = match upstream.known.cell.standing(now) {
+            _ if upstream.is_down() => TargetCondition::Down,
+            Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
+            _ if upstream.known.cell.is_failing() => TargetCondition::Failing,
+            _ => TargetCondition::Used,
+        };
+        if attempts.total() > 0 || state != TargetCondition::Used {
+            found.push(TargetTraffic { place, attempts, latencies, state });
+        }
+    }
+    found.sort_by_key(|target| {
+        let is_fine = target.state == TargetCondition::Used;
+        (is_fine, std::cmp::Reverse(target.attempts.total()))
+    });
+    found
+}
+
+const LEAST_INTERVAL: Duration = Duration::from_secs(1);
+/// Above it, summaries are made less often: reading so many rules takes about 5 ms.
+const RULES_PER_SECOND: u32 = 25_000;
+/// Up to so many rules all of their counters are remembered.
+const SMALL: usize = 1_000;
+/// Rules in a summary; fewer fit into a message.
+const SHOWN: usize = 64;
+/// Rules in a rollout that a summary has room for in any case.
+const TURN: usize = 3;
+/// Targets of one rule that are looked at.
+const TARGETS: usize = 64;

@@ -1,0 +1,243 @@
+//! NodeLimits on connections, requests and memory, and the task that watches memory.
+//!
+//! Connection limits keep the process below its limit of file descriptors: each client connection
+//! may need a second descriptor for a target, and some are reserved for the control side. One
+//! HTTP/2 client may need many target connections. When descriptors run short, idle target
+//! connections are closed first; then new ones are refused.
+
+use std::fs::read_to_string;
+use std::os::fd::RawFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::memory_pressure::MemoryPressure;
+use crate::model::limits::REGEX_NODE_BYTES;
+use crate::proxy::exchange::bounds::{Bounds, KEEP_ALIVE};
+use crate::proxy::exchange::shedding::{self, Shedding};
+use crate::proxy::transport::buffers::Buffers;
+use crate::telemetry::clock::Clock;
+
+/// NodeLimits set by the operator; `None` derives the limit from the machine.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct NodeLimits {
+    /// Client connections, over all traffic threads.
+    pub(crate) connections: Option<usize>,
+    /// Concurrent requests, over all traffic threads.
+    pub(crate) requests: Option<u32>,
+    /// Memory of the process, in bytes.
+    pub(crate) memory: Option<u64>,
+    /// Body of one request, in bytes.
+    pub(crate) body: Option<u64>,
+    /// Idle time after which a client connection is closed.
+    pub(crate) idle: Option<Duration>,
+}
+
+impl NodeLimits {
+    /// The share of each of `threads` traffic threads.
+    pub(crate) fn bounds(&self, threads: usize) -> Bounds {
+        let (limit, reserved) = descriptors();
+        let default = (Bounds::default().connections * threads).min((limit - reserved) / 2);
+        let connections = self.connections.unwrap_or(default);
+        let connections = connections.div_ceil(threads).max(1);
+        let head = self.idle.unwrap_or(KEEP_ALIVE);
+        let body = self.body.unwrap_or(u64::MAX);
+        // HTTP/2 clients may use several target connections each, up to this number of descriptors.
+        let descriptors = RawFd::try_from(limit - reserved / 2).unwrap_or(RawFd::MAX);
+        Bounds { connections, descriptors, body, head, ..Bounds::default() }
+    }
+
+    /// Load shedding, shared by all traffic threads.
+    pub(crate) fn shedding(&self) -> Arc<Shedding> {
+        let buffers = self.memory_limit().map_or_else(Buffers::default, |memory| {
+            Buffers::of(usize::try_from(memory / BUFFERED).unwrap_or(usize::MAX))
+        });
+        Arc::new(Shedding::beyond(self.requests.unwrap_or(shedding::REQUESTS), buffers))
+    }
+
+    /// The memory that the process may use, in bytes; `None` where nothing says it.
+    pub(crate) fn memory_limit(&self) -> Option<u64> {
+        self.memory.or_else(available)
+    }
+
+    /// The memory for compiled path expressions, in bytes: a node must be able to start with every
+    /// rule that it has stored.
+    pub(crate) fn expressions(&self) -> usize {
+        let memory = self.memory_limit().unwrap_or(u64::MAX);
+        usize::try_from(memory / 4).unwrap_or(usize::MAX).min(REGEX_NODE_BYTES)
+    }
+
+    /// Compares the memory of the process with its limit until the last request has ended.
+    pub(crate) async fn watch_memory(
+        self,
+        shedding: Arc<Shedding>,
+        clock: Clock,
+        last_served: watch::Receiver<()>,
+    ) {
+        // Without a known limit there is nothing to watch.
+        let Some(limit) = self.memory_limit() else { return };
+        watch(limit, resident, &shedding, clock, last_served).await;
+    }
+}
+
+/// Feeds readings to `MemoryPressure` and applies its decision.
+async fn watch(
+    limit: u64,
+    read: impl Fn() -> Option<u64>,
+    shedding: &Shedding,
+    clock: Clock,
+    mut last_served: watch::Receiver<()>,
+) {
+    let mut pressure = MemoryPressure::default();
+    loop {
+        let used = read();
+        // Reading fails when descriptors have run out, which says nothing about memory.
+        let refuse = used.is_some_and(|used| pressure.update(used, limit, clock.now()));
+        if shedding.memory_is_short(refuse) {
+            if refuse {
+                tracing::warn!(used, limit, "memory is short: refusing new requests");
+            } else {
+                tracing::warn!(
+                    used,
+                    limit,
+                    "accepting requests again: memory was freed, or refusing no longer freed any"
+                );
+            }
+        }
+        tokio::select! {
+            () = tokio::time::sleep(EVERY) => {}
+            _ = last_served.changed() => return,
+        }
+    }
+}
+
+/// The descriptor limit of the process, and the part reserved for the control side.
+fn descriptors() -> (usize, usize) {
+    let limit = rlimit::Resource::NOFILE.get().map_or(1_024, |(soft, _)| soft);
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    (limit, RESERVED.min(limit / 4))
+}
+
+/// Resident memory of this process in bytes (proc(5)).
+pub(crate) fn resident() -> Option<u64> {
+    kib(&read_to_string("/proc/self/status").ok()?, "VmRSS:")
+}
+
+/// The lowest memory limit of the process's control groups (cgroups(7), both versions), or the
+/// machine's memory, in bytes.
+fn available() -> Option<u64> {
+    let all = kib(&read_to_string("/proc/meminfo").ok()?, "MemTotal:")?;
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limits = limit_files(&groups).into_iter();
+    // A group without a limit has a word in the file instead of a number.
+    let limits = limits.filter_map(|path| read_to_string(path).ok()?.trim().parse().ok());
+    Some(limits.fold(all, u64::min))
+}
+
+/// The limit files of the process's control groups and of their parents. Inside a container the
+/// process's own group is the root.
+fn limit_files(groups: &str) -> Vec<String> {
+    let mut files = Vec::new();
+    for line in groups.lines() {
+        let mut parts = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
+        let (root, name) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+            _ => continue,
+        };
+        let mut path = path.trim_end_matches('/');
+        loop {
+            files.push(format!("{root}{path}/{name}"));
+            let Some(up) = path.rfind('/') else { break };
+            path = &path[..up];
+        }
+    }
+    files
+}
+
+/// Reads a line such as `VmRSS:   123 kB`, in bytes.
+fn kib(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1_024)
+}
+
+/// Descriptors reserved for the control side: peers, streams, files.
+const RESERVED: usize = 512;
+/// The part of the memory that buffered bodies may use.
+const BUFFERED: u64 = 8;
+/// Interval between memory readings.
+const EVERY: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn limits_come_from_the_own_group_and_its_parents() {
+        assert_eq!(
+            limit_files("0::/system.slice/edge.service\n"),
+            [
+                "/sys/fs/cgroup/system.slice/edge.service/memory.max",
+                "/sys/fs/cgroup/system.slice/memory.max",
+                "/sys/fs/cgroup/memory.max",
+            ]
+        );
+        assert_eq!(limit_files("0::/\n"), ["/sys/fs/cgroup/memory.max"]);
+        assert_eq!(
+            limit_files("4:memory:/a\n3:cpu,cpuacct:/a\n"),
+            [
+                "/sys/fs/cgroup/memory/a/memory.limit_in_bytes",
+                "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+            ]
+        );
+        assert!(limit_files("odd").is_empty());
+    }
+
+    #[test]
+    fn memory_figures_are_read_from_the_system() {
+        assert_eq!(kib("VmPeak:  9 kB\nVmRSS:\t   123 kB\n", "VmRSS:"), Some(123 << 10));
+        assert_eq!(kib("VmRSS: much\n", "VmRSS:"), None);
+        if cfg!(target_os = "linux") {
+            assert!(resident().is_some_and(|used| used > 1 << 20));
+            assert!(available().is_some_and(|limit| limit > 1 << 20));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_reading_neither_refuses_requests_nor_ends_the_watch() {
+        let (readings, shedding) = (Cell::new(0), Shedding::default());
+        let (served, last_served) = watch::channel(());
+        let served = Cell::new(Some(served));
+        let read = || {
+            readings.set(readings.get() + 1);
+            match readings.get() {
+                1 => return Some(95),
+                2 => assert!(!shedding.memory_is_short(true), "memory was short"),
+                3 => {
+                    assert!(!shedding.memory_is_short(false), "a failed reading ends refusal");
+                    return Some(96);
+                }
+                _ => {
+                    assert!(!shedding.memory_is_short(true), "the next reading counts");
+                    drop(served.take());
+                }
+            }
+            None
+        };
+        watch(100, read, &shedding, Clock::new(), last_served).await;
+        assert_eq!(readings.get(), 4);
+    }
+
+    #[test]
+    fn threads_share_the_connection_limit_and_leave_descriptors_for_the_control_side() {
+        let configured = NodeLimits { connections: Some(10), ..NodeLimits::default() };
+        assert_eq!(configured.bounds(4).connections, 3);
+        assert_eq!(configured.bounds(16).connections, 1);
+        let derived = NodeLimits::default().bounds(1).connections;
+        assert!((1..=50_000).contains(&derived), "{derived}");
+    }
+}

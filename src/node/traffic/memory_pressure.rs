@@ -1,0 +1,136 @@
+//! Decides from memory readings whether the node refuses new requests.
+//!
+//! Pure: takes readings, does no IO. Refusing requests is useful only while it frees memory. A node
+//! whose resting usage is above the threshold would otherwise refuse requests for ever. So refusal
+//! ends once usage no longer falls, and starts again only when usage grows beyond that level.
+
+use std::time::Duration;
+
+use crate::model::moment::Moment;
+
+/// The decision so far.
+#[derive(Debug)]
+pub(crate) enum MemoryPressure {
+    /// Requests are accepted; `floor` is the lowest usage since refusal ended.
+    Accepting { floor: u64 },
+    /// Requests are refused; usage last fell at `fell`, to `low`.
+    Refusing { low: u64, fell: Moment },
+}
+
+impl Default for MemoryPressure {
+    fn default() -> MemoryPressure {
+        MemoryPressure::Accepting { floor: 0 }
+    }
+}
+
+impl MemoryPressure {
+    /// Takes a reading of `used` bytes out of `limit`; returns whether to refuse requests now.
+    pub(crate) fn update(&mut self, used: u64, limit: u64, now: Moment) -> bool {
+        let share = |percent| limit / 100 * percent;
+        *self = match *self {
+            MemoryPressure::Accepting { floor } => {
+                let floor = floor.min(used);
+                let threshold = (floor + share(MARGIN)).clamp(share(REFUSE), share(HARD));
+                if used > threshold {
+                    MemoryPressure::Refusing { low: used, fell: now }
+                } else {
+                    MemoryPressure::Accepting { floor }
+                }
+            }
+            MemoryPressure::Refusing { .. } if used <= share(ACCEPT) => {
+                MemoryPressure::Accepting { floor: used }
+            }
+            MemoryPressure::Refusing { low, .. } if used + share(STEP) <= low => {
+                MemoryPressure::Refusing { low: used, fell: now }
+            }
+            MemoryPressure::Refusing { fell, .. }
+                if used <= share(HARD) && now.since(fell) >= PATIENCE =>
+            {
+                MemoryPressure::Accepting { floor: used }
+            }
+            MemoryPressure::Refusing { low, fell } => MemoryPressure::Refusing { low, fell },
+        };
+        matches!(self, MemoryPressure::Refusing { .. })
+    }
+}
+
+/// Percent of the limit above which requests are refused.
+const REFUSE: u64 = 90;
+/// Percent of the limit at which they are accepted again.
+const ACCEPT: u64 = 85;
+/// Percent of the limit above which requests are refused even if that frees nothing: the rest is
+/// for requests in progress and for operators.
+const HARD: u64 = 97;
+/// Percent by which usage must grow above its floor before requests are refused again.
+const MARGIN: u64 = 3;
+/// Percent that count as a fall; smaller changes are noise.
+const STEP: u64 = 1;
+/// Refusal ends when usage has not fallen for this long. The allocator returns freed memory within
+/// ten seconds (`dirty_decay_ms` of jemalloc).
+const PATIENCE: Duration = Duration::from_secs(12);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Feeds one reading (percent of the limit) a second; returns the seconds at which the decision
+    /// changed: refuse, accept, refuse, …
+    fn changes(readings: impl IntoIterator<Item = u64>) -> Vec<usize> {
+        let (mut pressure, mut refused) = (MemoryPressure::default(), false);
+        let (mut changes, mut now) = (Vec::new(), Moment::START);
+        for (second, percent) in readings.into_iter().enumerate() {
+            now = now + Duration::from_secs(1);
+            if pressure.update(percent * 1_000, 100_000, now) != refused {
+                refused = !refused;
+                changes.push(second);
+            }
+        }
+        changes
+    }
+
+    /// Readings from (percent, seconds) pairs.
+    fn steps(steps: &[(u64, usize)]) -> Vec<u64> {
+        steps.iter().flat_map(|(percent, times)| std::iter::repeat_n(*percent, *times)).collect()
+    }
+
+    #[test]
+    fn requests_are_refused_during_each_spike() {
+        assert!(changes(60..=90).is_empty());
+        let spike = [(60, 5), (91, 2), (88, 2), (86, 1), (85, 5)];
+        assert_eq!(changes(steps(&spike)), [5, 10]);
+        assert_eq!(changes(steps(&[spike, spike].concat())), [5, 10, 20, 25]);
+    }
+
+    #[test]
+    fn refusal_lasts_while_usage_still_falls() {
+        let course = [(96, 10), (95, 10), (93, 10), (91, 10), (88, 10), (85, 1)];
+        assert_eq!(changes(steps(&course)), [0, 50]);
+    }
+
+    #[test]
+    fn a_node_that_rests_above_the_threshold_accepts_requests_again() {
+        // At rest between the two thresholds after a spike.
+        assert_eq!(changes(steps(&[(80, 1), (92, 2), (87, 100)])), [1, 15]);
+        // The threshold for refusing is unchanged from there.
+        assert_eq!(changes(steps(&[(92, 2), (87, 20), (90, 9), (91, 1)])), [0, 14, 31]);
+        // At rest above both thresholds.
+        assert_eq!(changes(steps(&[(93, 100)])), [0, 12]);
+        assert_eq!(changes(steps(&[(93, 20), (96, 20), (93, 20)])), [0, 12]);
+    }
+
+    #[test]
+    fn growth_above_the_resting_level_is_refused() {
+        assert_eq!(changes(steps(&[(93, 20), (97, 1), (93, 50)])), [0, 12, 20, 33]);
+        // A lower floor lowers the threshold.
+        assert_eq!(changes(steps(&[(93, 20), (88, 1), (91, 1), (92, 1)])), [0, 12, 22]);
+        assert_eq!(changes(steps(&[(93, 20), (70, 1), (90, 1), (91, 1)])), [0, 12, 22]);
+    }
+
+    #[test]
+    fn above_the_hard_threshold_everything_is_refused() {
+        assert_eq!(changes(steps(&[(98, 1_000)])), [0]);
+        // The margin never raises the threshold above the hard one.
+        assert_eq!(changes(steps(&[(96, 20), (97, 20), (98, 50), (97, 50)])), [0, 12, 40, 102]);
+        assert_eq!(changes(steps(&[(98, 50), (80, 1)])), [0, 50]);
+    }
+}

@@ -1,0 +1,209 @@
+//! Options of the traffic ports besides plain HTTP, and the task that reloads their TLS files.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::num::NonZeroU16;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use tokio::sync::watch;
+
+use super::limits::NodeLimits;
+use crate::control_port::background;
+use crate::model::network::Network;
+use crate::node::error::NodeError;
+use crate::proxy::listener::quic::sockets::Http3Sockets;
+use crate::proxy::listener::sockets::Inherited;
+use crate::proxy::listener::threads::{ListenError, Tls};
+use crate::proxy::upstream::tls::TargetTls;
+use crate::telemetry::tracer::TraceOptions;
+use crate::tls::store::Certificates;
+
+/// Options of the traffic ports besides the addresses for plain HTTP.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TrafficOptions {
+    /// Addresses for TLS.
+    pub(crate) listen_tls: Vec<SocketAddr>,
+    /// Addresses for other nodes, which send requests for targets of this region. Some of those for TLS
+    /// may be among them.
+    pub(crate) listen_relay: Vec<SocketAddr>,
+    /// The certificates for those addresses.
+    pub(crate) certificates: Option<Arc<Certificates>>,
+    /// Whether HTTP/3 is served at the addresses for TLS.
+    pub(crate) http3: bool,
+    /// Whether requests over plain HTTP are redirected to HTTPS.
+    pub(crate) redirect_https: HttpsRedirect,
+    /// Load balancers that send the PROXY protocol.
+    pub(crate) announcers: Vec<Network>,
+    /// Proxies whose `Forwarded` headers are trusted.
+    pub(crate) believed: Vec<Network>,
+    /// Authorities for the certificates of `https` targets, as PEM files; none uses the public
+    /// roots.
+    pub(crate) target_authorities: Vec<PathBuf>,
+    /// The client certificate for targets that require one, as a PEM file.
+    pub(crate) target_identity: Option<PathBuf>,
+    pub(crate) ceilings: NodeLimits,
+    /// None exports no traces.
+    pub(crate) traces: Option<TraceOptions>,
+}
+
+/// Whether a node redirects requests over plain HTTP to HTTPS, before it looks at its rules.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum HttpsRedirect {
+    #[default]
+    Off,
+    /// To the port of the first address for TLS.
+    On,
+    /// To this port, which leads to an address for TLS.
+    To(NonZeroU16),
+}
+
+impl TrafficOptions {
+    /// Adds a message for each conflict between options.
+    pub(crate) fn check(&self, has_joined: bool, wrong: &mut Vec<String>) {
+        if self.listen_tls.is_empty() && self.certificates.is_some() {
+            wrong.push("--certificate needs --listen-tls, a port for HTTPS".to_string());
+        }
+        if self.listen_tls.is_empty() && self.http3 {
+            wrong.push("--http3 needs --listen-tls, a port for HTTPS".to_string());
+        }
+        if self.listen_tls.is_empty() && self.redirect_https != HttpsRedirect::Off {
+            wrong.push("--redirect-https needs --listen-tls, a port for HTTPS".to_string());
+        }
+        if !self.listen_relay.is_empty() && !has_joined {
+            wrong.push(format!("--relay-listen {NEEDS_CERTIFICATE}"));
+        }
+        if self.certificates.as_ref().is_some_and(|all| all.are_of_fleet()) && !has_joined {
+            wrong.push(
+                "--listen-tls needs --certificate: only a node that has joined its cluster (--join TOKEN) \
+                 gets certificates from the orchestrator"
+                    .to_string(),
+            );
+        }
+    }
+
+    /// The TLS settings for connections to targets.
+    pub(crate) fn target_tls(&self) -> Result<Arc<TargetTls>, NodeError> {
+        TargetTls::new(&self.target_authorities, self.target_identity.as_deref())
+            .map(Arc::new)
+            .map_err(|why| NodeError::Settings(vec![format!("TLS with targets: {why}")]))
+    }
+
+    /// The sockets of HTTP/3 where it is served; `addresses` as for `tls`.
+    pub(crate) fn http3(
+        &self,
+        addresses: &[SocketAddr],
+        threads: usize,
+        passed: &mut Inherited,
+    ) -> Result<Option<Http3Sockets>, ListenError> {
+        let addresses = self.of_clients(addresses);
+        let plain = addresses.len().saturating_sub(self.listen_tls.len());
+        let open = || {
+            Http3Sockets::open(&addresses[plain..], threads, std::mem::take(&mut passed.datagrams))
+        };
+        self.http3.then(open).transpose()
+    }
+
+    /// The TLS settings for the traffic threads; `addresses` are their listeners: those for TLS
+    /// behind the plain ones, then those for nodes only.
+    pub(crate) fn tls(&self, addresses: &[SocketAddr]) -> Option<Tls> {
+        let certificates = self.certificates.clone()?;
+        let addresses = self.of_clients(addresses);
+        let plain = addresses.len().saturating_sub(self.listen_tls.len());
+        let addresses = addresses[plain..].to_vec();
+        let redirect_port = match self.redirect_https {
+            HttpsRedirect::Off => None,
+            HttpsRedirect::On => addresses.first().map(SocketAddr::port),
+            HttpsRedirect::To(port) => Some(port.get()),
+        };
+        Some(Tls { addresses, certificates, redirect_port })
+    }
+
+    /// The listeners besides plain HTTP, in the order of the sockets.
+    pub(crate) fn listeners(&self) -> Vec<SocketAddr> {
+        self.listen_tls.iter().chain(self.only_for_nodes()).copied().collect()
+    }
+
+    /// Those of these listeners that clients use.
+    pub(crate) fn of_clients<'a>(&self, addresses: &'a [SocketAddr]) -> &'a [SocketAddr] {
+        &addresses[..addresses.len().saturating_sub(self.only_for_nodes().count())]
+    }
+
+    /// Those that serve other nodes.
+    pub(crate) fn relay_addresses(&self, addresses: &[SocketAddr]) -> Vec<SocketAddr> {
+        let shared = self.listen_relay.iter().filter(|at| self.listen_tls.contains(at));
+        shared.chain(&addresses[self.of_clients(addresses).len()..]).copied().collect()
+    }
+
+    fn only_for_nodes(&self) -> impl Iterator<Item = &SocketAddr> {
+        self.listen_relay.iter().filter(|at| !self.listen_tls.contains(at))
+    }
+}
+
+/// Reloads TLS files when they change, until the node ends.
+pub(crate) fn watch_files(
+    options: &TrafficOptions,
+    target_tls: &Arc<TargetTls>,
+    ended: &watch::Receiver<bool>,
+) {
+    if let Some(certificates) = options.certificates.clone() {
+        background::spawn(log_warnings(certificates.clone(), ended.clone()));
+        let reload = move || certificates.reload();
+        background::spawn(reload_on_change("--certificate", reload, ended.clone()));
+    }
+    if options.target_identity.is_some() || !options.target_authorities.is_empty() {
+        let target_tls = target_tls.clone();
+        let reload = move || target_tls.reload();
+        background::spawn(reload_on_change("TLS with targets", reload, ended.clone()));
+    }
+}
+
+/// Logs which certificates have expired or are not used, each once.
+async fn log_warnings(certificates: Arc<Certificates>, mut ended: watch::Receiver<bool>) {
+    let mut logged = BTreeSet::new();
+    loop {
+        let warnings = BTreeSet::from_iter(certificates.warnings(SystemTime::now()));
+        for warning in warnings.difference(&logged) {
+            tracing::warn!("--certificate: {warning}");
+        }
+        logged = warnings;
+        tokio::select! {
+            () = tokio::time::sleep(WARN_EVERY) => {}
+            _ = ended.wait_for(|ended| *ended) => return,
+        }
+    }
+}
+
+async fn reload_on_change<E: Display + Send + 'static>(
+    what: &'static str,
+    reload: impl Fn() -> Result<bool, E> + Clone + Send + 'static,
+    mut ended: watch::Receiver<bool>,
+) {
+    let mut last = None;
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(EVERY) => {}
+            _ = ended.wait_for(|ended| *ended) => return,
+        }
+        let Ok(read) = tokio::task::spawn_blocking(reload.clone()).await else { return };
+        let failed = read.as_ref().err().map(ToString::to_string);
+        match (&failed, read) {
+            (None, Ok(true)) => tracing::info!("{what}: loaded the changed files"),
+            // Log the same error only once.
+            (Some(why), _) if failed != last => {
+                tracing::error!(%why, "{what}: cannot load the new files, the old ones stay");
+            }
+            _ => {}
+        }
+        last = failed;
+    }
+}
+
+pub(crate) const NEEDS_CERTIFICATE: &str = "needs a certificate of the cluster: let the node join, --join TOKEN with a token of \
+     `tradewind join-token`";
+/// Interval between checks of the files.
+const EVERY: Duration = Duration::from_secs(1);
+/// Interval between looks for certificates that have expired meanwhile.
+const WARN_EVERY: Duration = Duration::from_secs(60);

@@ -1,0 +1,374 @@
+//! Decides commands one after another, and notes what is to be stored, published and answered.
+//!
+//! Stores nothing and answers nobody. Works on a copy: a group that is not stored leaves no trace.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use crate::engine::adoption::Adoption;
+use crate::engine::commits::Commits;
+use crate::engine::filed::{Filed, FiledKind};
+use crate::engine::followers::Forgetting;
+use crate::engine::log_entry::LogEntry;
+use crate::engine::recovery::{Offer, RecoverError};
+use crate::engine::write::{Answer, Write};
+use crate::engine::write_memory::Remembered;
+use crate::model::commit_note::CommitNote;
+use crate::model::delta::Refusal;
+use crate::model::head::{Head, SignedHead};
+use crate::model::ids::{NodeId, RuleId, WriteId};
+use crate::model::ledger::Ledger;
+use crate::model::limits;
+use crate::orchestrator::command::{Command, DriverError, Outcome, Reply, Request};
+use crate::orchestrator::expressions::Expressions;
+use crate::orchestrator::shared::Shared;
+use crate::orchestrator::store::Group;
+use crate::orchestrator::store::node_table::NodeChange;
+use crate::orchestrator::store::recent_changes::RecentChange;
+
+/// What decisions depend on.
+#[derive(Clone)]
+pub(crate) struct State {
+    pub(crate) commits: Commits,
+    pub(crate) expressions: Expressions,
+    /// Ledgers that nodes sent, for an operator to recover from; bounded by OFFERED_LEDGERS.
+    offers: Vec<Offer>,
+}
+
+/// What one group has come to so far.
+#[derive(Default)]
+pub(crate) struct Turn {
+    pub(crate) filed: Vec<Filed>,
+    pub(crate) answers: Vec<(WriteId, Remembered)>,
+    /// How many of the oldest answers go for them.
+    pub(crate) forgotten: usize,
+    pub(crate) nodes: Vec<NodeChange>,
+    /// Nodes that an operator removed.
+    pub(crate) dismissed: Vec<NodeId>,
+    /// Archived versions that an operator discarded.
+    pub(crate) discarded: Vec<Filed>,
+    pub(crate) tick: Option<u64>,
+    /// There is something to store.
+    pub(crate) is_dirty: bool,
+    /// Another history was merged: followers have something new to look at, even if the ledger did
+    /// not move.
+    pub(crate) is_merged: bool,
+    /// All histories begin anew.
+    pub(crate) is_base: bool,
+    /// Writes have to wait for the ledger of a node.
+    pub(crate) awaits_merge: bool,
+    /// A head is news here, but perhaps not to other orchestrators.
+    pub(crate) is_in_doubt: bool,
+    pub(crate) commits: u64,
+    pub(crate) adopted: u64,
+    pub(crate) conflicts: u64,
+    pub(crate) refused: u64,
+    pub(crate) changes: Vec<RecentChange>,
+}
+
+/// Whether the state is the newest one of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Newest {
+    Yes,
+    /// Other orchestrators may have gone on.
+    Perhaps,
+    /// The same, and it cannot be found out now.
+    Unknown,
+}
+
+impl State {
+    pub(crate) fn new(commits: Commits) -> State {
+        State { expressions: Expressions::of(commits.ledger()), commits, offers: Vec::new() }
+    }
+
+    /// Goes on as another orchestrator did. Gives how many of the oldest answers were forgotten.
+    pub(crate) fn follow(&mut self, entry: &LogEntry) -> Result<usize, Refusal> {
+        let forgotten = self.commits.take_entry(entry)?;
+        match &entry.delta {
+            Some(delta) if delta.is_replace() => {
+                self.expressions = Expressions::of(self.commits.ledger());
+            }
+            Some(delta) => {
+                delta.records.iter().for_each(|one| self.expressions.set(&one.id, &one.body));
+            }
+            None => {}
+        }
+        Ok(forgotten)
+    }
+
+    pub(crate) fn decide(
+        &mut self,
+        command: &Command,
+        newest: Newest,
+        shared: &Shared,
+        turn: &mut Turn,
+    ) -> Reply {
+        match command {
+            Command::Write(write, _) => Reply::Write(self.write(write, shared, turn)),
+            Command::HandIn(overrides, _) => {
+                let before = self.commits.ledger().clone();
+                let adoption = self.commits.adopt(overrides, shared.clock.wall());
+                self.note_change(&before, adopted_note(&adoption), turn);
+                for Filed { record, kind, .. } in &adoption.filed {
+                    if *kind == FiledKind::Adopted {
+                        self.expressions.set(&record.id, &record.body);
+                    }
+                }
+                turn.take_adoption(&adoption);
+                Reply::HandIn(adoption.settled)
+            }
+            Command::Greeted(node, hello) => {
+                if let Some(hello) = hello {
+                    self.commits.admit(node.clone(), hello.key);
+                    turn.is_dirty = true;
+                    turn.nodes.push(NodeChange::Hello(hello.clone()));
+                }
+                Reply::Done
+            }
+            Command::ShutDown(node) => {
+                turn.is_dirty = true;
+                turn.nodes.push(NodeChange::ShutDown(node.clone()));
+                Reply::Done
+            }
+            Command::Forget(node, _) => {
+                let forgetting = shared.followers().may_forget(node);
+                if forgetting == Forgetting::Done {
+                    self.commits.dismiss(node);
+                    turn.is_dirty = true;
+                    turn.dismissed.push(node.clone());
+                }
+                Reply::Forget(Ok(forgetting))
+            }
+            Command::Discard(rule, number, _) => {
+                Reply::Discard(discard(rule, *number, shared, turn))
+            }
+            Command::Saw(node, signed, _) => {
+                self.saw(node, signed, newest, turn);
+                Reply::Done
+            }
+            Command::CatchUp(_) => {
+                turn.is_in_doubt |= newest == Newest::Perhaps;
+                Reply::Done
+            }
+            Command::Offer(offer, asked) => {
+                self.take_offer(offer, asked, shared, turn);
+                Reply::Done
+            }
+            Command::Recover(offers, request, _) => {
+                Reply::Recover(Ok(self.recover(offers, *request, shared, turn)))
+            }
+            Command::Beat | Command::Log(_) | Command::Stop => Reply::Done,
+        }
+    }
+
+    fn write(
+        &mut self,
+        write: &Write,
+        shared: &Shared,
+        turn: &mut Turn,
+    ) -> Result<Answer, DriverError> {
+        let revision = self.commits.ledger().head().revision.0;
+        let before = self.commits.clone();
+        let decision = self.commits.decide(write, shared.clock.wall()).map_err(|error| {
+            turn.refused += 1;
+            DriverError::Write(error)
+        })?;
+        if self.commits.ledger().head().revision.0 > revision || write.dry_run {
+            match self.expressions.after(&write.intents) {
+                Ok(_) if write.dry_run => {}
+                Ok(expressions) => self.expressions = expressions,
+                Err(too_large) => {
+                    self.commits = before;
+                    turn.refused += 1;
+                    return Err(DriverError::Expressions(too_large));
+                }
+            }
+        }
+        if !decision.repeated {
+            self.note_change(before.ledger(), write.note.clone(), turn);
+            turn.filed.extend(decision.filed);
+            turn.forgotten += decision.forgotten;
+            turn.answers.extend(decision.remembered);
+            turn.is_dirty = true;
+        }
+        Ok(decision.answer)
+    }
+
+    fn saw(&mut self, node: &NodeId, signed: &SignedHead, newest: Newest, turn: &mut Turn) {
+        if newest != Newest::Yes && self.commits.judge(signed).is_news() {
+            turn.is_in_doubt |= newest == Newest::Perhaps;
+            return;
+        }
+        let before = self.commits.fence().cloned();
+        if self.commits.saw(node, signed) && before.is_none() {
+            let position = signed.position();
+            tracing::warn!(%node, ?position, "writes wait for the rules of a node: they are new");
+            turn.awaits_merge = true;
+        }
+        turn.is_dirty |= before.as_ref() != self.commits.fence();
+    }
+
+    /// Merges what a node sent; where an operator has to decide first it is kept for then.
+    fn take_offer(&mut self, offer: &Offer, asked: &Head, shared: &Shared, turn: &mut Turn) {
+        let fence = self.commits.fence();
+        if fence.is_some_and(|fence| !fence.awaits_merge()) {
+            self.offers.push(offer.clone());
+            self.offers.sort_by_key(|offer| Reverse(offer.ledger.position()));
+            self.offers.truncate(limits::OFFERED_LEDGERS);
+            return;
+        }
+        let before = self.commits.ledger().clone();
+        match self.commits.merge(offer, &shared.keys.key, shared.clock.wall()) {
+            Ok(filed) => {
+                let position = self.commits.ledger().position();
+                tracing::info!(from = ?offer.from, ?position, "merged the rules of a node");
+                self.expressions = Expressions::of(self.commits.ledger());
+                turn.file_merge(filed);
+            }
+            // It stays fenced: the same ledger would be refused again.
+            Err(refusal) => {
+                tracing::error!(from = ?offer.from, "the merged ledger {refusal}");
+                return;
+            }
+        }
+        if offer.ledger.head() != asked {
+            self.commits.forget_head(asked);
+        }
+        self.note_change(&before, CommitNote::new("", MERGED), turn);
+        (turn.is_dirty, turn.is_merged) = (true, true);
+    }
+
+    fn recover(
+        &mut self,
+        offers: &[Offer],
+        request: Request,
+        shared: &Shared,
+        turn: &mut Turn,
+    ) -> Result<Outcome, RecoverError> {
+        let offers = offers.iter().chain(&self.offers).cloned().collect();
+        let before = self.commits.clone();
+        let now = shared.clock.wall();
+        let recovered = self.commits.recover(offers, request.consent, &shared.keys.key, now)?;
+        let ledger = self.commits.ledger();
+        let (position, rules) = (ledger.position(), ledger.live_count());
+        if request.dry_run {
+            self.commits = before;
+            return Ok(Outcome { recovered, position, rules });
+        }
+        self.offers.clear();
+        self.expressions = Expressions::of(self.commits.ledger());
+        let note = CommitNote::new("", MERGED);
+        let change = RecentChange::between(before.ledger(), self.commits.ledger(), note);
+        turn.changes.extend(change);
+        turn.file_merge(recovered.filed.clone());
+        (turn.is_dirty, turn.is_merged) = (true, true);
+        tracing::info!(?position, "recovered");
+        Ok(Outcome { recovered, position, rules })
+    }
+
+    /// Counts the commits since `before`, and keeps what they changed for people.
+    fn note_change(&self, before: &Ledger, note: CommitNote, turn: &mut Turn) {
+        let after = self.commits.ledger();
+        turn.commits += after.head().revision.0 - before.head().revision.0;
+        turn.changes.extend(RecentChange::between(before, after, note));
+    }
+}
+
+impl Turn {
+    /// What other orchestrators have to know of it.
+    pub(crate) fn log_entry(&self, before: &Commits, after: &Commits) -> LogEntry {
+        LogEntry {
+            filed: self.filed.clone(),
+            answers: self.answers.clone(),
+            known: self.is_merged.then(|| after.known().clone()),
+            dismissed: self.dismissed.clone(),
+            discarded: self.discarded.clone(),
+            ..LogEntry::between(before, after)
+        }
+    }
+
+    /// What another orchestrator did.
+    pub(crate) fn of_entry(
+        entry: LogEntry,
+        before: &Ledger,
+        after: &Ledger,
+        forgotten: usize,
+    ) -> Turn {
+        Turn {
+            commits: after.head().revision.0 - before.head().revision.0,
+            changes: RecentChange::filed(before, after, &entry.filed),
+            filed: entry.filed,
+            answers: entry.answers,
+            forgotten,
+            is_merged: entry.known.is_some(),
+            dismissed: entry.dismissed,
+            discarded: entry.discarded,
+            is_dirty: true,
+            ..Turn::default()
+        }
+    }
+
+    /// For the store, as the way between these.
+    pub(crate) fn group<'a>(&'a self, before: &'a Ledger, after: &'a Commits) -> Group<'a> {
+        Group {
+            filed: &self.filed,
+            answers: &self.answers,
+            forgotten: self.forgotten,
+            nodes: &self.nodes,
+            dismissed: &self.dismissed,
+            discarded: &self.discarded,
+            tick: self.tick,
+            merged: self.is_merged,
+            is_base: self.is_base,
+            ..Group::between(before, after)
+        }
+    }
+
+    fn file_merge(&mut self, filed: Vec<Filed>) {
+        for lost in filed.iter().filter(|filed| filed.kind == FiledKind::Archived) {
+            let (rule, version) = (&lost.record.id, lost.record.version);
+            tracing::warn!(%rule, %version, "a version lost in a merge and is archived");
+        }
+        self.filed.extend(filed);
+    }
+
+    fn take_adoption(&mut self, adoption: &Adoption) {
+        use crate::model::follow::SettledOutcome::Adopted;
+        let adopted = adoption.settled.iter().filter(|settled| settled.outcome == Adopted);
+        self.adopted += adopted.count() as u64;
+        self.conflicts += adoption.conflicts.len() as u64;
+        for rule in &adoption.conflicts {
+            tracing::warn!(%rule, "a rule was written at a node and here: see its history");
+        }
+        self.is_dirty |= !adoption.filed.is_empty() || adoption.pinned;
+        self.filed.extend(adoption.filed.iter().cloned());
+    }
+}
+
+fn discard(
+    rule: &RuleId,
+    number: Option<u64>,
+    shared: &Shared,
+    turn: &mut Turn,
+) -> Result<u64, DriverError> {
+    let archived = shared.store.archived_of(rule);
+    let archived = archived.map_err(|error| DriverError::Unavailable(error.to_string()))?;
+    let named = archived.into_iter().filter(|one| number.is_none_or(|number| one.number == number));
+    let before = turn.discarded.len();
+    turn.discarded.extend(named.map(|one| one.filed));
+    let discarded = turn.discarded.len() - before;
+    turn.is_dirty |= discarded > 0;
+    Ok(discarded as u64)
+}
+
+/// The note of what was adopted, by all who wrote it.
+fn adopted_note(adoption: &Adoption) -> CommitNote {
+    let adopted = adoption.filed.iter().filter(|filed| filed.kind == FiledKind::Adopted);
+    let authors: BTreeSet<&str> = adopted.clone().map(|filed| filed.note.author()).collect();
+    let authors: Vec<&str> = authors.into_iter().collect();
+    let message = adopted.map(|filed| filed.note.message()).next().unwrap_or_default();
+    CommitNote::new(&authors.join(", "), message)
+}
+
+/// The message of a commit that no user made.
+const MERGED: &str = "rules of nodes, merged after a restore, a recovery or a split";

@@ -1,0 +1,445 @@
+//! The one thread that owns the commits: it has them decided and stored, publishes, and then
+//! answers.
+//!
+//! What waits is taken as a group: decided one after another, stored once, signed once. With several
+//! orchestrators, a group is stored when the shared log has it; if another one was faster, it is
+//! decided again on what that one wrote. Invariants: nobody is answered, and no follower sees
+//! anything, before it is stored; what waits is not decided once its caller has given up.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use super::deciding::{Newest, State, Turn};
+use super::log_writer::{Decided, Sharing};
+use crate::engine::fence::Fence;
+use crate::engine::followers::Gate;
+use crate::engine::times::TIMES;
+use crate::model::head::Beacon;
+use crate::model::moment::Moment;
+use crate::orchestrator::command::{Command, DriverError};
+use crate::orchestrator::etcd::log::Place;
+use crate::orchestrator::shared::Shared;
+use crate::orchestrator::store::error::StoreError;
+use crate::orchestrator::store::{Group, Held, Store};
+
+/// The thread, to be waited for.
+pub(crate) struct Driver {
+    thread: JoinHandle<()>,
+}
+
+/// The state of the thread.
+pub(crate) struct Loop {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) store: Arc<Store>,
+    /// What is stored, and published.
+    pub(crate) state: State,
+    /// With other orchestrators.
+    pub(crate) sharing: Option<Sharing>,
+    /// Commands that are not decided yet; bounded by WAITING.
+    pub(crate) waiting: VecDeque<Command>,
+    gate: Option<Gate>,
+    /// Until when writes wait for nodes to send their ledgers.
+    merge_until: Moment,
+    /// Why the file of the store has to be opened again.
+    pub(crate) broken: Option<String>,
+    /// Groups that were not stored, since one was.
+    failures: u32,
+    /// Until when the file is left alone.
+    mend_at: Moment,
+    tick: u64,
+    reserved: u64,
+}
+
+impl Driver {
+    /// Starts the thread.
+    pub(crate) fn spawn(
+        shared: Arc<Shared>,
+        state: State,
+        sharing: Option<Sharing>,
+        tick: u64,
+        commands: mpsc::Receiver<Command>,
+    ) -> std::io::Result<Driver> {
+        let revision = state.commits.ledger().head().revision.0;
+        let gate = Gate::after_start(revision, &shared.followers(), shared.clock.now());
+        let store = shared.store.clone();
+        let state = Loop {
+            shared,
+            store,
+            state,
+            // The others have not been away.
+            gate: sharing.is_none().then_some(gate),
+            sharing,
+            waiting: VecDeque::new(),
+            merge_until: Moment::START,
+            broken: None,
+            failures: 0,
+            mend_at: Moment::START,
+            tick,
+            reserved: tick,
+        };
+        let builder = std::thread::Builder::new().name("tradewind-commits".to_owned());
+        Ok(Driver { thread: builder.spawn(move || state.run(commands))? })
+    }
+
+    /// Waits for the thread's end.
+    pub(crate) fn join(self) {
+        if self.thread.join().is_err() {
+            tracing::error!("the thread that owns the commits has panicked");
+        }
+    }
+}
+
+impl Loop {
+    fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+        self.show(None);
+        let mut is_ending = false;
+        while let Some(first) = commands.blocking_recv() {
+            let was_ending = is_ending;
+            let more = std::iter::from_fn(|| commands.try_recv().ok());
+            for command in std::iter::once(first).chain(more).take(GROUP) {
+                // At the end, only answers of the shared log count.
+                if !is_ending || matches!(command, Command::Log(_)) {
+                    is_ending |= self.take(command);
+                }
+            }
+            if !was_ending {
+                self.turn();
+            }
+            // Whoever waits for the shared log is told what became of it. Nothing else is begun.
+            if is_ending && !self.sharing.as_ref().is_some_and(Sharing::is_writing) {
+                break;
+            }
+        }
+        self.store.close();
+    }
+
+    /// Takes a command, and does at once what does not wait for others; `true` at the end.
+    fn take(&mut self, command: Command) -> bool {
+        match command {
+            Command::Stop => return true,
+            Command::Beat => self.beat(),
+            Command::Log(news) => self.hear(news),
+            command => {
+                if let (Command::Greeted(node, _), Some(gate)) = (&command, &mut self.gate) {
+                    gate.greeted(node);
+                }
+                match self.waiting.len() >= WAITING && command.writes() {
+                    true => command.fail(&DriverError::Busy),
+                    false => self.waiting.push_back(command),
+                }
+            }
+        }
+        false
+    }
+
+    fn is_busy(&self) -> bool {
+        self.sharing.as_ref().is_some_and(Sharing::is_busy)
+    }
+
+    /// Decides and stores what waits, group by group.
+    fn turn(&mut self) {
+        while !self.is_busy() && self.broken.is_none() {
+            let group = self.next_group();
+            if group.is_empty() {
+                return;
+            }
+            let newest = self.newest();
+            let decided = self.decide(group, newest);
+            let Some(sharing) = &mut self.sharing else {
+                self.finish(decided, None);
+                continue;
+            };
+            if sharing.is_gone {
+                self.finish_alone(decided);
+                continue;
+            }
+            let entry = decided.turn.log_entry(&self.state.commits, &decided.after.commits);
+            // An entry is compared with the end of the log, and shows that all of this was decided on
+            // the newest rules. A refusal alone shows nothing.
+            let is_in_doubt = decided.turn.is_in_doubt
+                || entry.is_empty()
+                    && newest == Newest::Perhaps
+                    && !decided.commands.iter().all(Command::is_local);
+            if is_in_doubt {
+                sharing.read();
+                self.wait_again(decided.commands);
+            } else if entry.is_empty() {
+                self.finish(decided, None);
+            } else {
+                sharing.write(decided, &entry);
+            }
+        }
+        self.refuse_waiting();
+    }
+
+    /// While the disk fails nobody waits for an answer: it could take longer than they wait.
+    fn refuse_waiting(&mut self) {
+        let Some(why) = self.broken.clone().map(DriverError::Unavailable) else { return };
+        for command in std::mem::take(&mut self.waiting) {
+            match command.has_caller() {
+                true => command.fail(&why),
+                false => self.waiting.push_back(command),
+            }
+        }
+    }
+
+    /// Whether the state here is the newest one.
+    fn newest(&mut self) -> Newest {
+        let is_lost = self.state.commits.fence() == Some(&Fence::LostStore);
+        match &mut self.sharing {
+            Some(sharing) if !(sharing.is_gone && is_lost) => sharing.newest(),
+            _ => Newest::Yes,
+        }
+    }
+
+    /// The next commands that need not wait any longer.
+    fn next_group(&mut self) -> Vec<Command> {
+        let writes_wait = self.writes_wait();
+        let trouble = self.sharing.as_ref().and_then(|sharing| sharing.trouble.clone());
+        let is_gone = self.sharing.as_ref().is_some_and(|sharing| sharing.is_gone);
+        // What nodes offer then is kept for a recovery.
+        let is_fenced = self.state.commits.fence().is_some_and(|fence| !fence.awaits_merge());
+        let (mut group, mut rest) = (Vec::new(), VecDeque::new());
+        while let Some(command) = self.waiting.pop_front() {
+            match &trouble {
+                _ if command.is_abandoned() => {}
+                _ if group.len() >= GROUP => rest.push_back(command),
+                Some(_) if is_gone && matches!(command, Command::Recover(..)) => {
+                    group.push(command)
+                }
+                Some(why) if command.has_caller() => {
+                    command.fail(&DriverError::Unavailable(why.clone()));
+                }
+                _ if writes_wait && command.writes() => rest.push_back(command),
+                Some(_) if is_fenced && matches!(command, Command::Offer(..)) => {
+                    group.push(command)
+                }
+                Some(_) if matches!(command, Command::HandIn(..) | Command::Offer(..)) => {
+                    rest.push_back(command);
+                }
+                _ => group.push(command),
+            }
+        }
+        self.waiting = rest;
+        group
+    }
+
+    /// Whether writes wait: after a start for known nodes, and for ledgers that are on their way.
+    fn writes_wait(&mut self) -> bool {
+        let now = self.shared.clock.now();
+        if self.gate.as_ref().is_some_and(|gate| gate.is_open(now)) {
+            self.gate = None;
+        }
+        match self.state.commits.fence() {
+            None => self.gate.is_some(),
+            Some(fence) => fence.awaits_merge() && now < self.merge_until,
+        }
+    }
+
+    fn decide(&self, commands: Vec<Command>, newest: Newest) -> Decided {
+        let (mut after, mut turn) = (self.state.clone(), Turn::default());
+        turn.is_dirty = after.commits.begin_epoch_of_key(&self.shared.keys.key);
+        let mut decide = |command| after.decide(command, newest, &self.shared, &mut turn);
+        let replies = commands.iter().map(&mut decide).collect();
+        after.commits.seal(&self.shared.keys.key);
+        Decided { commands, replies, after, turn }
+    }
+
+    /// Stores what was decided, publishes it, and answers. `place` is where the shared log has it.
+    pub(crate) fn finish(&mut self, decided: Decided, place: Option<Place>) {
+        let Decided { commands, replies, after, turn } = decided;
+        self.shared.metrics.refused_writes.add(turn.refused);
+        if turn.awaits_merge {
+            self.merge_until = self.shared.clock.now() + TIMES.merge;
+        }
+        let is_dirty = turn.is_dirty || place.is_some();
+        let stored = if is_dirty { self.store(&after, &turn, place) } else { Ok(()) };
+        if let Err(error) = stored {
+            let why = self.break_off(&error);
+            // What the shared log has is stored, whatever became of the copy here.
+            if place.is_none() {
+                for (command, reply) in commands.into_iter().zip(replies) {
+                    match reply.is_refusal() {
+                        true => command.answer(reply),
+                        false => command.fail(&DriverError::Unknown(why.clone())),
+                    }
+                }
+                return;
+            }
+        }
+        self.state = after;
+        let is_news = self.adopt(turn, place);
+        // Writers do not wait until all followers are woken.
+        commands.into_iter().zip(replies).for_each(|(command, reply)| command.answer(reply));
+        if is_news {
+            self.shared.published.announce();
+        }
+    }
+
+    /// Goes on from what was stored. Returns whether there is a new view.
+    pub(crate) fn adopt(&mut self, mut turn: Turn, place: Option<Place>) -> bool {
+        if let (Some(sharing), Some(place)) = (&mut self.sharing, place) {
+            sharing.place = place;
+        }
+        for node in &turn.dismissed {
+            let _ = self.shared.followers().forget(node);
+        }
+        self.shared.changes.add(std::mem::take(&mut turn.changes));
+        self.publish(&turn, None)
+    }
+
+    /// Stores a group; after a failure, the disk works again with the first one that is stored.
+    pub(crate) fn store(
+        &mut self,
+        after: &State,
+        turn: &Turn,
+        place: Option<Place>,
+    ) -> Result<(), StoreError> {
+        self.write(after, turn, place)?;
+        if std::mem::take(&mut self.failures) > 0 {
+            tracing::info!("the store works again");
+        }
+        Ok(())
+    }
+
+    pub(crate) fn write(
+        &self,
+        after: &State,
+        turn: &Turn,
+        place: Option<Place>,
+    ) -> Result<(), StoreError> {
+        let before = self.state.commits.ledger();
+        let group = Group { place, ..turn.group(before, &after.commits) };
+        self.store.check_place(&self.shared.keys)?;
+        self.store.write(&group)
+    }
+
+    /// The file of the store failed. What it holds of the last group is not known until it was
+    /// opened again.
+    pub(crate) fn break_off(&mut self, error: &StoreError) -> String {
+        let why = error.to_string();
+        if self.failures == 0 {
+            tracing::error!(error = %why, "the store failed; writes are refused until it works again");
+        }
+        self.mend_at = self.shared.clock.now() + MEND * self.failures.min(MOST_MEND);
+        self.failures += 1;
+        if matches!(error, StoreError::Deleted(..)) {
+            self.state.commits.raise_fence(Fence::StoreFailed(why.clone()));
+            self.show(None);
+        } else {
+            self.broken = Some(why.clone());
+            self.refuse_waiting();
+            self.tell_trouble();
+        }
+        why
+    }
+
+    /// Opens the file of the store again, and goes on from what it holds.
+    fn mend(&mut self) {
+        let Some(broken) = &self.broken else { return };
+        if self.shared.clock.now() < self.mend_at {
+            return;
+        }
+        match self.store.reopen(&self.shared.keys) {
+            Ok(Held { mut commits, place, .. }) => {
+                self.broken = None;
+                if self.state.commits.fence() == Some(&Fence::Unread) {
+                    commits.raise_fence(Fence::Unread);
+                }
+                self.state = State::new(commits);
+                if let (Some(sharing), Some(place)) = (&mut self.sharing, place) {
+                    sharing.place = place;
+                }
+                self.show(None);
+            }
+            Err(error) => {
+                let why = error.to_string();
+                if *broken != why {
+                    tracing::error!(error = %why, "the store cannot be opened again");
+                }
+                for command in self.waiting.drain(..) {
+                    command.fail(&DriverError::Unavailable(why.clone()));
+                }
+                self.broken = Some(why);
+            }
+        }
+        self.tell_trouble();
+    }
+
+    /// Tells everybody who asks why writes are refused.
+    pub(crate) fn tell_trouble(&self) {
+        // A fence says the same.
+        let is_lost = self.state.commits.fence() == Some(&Fence::LostStore);
+        let sharing = self.sharing.as_ref().filter(|sharing| !(sharing.is_gone && is_lost));
+        let shared = sharing.and_then(|sharing| sharing.trouble.clone());
+        self.shared.set_trouble(self.broken.clone().or(shared));
+    }
+
+    /// The next tick; a rise above what is reserved goes to disk first.
+    fn beat(&mut self) {
+        self.mend();
+        if self.state.commits.fence().is_some() {
+            return;
+        }
+        self.tick = self.shared.others.next_tick(self.tick, self.shared.clock.wall());
+        if self.tick > self.reserved && self.broken.is_none() {
+            self.reserved = self.tick + RESERVED;
+            let turn = Turn { tick: Some(self.reserved), ..Turn::default() };
+            if let Err(error) = self.write(&self.state, &turn, None) {
+                self.break_off(&error);
+            }
+        }
+        let head = self.state.commits.ledger().signed().head;
+        let beacon = Beacon::sign(head, self.tick, &self.shared.keys.key);
+        self.show(Some(beacon));
+    }
+
+    /// Publishes the state as it is, where there is anything new.
+    pub(crate) fn show(&self, beacon: Option<Beacon>) {
+        if self.publish(&Turn::default(), beacon) {
+            self.shared.published.announce();
+        }
+    }
+
+    /// Returns whether there is a new view, which is to be announced.
+    fn publish(&self, turn: &Turn, beacon: Option<Beacon>) -> bool {
+        let commits = &self.state.commits;
+        let (ledger, fence) = (commits.ledger(), commits.fence());
+        let metrics = &self.shared.metrics;
+        metrics.commits.add(turn.commits);
+        metrics.adopted.add(turn.adopted);
+        metrics.conflicts.add(turn.conflicts);
+        let last = self.shared.published.load();
+        let moved = *last.ledger.signed() != *ledger.signed() || last.fence.as_ref() != fence;
+        let is_news = moved || beacon.is_some() || turn.is_merged;
+        // Every follower wakes for a view: there must be something in it. A copy that was opened
+        // again may be behind what was published.
+        if !is_news || ledger.position() < last.ledger.position() {
+            return false;
+        }
+        let (now, signed) = (self.shared.clock.now(), *ledger.signed());
+        let (view, bytes) = last.advance(commits, beacon);
+        metrics.frame_bytes.add(bytes as u64);
+        let at = (turn.commits > 0).then_some(now);
+        self.shared.followers().propagation.committed(signed, at);
+        self.shared.published.store(view);
+        if turn.is_merged {
+            self.shared.fetches.clear();
+        }
+        true
+    }
+}
+
+/// Commands in one group: bounds how long the first of them waits.
+const GROUP: usize = 256;
+/// Writes that wait.
+const WAITING: usize = 1_024;
+/// How much longer the file is left alone after each further failure, and how often that grows.
+const MEND: Duration = Duration::from_secs(1);
+const MOST_MEND: u32 = 10;
+/// Ticks reserved at once; ticks are milliseconds, so that the disk is written once a minute.
+const RESERVED: u64 = 60_000;

@@ -1,0 +1,334 @@
+//! What the driver does with the log that it shares with other orchestrators: follows their entries,
+//! finishes or repeats its own groups, and joins its copy with a log that has another history.
+
+use std::fmt::Display;
+
+use super::deciding::Turn;
+use super::driver::Loop;
+use super::log_reading::LogReading;
+use super::log_writer::Decided;
+use crate::engine::log_entry::LogEntry;
+use crate::orchestrator::command::{Command, DriverError, Reply};
+use crate::orchestrator::etcd::base::Whole;
+use crate::orchestrator::etcd::log::{LogError, Logged, Newer, News, Place, Proposed};
+use crate::orchestrator::store::Group;
+use crate::orchestrator::store::recent_changes::RecentChanges;
+use crate::wire::log_proto::decode_entry;
+
+impl Loop {
+    /// Something was read from the log, or became of an own entry.
+    pub(crate) fn hear(&mut self, news: News) {
+        self.take_news(news);
+        if self.sharing.as_ref().is_some_and(|sharing| sharing.is_complete)
+            && self.state.commits.has_read()
+        {
+            self.show(None);
+        }
+    }
+
+    fn take_news(&mut self, news: News) {
+        let Some(sharing) = &mut self.sharing else { return };
+        match news {
+            News::Entries(entries) => self.follow(entries, false),
+            News::Proposed(id, outcome) => {
+                // Unless the watch was faster.
+                if let Some(decided) = sharing.written(id) {
+                    self.proposed(decided, outcome);
+                } else if let Some((reading, entry)) = sharing.joined(id) {
+                    self.joined(reading, entry, outcome);
+                }
+            }
+            News::Newer(outcome) => {
+                sharing.was_read();
+                match outcome {
+                    Ok(newer) => self.catch_up(newer),
+                    Err(error) => self.fail(Vec::new(), &error),
+                }
+            }
+            News::Whole(outcome) => {
+                sharing.was_read();
+                match outcome {
+                    Ok(whole) => self.join(whole),
+                    Err(error) => self.fail(Vec::new(), &error),
+                }
+            }
+            News::Begun(outcome) => self.begun(outcome),
+            News::State(state) => {
+                sharing.heard(&state);
+                if sharing.is_gone {
+                    self.state.commits.lose_unread();
+                    self.show(None);
+                }
+                // Whoever empties the prefix removes the names of the orchestrators, too.
+                if let Ok(state) = state
+                    && state.end.is_some()
+                {
+                    let named = state.members.into_iter().map(|member| member.url).collect();
+                    self.shared.others.members.send_if_modified(|members| {
+                        let is_new = *members != named;
+                        *members = named;
+                        is_new
+                    });
+                }
+                self.tell_trouble();
+            }
+        }
+    }
+
+    fn proposed(&mut self, decided: Decided, outcome: Result<Proposed, LogError>) {
+        match outcome {
+            Ok(Proposed::Added(place)) => self.finish(decided, Some(place)),
+            Ok(Proposed::Overtaken(newer)) => {
+                self.wait_again(decided.commands);
+                self.catch_up(newer);
+            }
+            Err(error) => self.fail(decided.commands, &error),
+        }
+    }
+
+    /// These are decided before all others.
+    pub(crate) fn wait_again(&mut self, commands: Vec<Command>) {
+        commands.into_iter().rev().for_each(|command| self.waiting.push_front(command));
+    }
+
+    fn catch_up(&mut self, newer: Newer) {
+        let Some(sharing) = &mut self.sharing else { return };
+        match newer {
+            Newer::Entries(entries, end) if entries.is_empty() => {
+                // Unless a watch has brought later ones since: they would be followed again.
+                if end.number == sharing.place.number {
+                    sharing.reached(end);
+                }
+            }
+            Newer::Entries(entries, _) => self.follow(entries, true),
+            Newer::Elsewhere => sharing.read_whole(),
+        }
+    }
+
+    /// The shared log did not answer, or refused, or cannot be used: whoever writes is told.
+    fn fail(&mut self, commands: Vec<Command>, error: &LogError) {
+        let why = error.to_string();
+        if !commands.is_empty() {
+            tracing::warn!(error = %why, "a write did not reach the shared store");
+        }
+        let failure = match error.may_be_done() {
+            true => DriverError::Unknown(why.clone()),
+            false => DriverError::Unavailable(why.clone()),
+        };
+        let (told, silent) = commands.into_iter().partition(|command| {
+            !matches!(command, Command::HandIn(..) | Command::Offer(..) | Command::Greeted(..))
+        });
+        let told: Vec<Command> = told;
+        told.into_iter().for_each(|command| command.fail(&failure));
+        self.wait_again(silent);
+        match (error, &mut self.sharing) {
+            (LogError::Gone, Some(sharing)) => sharing.lose_log(),
+            (LogError::Newer | LogError::Damaged(_), _) => self.lose_track(why),
+            (_, Some(sharing)) => sharing.trouble = Some(why),
+            (_, None) => {}
+        }
+        self.tell_trouble();
+    }
+
+    /// Goes on as other orchestrators did. Entries that a watch has brought are `checked` here only.
+    fn follow(&mut self, entries: Vec<Logged>, checked: bool) {
+        for logged in entries {
+            let Some(sharing) = &mut self.sharing else { return };
+            sharing.count(&logged, &self.store);
+            if logged.number <= sharing.place.number || self.broken.is_some() {
+                continue;
+            }
+            let place = match checked {
+                true => sharing.place.after(&logged, true),
+                false => sharing.after(&logged),
+            };
+            let Some(place) = place else {
+                // What is under way brings what lies between, or says that the log is another one.
+                if !sharing.is_busy() {
+                    sharing.read();
+                }
+                return;
+            };
+            if let Some(decided) = sharing.written(logged.id) {
+                self.finish(decided, Some(place));
+                continue;
+            }
+            let followed = match decode_entry(logged.entry) {
+                Ok(entry) => self.follow_entry(entry, place),
+                Err(_) => false,
+            };
+            if !followed {
+                // Perhaps it follows from what the log says, and not from what is here.
+                if let Some(sharing) = self.sharing.as_mut().filter(|sharing| !sharing.is_busy()) {
+                    sharing.read_whole();
+                }
+                return;
+            }
+        }
+    }
+
+    fn follow_entry(&mut self, entry: LogEntry, place: Place) -> bool {
+        let mut after = self.state.clone();
+        let Ok(forgotten) = after.follow(&entry) else { return false };
+        let (before, ledger) = (self.state.commits.ledger(), after.commits.ledger());
+        let turn = Turn::of_entry(entry, before, ledger, forgotten);
+        if let Err(error) = self.store(&after, &turn, Some(place)) {
+            self.break_off(&error);
+        }
+        self.state = after;
+        if self.adopt(turn, Some(place)) {
+            self.shared.published.announce();
+        }
+        true
+    }
+
+    /// No entry of the log leads on from the copy here: goes on from all that the log has, and adds to
+    /// it what only the copy has.
+    fn join(&mut self, whole: Whole) {
+        match LogReading::of(whole, &self.shared) {
+            Ok(reading) => self.join_reading(reading),
+            Err(why) => self.lose_track(unfollowable(&why)),
+        }
+    }
+
+    fn join_reading(&mut self, reading: LogReading) {
+        if self.broken.is_some() {
+            return;
+        }
+        let copy = &self.state.commits;
+        if copy.is_contained_in(&reading.state.commits) {
+            return self.go_on_from(reading);
+        }
+        let held = match self.store.filed() {
+            Ok(held) => held,
+            Err(error) => return drop(self.break_off(&error)),
+        };
+        match (reading.entry_of(copy, &held, &self.shared), &mut self.sharing) {
+            (Ok(entry), Some(sharing)) => sharing.join(reading, entry),
+            (Err(why), _) => self.lose_track(unfollowable(&why)),
+            (_, None) => {}
+        }
+    }
+
+    fn joined(
+        &mut self,
+        mut reading: LogReading,
+        entry: LogEntry,
+        outcome: Result<Proposed, LogError>,
+    ) {
+        let went_on = match outcome {
+            Ok(Proposed::Added(place)) => {
+                reading.place = place;
+                reading.follow(entry).map(|()| {
+                    let position = reading.state.commits.ledger().position();
+                    tracing::warn!(
+                        ?position,
+                        "etcd had another history: merged it with the copy here"
+                    );
+                    self.go_on_from(reading);
+                })
+            }
+            Ok(Proposed::Overtaken(Newer::Entries(entries, end))) => {
+                return match reading.go_on(entries, end) {
+                    Ok(()) => self.join_reading(reading),
+                    Err(why) => self.lose_track(unfollowable(&why)),
+                };
+            }
+            Ok(Proposed::Overtaken(Newer::Elsewhere)) => return self.catch_up(Newer::Elsewhere),
+            Err(error) => return self.fail(Vec::new(), &error),
+        };
+        if let Err(why) = went_on {
+            self.lose_track(unfollowable(&why));
+        }
+    }
+
+    /// The log has everything that is here.
+    fn go_on_from(&mut self, reading: LogReading) {
+        let (place, mut state) = (reading.place, reading.state);
+        state.commits = self.state.commits.go_on_from(state.commits);
+        let groups = reading.groups.iter();
+        let groups = groups.map(|group| group.turn.group(&group.before, &group.after));
+        let (place, merged) = (Some(place), true);
+        let last =
+            Group { place, merged, ..Group::between(state.commits.ledger(), &state.commits) };
+        let groups: Vec<Group<'_>> = groups.chain([last]).collect();
+        let stored = self.store.check_place(&self.shared.keys);
+        if let Err(error) = stored.and_then(|()| self.store.write_all(&groups)) {
+            self.break_off(&error);
+        }
+        self.state = state;
+        let (ledger, now) = (self.state.commits.ledger(), self.shared.clock.wall());
+        if let Ok(changes) = RecentChanges::read(&self.store, ledger, now) {
+            self.shared.changes.replace(changes);
+        }
+        let dismissed = reading.groups.into_iter().flat_map(|group| group.turn.dismissed).collect();
+        let turn = Turn { is_merged: true, dismissed, ..Turn::default() };
+        if self.adopt(turn, place) {
+            self.shared.published.announce();
+        }
+        if let (Some(sharing), Some(place)) = (&mut self.sharing, place) {
+            sharing.reached(place);
+        }
+        self.tell_trouble();
+    }
+
+    /// Without a log, only a recovery begins a new one; everything else is decided here alone.
+    pub(crate) fn finish_alone(&mut self, decided: Decided) {
+        if !decided.turn.is_merged {
+            return self.finish(decided, None);
+        }
+        let Decided { commands, replies, after, turn } = decided;
+        if let Err(error) = self.write(&after, &turn, None) {
+            let why = DriverError::Unknown(self.break_off(&error));
+            return commands.into_iter().for_each(|command| command.fail(&why));
+        }
+        self.state = after;
+        if self.adopt(turn, None) {
+            self.shared.published.announce();
+        }
+        if let Some(sharing) = &mut self.sharing {
+            sharing.begin(commands.into_iter().zip(replies).collect(), self.store.clone());
+        }
+    }
+
+    /// A recovery is complete once the log has what was recovered.
+    fn begun(&mut self, outcome: Result<Option<Place>, LogError>) {
+        let Some(sharing) = &mut self.sharing else { return };
+        let waiting: Vec<(Command, Reply)> = sharing.begun();
+        match outcome {
+            Ok(place) => {
+                if let Some(place) = place {
+                    sharing.reached(place);
+                    (sharing.is_gone, sharing.trouble) = (false, None);
+                    if let Err(error) = self.write(&self.state, &Turn::default(), Some(place)) {
+                        self.break_off(&error);
+                    }
+                }
+                // Where another orchestrator was faster, its log and the copy here are joined next.
+                waiting.into_iter().for_each(|(command, reply)| command.answer(reply));
+                self.tell_trouble();
+            }
+            Err(error) => {
+                self.fail(waiting.into_iter().map(|(command, _)| command).collect(), &error);
+            }
+        }
+    }
+
+    /// The log cannot be followed, not even from its beginning. Nodes keep what they have.
+    fn lose_track(&mut self, why: String) {
+        let Some(sharing) = &mut self.sharing else { return };
+        if sharing.lose_track(&why) {
+            tracing::error!(error = %why, "writes are refused");
+        }
+        self.tell_trouble();
+    }
+}
+
+fn unfollowable(why: &dyn Display) -> String {
+    format!(
+        "an entry of the log in etcd cannot be followed ({why}): where a newer release takes part, start \
+         that release here, too. Else put a backup of etcd back, or delete all keys under the prefix of \
+         --store and run `tradewind orchestrator recover`, which begins a new log with the rules that \
+         are here"
+    )
+}

@@ -1,0 +1,128 @@
+//! The whole shared log, read beside the copy of this orchestrator: where no entry leads on from that.
+//!
+//! So an orchestrator begins with an empty directory, and so it goes on after etcd was restored,
+//! emptied or moved. Invariant: the copy stays as it is until the log has everything that is in it.
+
+use std::collections::BTreeMap;
+
+use super::deciding::{State, Turn};
+use crate::engine::commits::Commits;
+use crate::engine::filed::{Filed, FiledKind};
+use crate::engine::log_entry::LogEntry;
+use crate::model::delta::Refusal;
+use crate::model::ids::RuleId;
+use crate::model::ledger::Ledger;
+use crate::model::record::Record;
+use crate::orchestrator::etcd::base::Whole;
+use crate::orchestrator::etcd::log::{Logged, Place};
+use crate::orchestrator::shared::Shared;
+use crate::orchestrator::store::history::is_same;
+use crate::wire::error::WireError;
+use crate::wire::log_proto::{decode_entries, decode_entry};
+
+/// What the log comes to.
+pub(crate) struct LogReading {
+    pub(crate) place: Place,
+    pub(crate) state: State,
+    /// How it came there: the first one replaces everything in the copy on disk.
+    pub(crate) groups: Vec<Followed>,
+}
+
+/// One entry, and where it led.
+pub(crate) struct Followed {
+    pub(crate) before: Ledger,
+    pub(crate) after: Commits,
+    pub(crate) turn: Turn,
+}
+
+/// Why a log cannot be followed from its beginning.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unfollowable {
+    #[error("{0}")]
+    Wire(#[from] WireError),
+    #[error("it {0}")]
+    Refused(#[from] Refusal),
+}
+
+impl LogReading {
+    pub(crate) fn of(whole: Whole, shared: &Shared) -> Result<LogReading, Unfollowable> {
+        let ledger = Ledger::genesis(shared.cluster, |head| head.sign(&shared.keys.key));
+        let state = State::new(
+            Commits::new(ledger, shared.keys.key.public(), None).trusting(shared.trust.clone()),
+        );
+        let mut reading = LogReading { place: whole.end, state, groups: Vec::new() };
+        reading.follow(LogEntry::default())?;
+        for group in &mut reading.groups {
+            group.turn.is_base = true;
+        }
+        for entry in decode_entries(whole.base)? {
+            reading.follow(entry)?;
+        }
+        for entry in whole.entries {
+            reading.follow(decode_entry(entry)?)?;
+        }
+        Ok(reading)
+    }
+
+    /// Goes on with entries that were added meanwhile, up to this place.
+    pub(crate) fn go_on(&mut self, entries: Vec<Logged>, end: Place) -> Result<(), Unfollowable> {
+        for logged in entries {
+            self.follow(decode_entry(logged.entry)?)?;
+        }
+        self.place = end;
+        Ok(())
+    }
+
+    pub(crate) fn follow(&mut self, entry: LogEntry) -> Result<(), Refusal> {
+        let before = self.state.commits.ledger().clone();
+        let forgotten = self.state.follow(&entry)?;
+        let after = self.state.commits.clone();
+        let turn = Turn::of_entry(entry, &before, after.ledger(), forgotten);
+        self.groups.push(Followed { before, after, turn });
+        Ok(())
+    }
+
+    /// The entry that adds what only the copy has. `held` are the histories in it, by rule.
+    pub(crate) fn entry_of(
+        &self,
+        copy: &Commits,
+        held: &[Filed],
+        shared: &Shared,
+    ) -> Result<LogEntry, Refusal> {
+        let before = &self.state.commits;
+        let mut after = before.clone();
+        let taken = after.merge_copy(copy, &shared.keys.key, shared.clock.wall())?;
+        after.seal(&shared.keys.key);
+        let mut filed = self.lacking(copy.ledger(), held, after.ledger());
+        filed.extend(taken.filed);
+        let (answers, known) = (taken.answers, Some(after.known().clone()));
+        Ok(LogEntry { filed, answers, known, ..LogEntry::between(before, &after) })
+    }
+
+    /// Versions of the copy that the histories of the log lack: those after the last one that both have.
+    fn lacking(&self, copy: &Ledger, held: &[Filed], after: &Ledger) -> Vec<Filed> {
+        let mut logged: BTreeMap<&RuleId, Vec<&Record>> = BTreeMap::new();
+        for filed in self.groups.iter().flat_map(|group| &group.turn.filed) {
+            logged.entry(&filed.record.id).or_default().push(&filed.record);
+        }
+        let mut lacking = Vec::new();
+        for versions in held.chunk_by(|one, next| one.record.id == next.record.id) {
+            let id = &versions[0].record.id;
+            let known = logged.get(id).map_or(&[][..], Vec::as_slice);
+            let is_known = |one: &Filed| known.iter().any(|known| is_same(known, &one.record));
+            let common = versions.iter().rposition(is_known).map_or(0, |at| at + 1);
+            let (own, next) = (copy.record(id), after.record(id));
+            let stays = own.map(|record| &record.body) == next.map(|record| &record.body);
+            for filed in &versions[common..] {
+                let lost = !stays && filed.was_in_force();
+                if !lost {
+                    lacking.push(filed.clone());
+                } else if !own.is_some_and(|own| is_same(own, &filed.record)) {
+                    // Its last one is archived by the merge.
+                    lacking.push(Filed { kind: FiledKind::Orphaned, ..filed.clone() });
+                }
+            }
+        }
+        lacking
+    }
+}

@@ -1,0 +1,145 @@
+//! Follows the shared log for the driver: new entries as they are added, and its state each second.
+//! Names this orchestrator in it, so that nodes and other orchestrators find it.
+//!
+//! Tells the driver what it reads. The driver decides what is news, so that nothing is lost where a
+//! watch lags or breaks off.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use super::log_writer::POLL;
+use crate::control_port::background;
+use crate::control_port::own_address::OwnAddress;
+use crate::orchestrator::command::Command;
+use crate::orchestrator::etcd::log::{LogError, News, SharedLog};
+use crate::orchestrator::shared::Shared;
+
+/// Runs until the orchestrator ends.
+pub(crate) async fn follow(shared: Arc<Shared>, log: Arc<SharedLog>) {
+    tokio::select! {
+        () = watch(&shared, &log) => {}
+        () = warn_of_old_revisions(&log) => {}
+        () = poll(&shared, &log) => {}
+        () = attend(&shared, &log) => {}
+        () = shared.stopping.cancelled() => {}
+    }
+}
+
+/// Reads how far the log goes, and whether it answers.
+async fn poll(shared: &Shared, log: &SharedLog) {
+    let mut ticks = interval(POLL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let state = log.state().await;
+        if shared.commands.send(Command::Log(News::State(state))).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Keeps this orchestrator among the members.
+async fn attend(shared: &Shared, log: &Arc<SharedLog>) {
+    let url = loop {
+        match own_url(shared, log).await {
+            Ok(url) => break url,
+            Err(error) => tracing::debug!(%error, "the own address is not known yet"),
+        }
+        sleep(POLL).await;
+    };
+    let url = shared.others.own_url.get_or_init(|| url);
+    loop {
+        match log.join(url).await {
+            Ok(lease) => {
+                let _leaving = Leaving { log: log.clone(), lease };
+                while !matches!(log.stay(lease).await, Ok(false)) {
+                    sleep(POLL).await;
+                }
+            }
+            Err(error) => tracing::debug!(%error, "this orchestrator is not named in etcd"),
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Ends the lease, so that nodes are not sent to an orchestrator that is gone.
+struct Leaving {
+    log: Arc<SharedLog>,
+    lease: i64,
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        let (log, lease) = (self.log.clone(), self.lease);
+        background::spawn(async move { log.leave(lease).await });
+    }
+}
+
+/// Where other machines reach the gRPC port.
+async fn own_url(shared: &Shared, log: &SharedLog) -> std::io::Result<String> {
+    let listen = shared.grpc_addr;
+    Ok(match &shared.advertised {
+        Some(advertised) => format!("http://{advertised}"),
+        None if !listen.ip().is_unspecified() => format!("http://{listen}"),
+        None => {
+            let own = OwnAddress::new(None, listen, false);
+            let towards_etcd = Some(log.own_address().await?).filter(|ip| !ip.is_loopback());
+            let own = towards_etcd.and_then(|ip| own.at(ip)).unwrap_or_else(|| own.somewhere());
+            format!("http://{own}")
+        }
+    })
+}
+
+async fn watch(shared: &Shared, log: &SharedLog) {
+    while let Err(error) = watch_anew(shared, log).await {
+        tracing::debug!(%error, "a watch of the shared log ended");
+        sleep(AGAIN).await;
+    }
+}
+
+/// Watches from now on: older revisions may be compacted, and the driver reads what came before. `Ok`
+/// once there is no driver any more.
+async fn watch_anew(shared: &Shared, log: &SharedLog) -> Result<(), LogError> {
+    let state = log.state().await?;
+    let mut watch = log.watch(state.revision).await?;
+    let mut news = News::State(Ok(state));
+    while shared.commands.send(Command::Log(news)).await.is_ok() {
+        news = News::Entries(watch.next().await?);
+    }
+    Ok(())
+}
+
+/// Without compaction, etcd refuses all writes once its quota is used up.
+async fn warn_of_old_revisions(log: &SharedLog) {
+    // The newest revision that was not compacted when it was looked for.
+    let (mut ticks, mut old) = (interval(COMPACTED), 1);
+    loop {
+        ticks.tick().await;
+        let Ok(state) = log.state().await else { continue };
+        let revisions = state.revision - old;
+        if revisions < REVISIONS {
+            continue;
+        }
+        match log.has_revision(old).await {
+            Ok(true) => {
+                tracing::warn!(
+                    revisions,
+                    "etcd keeps old revisions, and refuses all writes once its quota is used up: start \
+                     its members with --auto-compaction-mode periodic --auto-compaction-retention 5m"
+                );
+                return std::future::pending().await;
+            }
+            Ok(false) => old = state.revision,
+            Err(_) => {}
+        }
+    }
+}
+
+/// Between two watches.
+const AGAIN: Duration = Duration::from_millis(200);
+/// Fewer old revisions are no reason to warn.
+const REVISIONS: i64 = 10_000;
+/// By then etcd has compacted if it is set up as docs/OPERATIONS.md says.
+const COMPACTED: Duration = Duration::from_secs(900);

@@ -1,0 +1,9 @@
+//! What an orchestrator keeps in memory about its nodes and about the other orchestrators.
+
+pub(super) mod fetches;
+pub(super) mod node_reports;
+pub(super) mod orders;
+pub(super) mod others;
+pub(super) mod refusals;
+pub(super) mod relays;
+pub(super) mod shared_limits;

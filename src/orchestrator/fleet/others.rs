@@ -1,0 +1,77 @@
+//! What an orchestrator shares with the others of its cluster, apart from the rules.
+//!
+//! Empty and without effect where there is no shared log.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use tokio::sync::watch;
+
+use super::node_reports::Relay;
+use crate::model::moment::WallTime;
+
+/// What is known about the other orchestrators, and what they are told.
+pub(crate) struct Others {
+    /// What nodes say here.
+    pub(crate) relay: Relay,
+    /// gRPC URLs of all orchestrators, this one included.
+    pub(crate) members: watch::Sender<Vec<String>>,
+    /// That of this one, once it is known.
+    pub(crate) own_url: OnceLock<String>,
+    /// Drawn at the start: an orchestrator recognises itself.
+    pub(crate) process: u64,
+    /// The token of the cluster.
+    pub(crate) token: Option<String>,
+    /// The tick of the last beacon.
+    pub(crate) tick: AtomicU64,
+    /// The highest tick that was heard of: beacons of another orchestrator may have been ahead.
+    seen: AtomicU64,
+}
+
+impl Others {
+    pub(crate) fn new(token: Option<String>) -> Others {
+        Others {
+            relay: Relay::default(),
+            members: watch::Sender::default(),
+            own_url: OnceLock::new(),
+            process: rand::random(),
+            token,
+            tick: AtomicU64::new(0),
+            seen: AtomicU64::new(0),
+        }
+    }
+
+    /// Another orchestrator has sent a beacon with this tick: the next ones here are above it. Counts
+    /// only so far ahead as clocks may differ.
+    pub(crate) fn heard_tick(&self, tick: u64, now: WallTime) {
+        if tick <= now.0 + SKEW {
+            self.seen.fetch_max(tick, Relaxed);
+        }
+    }
+
+    /// The tick of the next beacon, after `last`.
+    pub(crate) fn next_tick(&self, last: u64, now: WallTime) -> u64 {
+        let tick = (last.max(self.seen.load(Relaxed)) + 1).max(now.0);
+        self.tick.store(tick, Relaxed);
+        tick
+    }
+}
+
+/// Milliseconds by which the clocks of orchestrators may differ, with the ticks that one reserves.
+const SKEW: u64 = 600_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticks_go_on_above_those_of_a_clock_that_is_ahead() {
+        let others = Others::new(None);
+        let now = WallTime(1_000_000);
+        assert_eq!(others.next_tick(0, now), 1_000_000);
+        others.heard_tick(1_005_000, now);
+        assert_eq!(others.next_tick(1_000_000, now), 1_005_001);
+        others.heard_tick(u64::MAX, now);
+        assert_eq!(others.next_tick(1_005_001, now), 1_005_002, "nobody exhausts the ticks");
+    }
+}

@@ -1,0 +1,65 @@
+//! Nodes that were refused lately, for the log and for `tradewind check`.
+//!
+//! A refused node tries again every few seconds: it is logged at most once a minute.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::engine::node_state::Severity;
+use crate::engine::problems::Problem;
+use crate::model::ids::NodeId;
+use crate::model::moment::Moment;
+
+/// Nodes that were refused lately.
+#[derive(Default)]
+pub(crate) struct Refusals {
+    nodes: Mutex<BTreeMap<NodeId, Refusal>>,
+}
+
+struct Refusal {
+    why: Cow<'static, str>,
+    at: Moment,
+    logged: Moment,
+}
+
+impl Refusals {
+    /// Remembers a refusal, and logs it if it is news.
+    pub(crate) fn note(&self, node: &NodeId, why: impl Into<Cow<'static, str>>, now: Moment) {
+        let why = why.into();
+        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        nodes.retain(|_, refusal| now.since(refusal.at) < RECENT);
+        let held = nodes.get(node).filter(|held| held.why == why);
+        let logged = held.map(|held| held.logged).filter(|at| now.since(*at) < RECENT);
+        if logged.is_none() {
+            tracing::warn!(%node, %why, "refused a node");
+        }
+        if nodes.len() < MOST {
+            let logged = logged.unwrap_or(now);
+            nodes.insert(node.clone(), Refusal { why, at: now, logged });
+        }
+    }
+
+    /// The node was admitted: the reason of its last refusal is gone.
+    pub(crate) fn forget(&self, node: &NodeId) {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).remove(node);
+    }
+
+    /// A notice for each node that was refused within the last minute.
+    pub(crate) fn recent(&self, now: Moment) -> Vec<Problem> {
+        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = nodes.iter().filter(|(_, refusal)| now.since(refusal.at) < RECENT);
+        let notice = |(node, refusal): (&NodeId, &Refusal)| {
+            let (text, next) = (format!("refused node {node}: {}", refusal.why), String::new());
+            let about = Problem::new(Severity::Notice, "node_refused", text, next);
+            Problem { node: Some(node.clone()), since: Some(refusal.at), ..about }
+        };
+        recent.map(notice).collect()
+    }
+}
+
+/// For how long a refusal is shown, and is no news.
+const RECENT: Duration = Duration::from_secs(60);
+/// Nodes that are remembered: more are not read one by one.
+const MOST: usize = 100;

@@ -1,0 +1,54 @@
+//! Tells every node where the relays of other regions are.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::engine::relays::AnnouncedRelay;
+
+/// The relays of the fleet, as they were last seen to change.
+pub(crate) struct FleetRelays(watch::Sender<Arc<Vec<AnnouncedRelay>>>);
+
+impl Default for FleetRelays {
+    fn default() -> FleetRelays {
+        FleetRelays(watch::Sender::new(Arc::default()))
+    }
+}
+
+impl FleetRelays {
+    /// The relays now, and each change from now on.
+    pub(crate) fn listen(&self) -> watch::Receiver<Arc<Vec<AnnouncedRelay>>> {
+        let mut listening = self.0.subscribe();
+        if !listening.borrow().is_empty() {
+            listening.mark_changed();
+        }
+        listening
+    }
+}
+
+/// Looks for changes until the orchestrator ends; `announced` are the relays at the moment.
+pub(crate) async fn run(
+    told: Arc<FleetRelays>,
+    announced: impl Fn() -> Vec<AnnouncedRelay>,
+    stopping: CancellationToken,
+) {
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(TURN) => {}
+            () = stopping.cancelled() => return,
+        }
+        let relays = announced();
+        told.0.send_if_modified(|known| {
+            let is_news = **known != relays;
+            if is_news {
+                *known = Arc::new(relays);
+            }
+            is_news
+        });
+    }
+}
+
+/// Over which changes are collected.
+const TURN: Duration = Duration::from_secs(1);

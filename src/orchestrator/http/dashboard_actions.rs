@@ -1,0 +1,176 @@
+//! What the page does besides showing the fleet: versions of rules, rollbacks, and draining nodes.
+//!
+//! These endpoints have no body: the URL says everything. `control_port/access.rs` accepts the login
+//! of the page for them.
+
+use std::sync::Arc;
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, Request, State};
+use axum::middleware::{self, Next};
+use axum::response::Response;
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use http::{Method, StatusCode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::control_port::caller::Caller;
+use crate::control_port::problem;
+use crate::engine::write::{Intent, Write};
+use crate::model::commit_note::CommitNote;
+use crate::model::ids::{NodeId, RuleId};
+use crate::orchestrator::service::fleet;
+use crate::orchestrator::shared::Shared;
+use crate::orchestrator::store::history::HistoryEntry;
+use crate::wire::rules::document::rule_data_to_json;
+use crate::wire::rules::rollout_proto::without_rollout;
+use crate::wire::rules::secrets::hide_json;
+
+/// The endpoints.
+pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: Arc<Shared>) -> Router<S> {
+    Router::new()
+        .route("/v1/history", get(history))
+        .route("/v1/nodes/{node}/drain", post(|shared, node| set_draining(shared, node, true)))
+        .route("/v1/nodes/{node}/undrain", post(|shared, node| set_draining(shared, node, false)))
+        .route("/v1/rules/{id}/rollback", post(rollback))
+        .method_not_allowed_fallback(problem::method_not_allowed)
+        .layer(middleware::from_fn(refuse_conditions))
+        .with_state(shared)
+}
+
+/// Refuses a write whose condition would be ignored.
+async fn refuse_conditions(request: Request, next: Next) -> Response {
+    let ignored = request.headers().keys().find(|name| {
+        IGNORED.iter().any(|ignored| name.as_str() == *ignored) && request.method() == Method::POST
+    });
+    match ignored {
+        None => next.run(request).await,
+        Some(name) => {
+            let detail = format!("this endpoint has no {name}: a rollback takes ?from=VERSION");
+            problem::response(StatusCode::BAD_REQUEST, "unsupported_condition", &detail)
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HistoryQuery {
+    rule: String,
+}
+
+async fn history(
+    State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<HistoryQuery>, QueryRejection>,
+) -> Response {
+    let Some(id) = query.ok().and_then(|Query(query)| RuleId::parse(&query.rule)) else {
+        return problem::bad_query("give the id of a rule: ?rule=ID");
+    };
+    let entries = match versions(&shared, &id).await {
+        Ok(entries) => entries,
+        Err(response) => return *response,
+    };
+    let versions = entries.iter().take(VERSIONS).map(|HistoryEntry { filed, .. }| {
+        let record = &filed.record;
+        json!({
+            "version": record.version.get(),
+            "revision": record.revision.0,
+            "at": record.changed.0,
+            "author": filed.note.author(),
+            "message": filed.note.message(),
+            "kind": filed.kind.as_str(),
+            "data": record.body.data().and_then(|data| rule_data_to_json(data).ok()),
+        })
+    });
+    let mut versions: Value = versions.collect();
+    if !caller.sees(id.as_str()) {
+        hide_json(&mut versions);
+    }
+    problem::json(StatusCode::OK, &json!({ "rule": id.to_string(), "versions": versions }))
+}
+
+async fn versions(shared: &Shared, id: &RuleId) -> Result<Vec<HistoryEntry>, Box<Response>> {
+    let (store, wanted) = (shared.store.clone(), id.clone());
+    let read = tokio::task::spawn_blocking(move || store.history(&wanted)).await;
+    read.ok().and_then(Result::ok).ok_or_else(|| {
+        let detail = "the versions of this rule cannot be read from the store";
+        Box::new(problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail))
+    })
+}
+
+async fn set_draining(
+    State(shared): State<Arc<Shared>>,
+    Path(node): Path<String>,
+    draining: bool,
+) -> Response {
+    let Some(node) = NodeId::parse(&node) else {
+        let detail = format!("{node:?} is not the name of a node");
+        return problem::response(StatusCode::BAD_REQUEST, "bad_node", &detail);
+    };
+    match fleet::drain(&shared, &node, draining).await {
+        Ok(()) => problem::json(
+            StatusCode::OK,
+            &json!({ "node": node.to_string(), "draining": draining }),
+        ),
+        Err(status) if status.code() == tonic::Code::NotFound => {
+            problem::response(StatusCode::NOT_FOUND, "no_such_node", status.message())
+        }
+        Err(status) => problem::response(StatusCode::CONFLICT, "not_done", status.message()),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RollbackQuery {
+    to: u64,
+    /// Only if this is the version in force.
+    from: Option<u64>,
+}
+
+/// Writes an earlier version of a rule again.
+async fn rollback(
+    State(shared): State<Arc<Shared>>,
+    Path(id): Path<String>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<RollbackQuery>, QueryRejection>,
+) -> Response {
+    let (Some(id), Ok(Query(RollbackQuery { to, from }))) = (RuleId::parse(&id), query) else {
+        return problem::bad_query("the URL is /v1/rules/ID/rollback?to=VERSION&from=VERSION");
+    };
+    if !caller.may_write(id.as_str()) {
+        let detail = format!("{caller} may not write rule {id}");
+        return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
+    }
+    let entries = match versions(&shared, &id).await {
+        Ok(entries) => entries,
+        Err(response) => return *response,
+    };
+    let wanted = entries.into_iter().find(|entry| entry.filed.record.version.get() == to);
+    let Some(body) = wanted.map(|entry| entry.filed.record.body.clone()) else {
+        let detail = format!("version {to} of rule {id} is not kept: see `tradewind rule history`");
+        return problem::response(StatusCode::NOT_FOUND, "no_such_version", &detail);
+    };
+    if body.is_retired() {
+        let detail = format!("version {to} deleted the rule: use `tradewind rule delete {id}`");
+        return problem::response(StatusCode::CONFLICT, "not_done", &detail);
+    }
+    let body = without_rollout(body);
+    let intents = vec![Intent { id, body, expected: from, version: None }];
+    let author = caller.author().unwrap_or("page");
+    let note = CommitNote::new(author, &format!("roll back to version {to}"));
+    let write = Write { intents, note, ..Write::default() };
+    match shared.write(write).await {
+        Ok(answer) => {
+            let version = answer.results.first().map(|result| result.version);
+            problem::json(StatusCode::OK, &json!({ "version": version }))
+        }
+        Err(error) => problem::response(StatusCode::CONFLICT, "not_done", &error.to_string()),
+    }
+}
+
+/// Conditions and keys of other endpoints.
+const IGNORED: [&str; 5] =
+    ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since", "idempotency-key"];
+/// Versions in one response.
+const VERSIONS: usize = 20;

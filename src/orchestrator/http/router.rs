@@ -1,0 +1,292 @@
+//! The orchestrator over HTTP: health, metrics, and the fleet as JSON and as a page.
+//!
+//! Reads only, and accepts no bodies. Invariant: with a token, everything but the page, health and
+//! the version requires it.
+
+use std::sync::Arc;
+
+use axum::extract::{Query, Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Extension, Router};
+use http_body::Body as _;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::dashboard_actions;
+use super::explain::{Explainer, explain};
+use crate::control_port::access::{Access, refused};
+use crate::control_port::caller::{Caller, Port};
+use crate::control_port::{exposition, page, problem};
+use crate::model::marks::is_mark;
+use crate::orchestrator::metrics;
+use crate::orchestrator::service::fleet;
+use crate::orchestrator::shared::Shared;
+use crate::wire::fleet_proto::NodePage;
+use crate::wire::rules::document::rule_data_to_json;
+use crate::wire::rules::rollout_proto::{rollout_json, rollout_of};
+use crate::wire::rules::secrets::hide_json;
+
+#[derive(Clone)]
+struct Site {
+    shared: Arc<Shared>,
+    access: Access,
+}
+
+/// All endpoints of the HTTP port.
+pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
+    let documented = shared.clone();
+    let page = page::router(access.clone(), Arc::new(move || documented.fleet_document()));
+    let explainer = Explainer::new(shared.clone());
+    let actions = dashboard_actions::router(shared.clone());
+    let site = Site { shared, access };
+    let guarded = Router::new()
+        .route("/metrics", get(scrape))
+        .route("/v1/rules", get(rules))
+        .route("/v1/nodes", get(nodes))
+        .route("/v1/propagation", get(propagation))
+        .route("/v1/explain", get(explain).with_state(explainer))
+        .merge(actions)
+        .route_layer(middleware::from_fn_with_state(site.clone(), require_token));
+    Router::new()
+        // HAProxy checks with OPTIONS unless its configuration names a method.
+        .route("/livez", get(live).options(live))
+        .route("/readyz", get(ready).options(ready))
+        .route("/healthz", get(ready).options(ready))
+        .route("/version", get(version))
+        .merge(guarded)
+        .fallback(|| async {
+            problem::no_endpoint(Port::Orchestrator, "not_found", "there is no such endpoint")
+        })
+        .layer(middleware::from_fn_with_state(site.clone(), check))
+        .with_state(site)
+        .merge(page)
+}
+
+async fn require_token(State(site): State<Site>, mut request: Request, next: Next) -> Response {
+    match site.access.require_token(&request) {
+        Ok(caller) => {
+            request.extensions_mut().insert(caller);
+            next.run(request).await
+        }
+        Err(problem) => refused(&problem),
+    }
+}
+
+/// Checks a request before its body is read.
+async fn check(State(site): State<Site>, request: Request, next: Next) -> Response {
+    if let Err(problem) = site.access.check_host(&request) {
+        return refused(&problem);
+    }
+    if !request.body().is_end_stream() {
+        let mut refused = problem::response(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "too_large",
+            "no endpoint of this port accepts a body",
+        );
+        // The unread body must not be taken for the next request.
+        refused.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
+        return refused;
+    }
+    next.run(request).await
+}
+
+async fn live() -> &'static str {
+    "ok\n"
+}
+
+async fn ready(State(site): State<Site>) -> Response {
+    match &site.shared.published.load().fence {
+        _ if site.shared.stopping.is_cancelled() => {
+            (StatusCode::SERVICE_UNAVAILABLE, "shutting down\n").into_response()
+        }
+        Some(fence) => (StatusCode::SERVICE_UNAVAILABLE, format!("accepts no writes: {fence}\n"))
+            .into_response(),
+        None => "ok\n".into_response(),
+    }
+}
+
+async fn version(State(site): State<Site>) -> Response {
+    let cluster = site.shared.cluster.to_string();
+    let body = json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "role": "orchestrator",
+        "cluster": cluster,
+        "name": site.shared.name,
+        "key": site.shared.keys.key.public().to_string(),
+    });
+    axum::Json(body).into_response()
+}
+
+async fn scrape(State(site): State<Site>, headers: header::HeaderMap) -> Response {
+    exposition::response(&headers, exposition::Usual::OpenMetrics, metrics::text(&site.shared))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct RulesQuery {
+    prefix: String,
+    after: String,
+    limit: Option<usize>,
+}
+
+async fn rules(
+    State(site): State<Site>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<RulesQuery>, axum::extract::rejection::QueryRejection>,
+) -> Response {
+    let Ok(Query(query)) = query else {
+        return problem::bad_query("the query takes prefix, after and limit");
+    };
+    let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
+    let view = site.shared.published.load();
+    let live = view.ledger.records_from(&query.after, &query.prefix);
+    let mut live = live.filter(|record| !record.body.is_retired() && !is_mark(record.id.as_str()));
+    let mut shown = Map::new();
+    let mut last = None;
+    for record in live.by_ref().take(limit) {
+        let data = record.body.data().and_then(|data| rule_data_to_json(data).ok());
+        let mut rule = json!({
+            "version": record.version.get(),
+            "revision": record.revision.0,
+            "created_ms": record.created.0,
+            "changed_ms": record.changed.0,
+            "data": data,
+        });
+        if let Some(rollout) = record.body.data().and_then(rollout_of) {
+            rule["rollout"] = rollout_json(&rollout);
+        }
+        if !caller.sees(record.id.as_str()) {
+            hide_json(&mut rule);
+        }
+        shown.insert(record.id.to_string(), both_cases(rule));
+        last = Some(record.id.to_string());
+    }
+    let next = live.next().and(last);
+    let position = view.ledger.position();
+    axum::Json(json!({
+        "epoch": position.epoch.0,
+        "revision": position.revision.0,
+        "count": view.ledger.live_count(),
+        "rules": Value::Object(shown),
+        "next": next,
+    }))
+    .into_response()
+}
+
+async fn nodes(State(site): State<Site>) -> Response {
+    let table = fleet::nodes(&site.shared, &NodePage::ALL, None);
+    let position = site.shared.published.load().ledger.position();
+    let rows = table.nodes.into_iter().map(|node| {
+        let report = node.report.as_ref();
+        let active = report.and_then(|report| report.active.as_ref());
+        json!({
+            "node": node.node,
+            "region": node.region,
+            "labels": node.labels,
+            "traffic_addresses": node.traffic_addresses,
+            "peer_address": node.peer_address,
+            "program_version": node.program_version,
+            "connected": node.connected,
+            "last_seen_ms_ago": node.last_seen_ms_ago,
+            "behind_ms": node.behind_ms,
+            "active_revision": active.map(|active| active.revision),
+            "active_epoch": active.map(|active| active.epoch),
+            "feed": report.map(|report| report.feed.clone()),
+            "path": report.map(|report| report.path.clone()),
+            "overrides": report.map(|report| report.overrides),
+            "rejected": report.map(|report| report.rejected.len()),
+            "alarm": report.map(|report| report.alarm.clone()),
+            "draining": report.map(|report| report.draining),
+            "state": node.state,
+            "detail": node.detail,
+            "next": node.next,
+        })
+    });
+    let rows: Vec<Value> = rows.map(both_cases).collect();
+    axum::Json(json!({
+        "epoch": position.epoch.0,
+        "revision": position.revision.0,
+        "fenced": table.fenced,
+        "nodes": rows,
+    }))
+    .into_response()
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct PropagationQuery {
+    rule: String,
+    revision: u64,
+}
+
+async fn propagation(
+    State(site): State<Site>,
+    query: Result<Query<PropagationQuery>, axum::extract::rejection::QueryRejection>,
+) -> Response {
+    let Ok(Query(query)) = query else {
+        return problem::bad_query("the query takes rule and revision");
+    };
+    let spread = match fleet::propagation(&site.shared, query.revision, &query.rule) {
+        Ok(spread) => spread,
+        Err(status) if status.code() == tonic::Code::NotFound => {
+            return problem::response(StatusCode::NOT_FOUND, "not_found", status.message());
+        }
+        Err(status) => return problem::bad_query(status.message()),
+    };
+    let unreachable = spread.unreachable.iter().map(|node| node.node.clone());
+    let rejections = spread.rejections.iter().map(|one| {
+        let rejected = one.rejected.as_ref();
+        json!({
+            "node": one.node,
+            "rule": rejected.map(|rejected| rejected.id.clone()),
+            "version": rejected.map(|rejected| rejected.version),
+            "why": rejected.map(|rejected| rejected.why.clone()),
+        })
+    });
+    axum::Json(both_cases(json!({
+        "epoch": spread.position.as_ref().map(|position| position.epoch),
+        "revision": spread.position.as_ref().map(|position| position.revision),
+        "connected": spread.connected,
+        "reached": spread.reached,
+        "rejected": spread.rejected,
+        "unreached": spread.unreached,
+        "timed": spread.timed,
+        "p50_ms": spread.p50_ms,
+        "p99_ms": spread.p99_ms,
+        "last_ms": spread.last_ms,
+        "last_node": spread.last_node,
+        "by_stream": spread.by_stream,
+        "by_peer": spread.by_peer,
+        "waiting": spread.waiting,
+        "unreachable": unreachable.collect::<Vec<String>>(),
+        "rejections": rejections.collect::<Vec<Value>>(),
+    })))
+    .into_response()
+}
+
+/// Adds each key in camel case, as all other endpoints have it. The keys of the first release stay.
+fn both_cases(mut object: Value) -> Value {
+    let Some(map) = object.as_object_mut() else { return object };
+    let others: Vec<(String, Value)> = map
+        .iter()
+        .filter(|(key, _)| key.contains('_'))
+        .map(|(key, value)| (camel_case(key), value.clone()))
+        .collect();
+    map.extend(others);
+    object
+}
+
+fn camel_case(key: &str) -> String {
+    let mut words = key.split('_');
+    let first = words.next().unwrap_or_default().to_owned();
+    words.fold(first, |all, word| {
+        let (initial, rest) = word.split_at_checked(1).unwrap_or((word, ""));
+        all + &initial.to_ascii_uppercase() + rest
+    })
+}
+
+/// Rules in one response.
+const PAGE: usize = 1_000;

@@ -1,0 +1,93 @@
+//! What the ledger says about certificates, kept up to date by its changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+
+use super::ledger_index::LedgerIndex;
+use crate::model::certificate::{AcmeAccount, CertificateRecord, FleetCertificate, ManagedName};
+use crate::model::follow::Report;
+use crate::model::ids::NodeId;
+use crate::model::ledger::Ledger;
+use crate::model::marks::is_certificate;
+use crate::wire::certificate_proto::decode;
+
+/// The records about certificates, as of the last question.
+#[derive(Debug, Default)]
+pub(crate) struct CertificateRecords(Mutex<LedgerIndex<Versioned<CertificateRecord>>>);
+
+/// A record, and the version that a change of it has to name; 0 for one that does not exist.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Versioned<T> {
+    pub(crate) version: u64,
+    pub(crate) value: T,
+}
+
+/// All of them, put together.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HeldCertificates {
+    pub(crate) account: Option<Versioned<AcmeAccount>>,
+    pub(crate) names: BTreeMap<String, HeldName>,
+}
+
+/// A name and its certificate.
+#[derive(Clone, Debug)]
+pub(crate) struct HeldName {
+    pub(crate) state: Versioned<ManagedName>,
+    pub(crate) certificate: Option<Versioned<FleetCertificate>>,
+}
+
+/// Nodes of earlier releases: they take these records for rules, and reject them.
+#[derive(Debug, Default)]
+pub(crate) struct OlderNodes(Mutex<BTreeSet<NodeId>>);
+
+impl OlderNodes {
+    /// Takes such rejections out of a report.
+    pub(crate) fn hear(&self, node: &NodeId, report: &mut Report) {
+        let before = report.rejected.len();
+        report.rejected.retain(|rejected| !is_certificate(rejected.id.as_str()));
+        let mut older = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if report.rejected.len() < before {
+            older.insert(node.clone());
+        } else if !older.is_empty() {
+            older.remove(node);
+        }
+    }
+
+    pub(crate) fn all(&self) -> BTreeSet<NodeId> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl CertificateRecords {
+    pub(crate) fn of(&self, ledger: &Ledger) -> HeldCertificates {
+        let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        index.follow(ledger, |record| {
+            let data = record.body.data().filter(|_| is_certificate(record.id.as_str()))?;
+            let (version, value) = (record.version.get(), decode(data).ok()??);
+            Some(Versioned { version, value })
+        });
+        let mut held = HeldCertificates::default();
+        let mut certificates = BTreeMap::new();
+        for Versioned { version, value } in index.rules.values() {
+            let version = *version;
+            match value.clone() {
+                CertificateRecord::Account(value) => {
+                    held.account = Some(Versioned { version, value });
+                }
+                CertificateRecord::Name(value) => {
+                    let (name, state) = (value.name.clone(), Versioned { version, value });
+                    held.names.insert(name, HeldName { state, certificate: None });
+                }
+                CertificateRecord::Certificate(value) => {
+                    certificates.insert(value.name.clone(), Versioned { version, value });
+                }
+            }
+        }
+        for (name, certificate) in certificates {
+            if let Some(held) = held.names.get_mut(&name) {
+                held.certificate = Some(certificate);
+            }
+        }
+        held
+    }
+}

@@ -1,0 +1,45 @@
+//! What some rules of the ledger say, kept up to date by its changes: looking costs nothing while no
+//! rule changes.
+
+use std::collections::BTreeMap;
+
+use crate::model::head::Position;
+use crate::model::ids::RuleId;
+use crate::model::ledger::Ledger;
+use crate::model::record::Record;
+
+/// What was read of the rules that have it.
+#[derive(Debug)]
+pub(crate) struct LedgerIndex<T> {
+    seen: Option<Position>,
+    pub(crate) rules: BTreeMap<RuleId, T>,
+}
+
+impl<T> Default for LedgerIndex<T> {
+    fn default() -> LedgerIndex<T> {
+        LedgerIndex { seen: None, rules: BTreeMap::new() }
+    }
+}
+
+impl<T> LedgerIndex<T> {
+    /// Reads what has changed.
+    pub(crate) fn follow(&mut self, ledger: &Ledger, read: impl Fn(&Record) -> Option<T>) {
+        let position = ledger.position();
+        let changed = match self.seen {
+            // A reader may come with an older view than the last one.
+            Some(seen) if seen >= position => return,
+            Some(seen) if seen.epoch == position.epoch => ledger.changed_after(seen.revision),
+            _ => {
+                self.rules.clear();
+                ledger.records().cloned().collect()
+            }
+        };
+        for record in changed {
+            match read(&record) {
+                Some(found) => self.rules.insert(record.id.clone(), found),
+                None => self.rules.remove(&record.id),
+            };
+        }
+        self.seen = Some(position);
+    }
+}

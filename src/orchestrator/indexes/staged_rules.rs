@@ -1,0 +1,101 @@
+//! The rollouts under way, as the ledger has them.
+//!
+//! Beside what the ledger has there is only since when this process knows a stage: the time limit of
+//! a stage begins anew with another orchestrator.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde_json::Value;
+
+use super::ledger_index::LedgerIndex;
+use super::rollout_settings::RolloutSetting;
+use crate::model::ids::{RuleId, Version};
+use crate::model::ledger::Ledger;
+use crate::model::moment::{Moment, WallTime};
+use crate::model::record::Record;
+use crate::model::rollout::Rollout;
+use crate::model::rule::NodeSelector;
+use crate::wire::rules::document::decode_rule_data;
+use crate::wire::rules::rollout_proto::{StagedData, decode};
+
+/// The rollouts of an orchestrator.
+#[derive(Debug, Default)]
+pub(crate) struct Rollouts {
+    /// Which rules are rolled out without being asked for.
+    pub(crate) settings: Vec<RolloutSetting>,
+    staged: Mutex<LedgerIndex<Arc<Staged>>>,
+    /// For the page, as of the last look.
+    documents: Mutex<Vec<Value>>,
+}
+
+/// A rule in a rollout.
+#[derive(Debug)]
+pub(crate) struct Staged {
+    pub(crate) id: RuleId,
+    pub(crate) version: Version,
+    pub(crate) data: StagedData,
+    /// When this stage was written.
+    pub(crate) changed: WallTime,
+    /// When this orchestrator first saw it.
+    pub(crate) since: Moment,
+    /// The nodes that either version is for.
+    pub(crate) nodes: Vec<NodeSelector>,
+}
+
+/// Rules that are rolled out together. Invariant: there is at least one.
+#[derive(Clone, Debug)]
+pub(crate) struct Group(pub(crate) Vec<Arc<Staged>>);
+
+impl Rollouts {
+    pub(crate) fn new(settings: Vec<RolloutSetting>) -> Rollouts {
+        Rollouts { settings, ..Rollouts::default() }
+    }
+
+    /// For the document of the page.
+    pub(crate) fn documents(&self) -> Vec<Value> {
+        self.documents.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The controller has looked.
+    pub(crate) fn set_documents(&self, documents: Vec<Value>) {
+        *self.documents.lock().unwrap_or_else(PoisonError::into_inner) = documents;
+    }
+
+    /// All rollouts in this ledger.
+    pub(crate) fn groups(&self, ledger: &Ledger, now: Moment) -> Vec<Group> {
+        let mut staged = self.staged.lock().unwrap_or_else(PoisonError::into_inner);
+        staged.follow(ledger, |record| Staged::of(record, now).map(Arc::new));
+        let mut groups: BTreeMap<&str, Vec<Arc<Staged>>> = BTreeMap::new();
+        for staged in staged.rules.values() {
+            groups.entry(&staged.data.rollout.id).or_default().push(staged.clone());
+        }
+        groups.into_values().map(Group).collect()
+    }
+
+    /// The rollout with this name, or the one of the rule with this id.
+    pub(crate) fn find(&self, ledger: &Ledger, name: &str, now: Moment) -> Option<Group> {
+        let is_meant = |group: &Group| {
+            group.rollout().id == name || group.0.iter().any(|one| one.id.as_str() == name)
+        };
+        self.groups(ledger, now).into_iter().find(is_meant)
+    }
+}
+
+impl Group {
+    /// What all of its rules share.
+    pub(crate) fn rollout(&self) -> &Rollout {
+        &self.0[0].data.rollout
+    }
+}
+
+impl Staged {
+    /// None where the rule has one version, or a rollout of a later release.
+    pub(crate) fn of(record: &Record, now: Moment) -> Option<Staged> {
+        let data = decode(record.body.data()?).ok()??;
+        let both = data.old.iter().chain([&data.rollout.next]);
+        let nodes = both.filter_map(|data| Some(decode_rule_data(data).ok()?.nodes)).collect();
+        let (id, version, changed) = (record.id.clone(), record.version, record.changed);
+        Some(Staged { id, version, data, changed, since: now, nodes })
+    }
+}

@@ -1,0 +1,159 @@
+//! The tables of merges in the store: versions that lost, and heads whose content is known.
+//!
+//! Both came after the first release: a store without them is complete. What is archived stays
+//! until an operator restores or discards it; only beyond `MOST` the oldest merges make room.
+
+use redb::{
+    AccessGuard, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
+    StorageError, TableDefinition, WriteTransaction,
+};
+
+use super::error::StoreError;
+use super::{Store, damaged};
+use crate::engine::commits::Commits;
+use crate::engine::filed::{Filed, FiledKind};
+use crate::engine::known_heads::{KnownHeads, Line};
+use crate::model::commit_note::CommitNote;
+use crate::model::ids::{NodeId, RuleId};
+use crate::storage::format::open_table;
+use crate::wire::ledger_proto as coding;
+
+/// An archived version, and what names it among those of its rule.
+pub(crate) struct Archived {
+    pub(crate) number: u64,
+    pub(crate) filed: Filed,
+}
+
+impl Store {
+    /// Archived versions after a rule and number, by rule; and how many there are in all.
+    pub(crate) fn archived(
+        &self,
+        after: (&str, u64),
+        most: usize,
+    ) -> Result<(Vec<Archived>, u64), StoreError> {
+        let read = self.database()?.begin_read()?;
+        let Some(table) = open_table(&read, ARCHIVE)? else { return Ok((Vec::new(), 0)) };
+        let lines = table.range((after.0, after.1.saturating_add(1))..)?.take(most);
+        Ok((lines.map(read_line).collect::<Result<_, _>>()?, table.len()?))
+    }
+
+    /// The archived versions of one rule, oldest first.
+    pub(crate) fn archived_of(&self, rule: &RuleId) -> Result<Vec<Archived>, StoreError> {
+        let read = self.database()?.begin_read()?;
+        let Some(table) = open_table(&read, ARCHIVE)? else { return Ok(Vec::new()) };
+        table.range((rule.as_str(), 0)..=(rule.as_str(), u64::MAX))?.map(read_line).collect()
+    }
+}
+
+/// All archived versions.
+pub(crate) fn read_all(read: &ReadTransaction) -> Result<Vec<Filed>, StoreError> {
+    let Some(table) = open_table(read, ARCHIVE)? else { return Ok(Vec::new()) };
+    table.iter()?.map(|line| Ok(read_line(line)?.filed)).collect()
+}
+
+/// Takes these versions out.
+pub(crate) fn discard(
+    transaction: &WriteTransaction,
+    discarded: &[Filed],
+) -> Result<(), redb::Error> {
+    if discarded.is_empty() {
+        return Ok(());
+    }
+    let mut table = transaction.open_table(ARCHIVE)?;
+    for Filed { record, node, .. } in discarded {
+        let (id, encoded) = (record.id.as_str(), coding::encode_record(record));
+        let node = node.as_ref().map_or("", NodeId::as_str);
+        table.retain_in((id, 0)..=(id, u64::MAX), |_, held| held != (node, encoded.as_slice()))?;
+    }
+    Ok(())
+}
+
+/// Takes all versions out.
+pub(crate) fn clear(transaction: &WriteTransaction) -> Result<(), redb::Error> {
+    transaction.open_table(ARCHIVE)?.retain(|_, _| false).map_err(Into::into)
+}
+
+/// Adds versions that lost. One that is there already is not added again.
+pub(crate) fn write_archived(
+    transaction: &WriteTransaction,
+    filed: &[Filed],
+) -> Result<(), redb::Error> {
+    let mut table = transaction.open_table(ARCHIVE)?;
+    for filed in filed.iter().filter(|filed| filed.kind == FiledKind::Archived) {
+        let id = filed.record.id.as_str();
+        let record = coding::encode_record(&filed.record);
+        let (mut next, mut known) = (1, false);
+        for line in table.range((id, 0)..=(id, u64::MAX))? {
+            let (key, value) = line?;
+            next = key.value().1 + 1;
+            known |= value.value().1 == record.as_slice();
+        }
+        if !known {
+            let node = filed.node.as_ref().map_or("", NodeId::as_str);
+            table.insert((id, next), (node, record.as_slice()))?;
+        }
+    }
+    while table.len()? > MOST {
+        table.pop_first()?;
+    }
+    Ok(())
+}
+
+/// Writes the heads that are known: all of them, or only the ledger's.
+pub(crate) fn write_known(
+    transaction: &WriteTransaction,
+    commits: &Commits,
+    all: bool,
+) -> Result<(), redb::Error> {
+    let known = commits.known();
+    let mut table = transaction.open_table(HEADS)?;
+    if all || table.is_empty()? {
+        table.retain(|_, _| false)?;
+        for (position, fingerprint, line) in known.iter() {
+            let key = (position.epoch.0, position.revision.0, &fingerprint.0);
+            table.insert(key, line == Line::Own)?;
+        }
+    }
+    let head = commits.ledger().head();
+    table.insert((head.epoch.0, head.revision.0, &head.fingerprint.0), true)?;
+    while table.len()? > known.len() as u64 {
+        table.pop_first()?;
+    }
+    Ok(())
+}
+
+/// The heads that were known; none in a store of the first release.
+pub(crate) fn read_known(transaction: &ReadTransaction) -> Result<KnownHeads, StoreError> {
+    let mut known = KnownHeads::default();
+    let Some(table) = open_table(transaction, HEADS)? else { return Ok(known) };
+    for line in table.iter()? {
+        let (key, own) = line?;
+        let (epoch, revision, fingerprint) = key.value();
+        let line = if own.value() { Line::Own } else { Line::Merged };
+        known.restore(epoch, revision, *fingerprint, line);
+    }
+    Ok(known)
+}
+
+/// A line of the archive.
+type ArchivedLine<'a> = Result<
+    (AccessGuard<'a, (&'static str, u64)>, AccessGuard<'a, (&'static str, &'static [u8])>),
+    StorageError,
+>;
+
+fn read_line(line: ArchivedLine<'_>) -> Result<Archived, StoreError> {
+    let (key, value) = line?;
+    let (node, record) = value.value();
+    let record = coding::decode_record(record).map_err(damaged("an archived version"))?;
+    let (node, note) = (NodeId::parse(node), CommitNote::default());
+    let filed = Filed { record, kind: FiledKind::Archived, node, note };
+    Ok(Archived { number: key.value().1, filed })
+}
+
+/// By rule and number: the node that sent it, record.
+const ARCHIVE: TableDefinition<'_, (&str, u64), (&str, &[u8])> = TableDefinition::new("archive");
+/// By epoch, revision and fingerprint: whether the ledger was there itself.
+const HEADS: TableDefinition<'_, (u64, u64, &[u8; 32]), bool> = TableDefinition::new("heads");
+
+/// Archived versions: several merges of a large ledger.
+const MOST: u64 = 100_000;

@@ -1,0 +1,66 @@
+//! The whole store as entries of the shared log: what an orchestrator without a copy begins with.
+
+use redb::ReadableTable;
+
+use super::Store;
+use super::archive;
+use super::error::StoreError;
+use super::history::{HISTORY, read_filed};
+use crate::engine::filed::Filed;
+use crate::engine::log_entry::LogEntry;
+use crate::orchestrator::etcd::log::Place;
+use crate::wire::log_proto::encode_entry;
+
+impl Store {
+    /// The histories of all rules, each oldest first, and then all archived versions.
+    pub(crate) fn filed(&self) -> Result<Vec<Filed>, StoreError> {
+        let reader = self.reader()?;
+        let table = reader.transaction.open_table(HISTORY)?;
+        let lines = table.iter()?.map(|line| {
+            let (_, value) = line?;
+            let (kind, node, record) = value.value();
+            read_filed(kind, node, record)
+        });
+        let mut filed = lines.collect::<Result<Vec<Filed>, StoreError>>()?;
+        filed.extend(archive::read_all(&reader.transaction)?);
+        Ok(filed)
+    }
+
+    /// Everything that it holds as encoded entries, in their order, and its place in the log. The
+    /// first one replaces the ledger, the others bring the histories.
+    pub(crate) fn entries(&self) -> Result<(Option<Place>, Vec<Vec<u8>>), StoreError> {
+        let reader = self.reader()?;
+        let held = reader.held()?;
+        let ledger = held.commits.ledger();
+        let pinned = held.commits.pinned().map(|(node, key)| (node.clone(), *key));
+        let first = LogEntry {
+            delta: (ledger.head().revision.0 > 0).then(|| ledger.replacement()),
+            answers: reader.answers()?,
+            pinned: pinned.collect(),
+            known: Some(held.commits.known().clone()),
+            links: held.commits.trust().links().to_vec(),
+            ..LogEntry::default()
+        };
+        let mut entries = vec![encode_entry(&first)];
+        let mut filed: Vec<Filed> = Vec::new();
+        let mut add = |filed: &mut Vec<Filed>, least: usize| {
+            if filed.len() > least {
+                let filed = std::mem::take(filed);
+                entries.push(encode_entry(&LogEntry { filed, ..LogEntry::default() }));
+            }
+        };
+        let table = reader.transaction.open_table(HISTORY)?;
+        for line in table.iter()? {
+            let (_, value) = line?;
+            let (kind, node, record) = value.value();
+            filed.push(read_filed(kind, node, record)?);
+            add(&mut filed, VERSIONS);
+        }
+        filed.extend(archive::read_all(&reader.transaction)?);
+        add(&mut filed, 0);
+        Ok((held.place, entries))
+    }
+}
+
+/// Versions in one entry.
+const VERSIONS: usize = 1_000;

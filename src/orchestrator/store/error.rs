@@ -1,0 +1,86 @@
+//! Why the store could not be opened or written.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Why the store could not be opened or written.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The disk refused.
+    #[error("cannot {attempt} {}: {reason}", .path.display())]
+    Io {
+        /// What was attempted.
+        attempt: &'static str,
+        /// With what.
+        path: PathBuf,
+        /// What the system said.
+        reason: io::Error,
+    },
+    /// Another process has this directory open.
+    #[error("another orchestrator runs on {}", .0.display())]
+    Locked(PathBuf),
+    /// A newer release wrote it: says in which format. Nothing was changed.
+    #[error("{path} was {1}; start that release or restore a backup", path = .0.display())]
+    Newer(PathBuf, String),
+    /// What is stored does not add up. Nothing was changed.
+    #[error(
+        "the store is damaged: {0}; move store.redb away, keep cluster.key, start again and run \
+         `tradewind orchestrator recover`"
+    )]
+    Damaged(String),
+    /// There is a store but not the key that signs for it.
+    #[error("there is a store, but {} is missing; put a copy of it back", .0.display())]
+    KeyLost(PathBuf),
+    /// There is a shared log but not the key that signs for it.
+    #[error(
+        "the store in etcd is of a cluster whose key is not here: copy cluster.key of another \
+         orchestrator to {}, and authority.key if there is one",
+        .0.display()
+    )]
+    NoSharedKey(PathBuf),
+    /// The shared log and the store do not belong together. Nothing was changed.
+    #[error("{path} {1}", path = .0.display())]
+    OtherLog(PathBuf, &'static str),
+    /// The shared log cannot be used.
+    #[error("{0}")]
+    Log(String),
+    /// The file is not a cluster key.
+    #[error("{} is not a cluster key", .0.display())]
+    BadKey(PathBuf),
+    /// Its file was deleted or replaced while the orchestrator ran; nothing was touched. Says what
+    /// became of the key.
+    #[error(
+        "{path} was deleted or replaced while the orchestrator ran; {1}; start it again and run \
+         `tradewind orchestrator recover`",
+        path = .0.display()
+    )]
+    Deleted(PathBuf, &'static str),
+    /// The orchestrator is going down; nothing was touched.
+    #[error("the store is closed")]
+    Closed,
+    /// The database refused; what it holds of the last group is not known.
+    #[error("the store failed: {0}")]
+    Database(Box<redb::Error>),
+}
+
+impl StoreError {
+    pub(crate) fn io(
+        attempt: &'static str,
+        path: &Path,
+    ) -> impl FnOnce(io::Error) -> StoreError + use<> {
+        let path = path.to_owned();
+        move |reason| StoreError::Io { attempt, path, reason }
+    }
+}
+
+macro_rules! from_database {
+    ($($error:ident),*) => {$(
+        impl From<redb::$error> for StoreError {
+            fn from(error: redb::$error) -> StoreError {
+                StoreError::Database(Box::new(error.into()))
+            }
+        }
+    )*};
+}
+
+from_database!(Error, CommitError, SetDurabilityError, StorageError, TableError, TransactionError);

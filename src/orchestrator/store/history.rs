@@ -1,0 +1,216 @@
+//! The table of the versions that each rule had, with who wrote them and why.
+//!
+//! The newest `limits::HISTORY` of a rule stay. Versions that lost in a merge are in `archive`, and
+//! are shown first. Invariant: every version that was in force is among them. A merge takes over a
+//! whole ledger without filing each of its rules: such a version is shown from the ledger, and
+//! filed when another one replaces it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use redb::{ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
+
+use super::error::StoreError;
+use super::{RECORDS, Store, damaged};
+use crate::engine::filed::{Filed, FiledKind};
+use crate::model::commit_note::CommitNote;
+use crate::model::ids::{NodeId, RuleId};
+use crate::model::ledger::Ledger;
+use crate::model::limits;
+use crate::model::record::Record;
+use crate::wire::commit_note::{decode_noted, encode_noted};
+use crate::wire::ledger_proto::decode_record;
+use crate::wire::rules::rollout_proto::rollout_of;
+
+/// A remembered version of a rule.
+pub(crate) struct HistoryEntry {
+    pub(crate) place: HistoryPlace,
+    pub(crate) filed: Filed,
+}
+
+/// Where a version is in the history of its rule: the greatest place is shown first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct HistoryPlace {
+    is_archived: bool,
+    number: u64,
+}
+
+impl Store {
+    /// The remembered versions of a rule, newest first.
+    pub(crate) fn history(&self, id: &RuleId) -> Result<Vec<HistoryEntry>, StoreError> {
+        let transaction = self.database()?.begin_read()?;
+        let records = transaction.open_table(RECORDS)?;
+        let held = records.get(id.as_str())?.map(|record| record.value().to_vec());
+        let table = transaction.open_table(HISTORY)?;
+        let lines = table.range((id.as_str(), 0)..=(id.as_str(), u64::MAX))?.rev();
+        let filed = lines.map(|line| {
+            let (key, value) = line?;
+            let (kind, node, record) = value.value();
+            let place = HistoryPlace { is_archived: false, number: key.value().1 };
+            Ok(HistoryEntry { place, filed: read_filed(kind, node, record)? })
+        });
+        let mut filed = filed.collect::<Result<Vec<HistoryEntry>, StoreError>>()?;
+        let held = held.map(|record| decode_record(&record)).transpose();
+        let held = held.map_err(damaged("a rule"))?;
+        let newest = filed.iter().map(|entry| &entry.filed).find(|filed| filed.was_in_force());
+        if let Some(held) = held.filter(|held| !is_filed(held, newest.map(|newest| &newest.record)))
+        {
+            let number = filed.first().map_or(0, |newest| newest.place.number + 1);
+            let place = HistoryPlace { is_archived: false, number };
+            filed.insert(0, HistoryEntry { place, filed: taken_over(held) });
+        }
+        let archived = self.archived_of(id)?.into_iter().rev().map(|archived| {
+            let place = HistoryPlace { is_archived: true, number: archived.number };
+            Ok(HistoryEntry { place, filed: archived.filed })
+        });
+        archived.chain(filed.into_iter().map(Ok)).collect()
+    }
+}
+
+/// Adds versions to the histories of their rules; before them those that a group replaces, where that
+/// was not done before. `replaced` are the ledger before it, and what it changes.
+pub(crate) fn write(
+    transaction: &WriteTransaction,
+    replaced: Option<(&Ledger, &[Arc<Record>])>,
+    filed: &[Filed],
+) -> Result<(), redb::Error> {
+    let mut table = transaction.open_table(HISTORY)?;
+    let mut histories: BTreeMap<RuleId, Filing> = BTreeMap::new();
+    let (before, changed) = replaced.map_or((None, &[][..]), |(before, all)| (Some(before), all));
+    for after in changed {
+        let held = before.and_then(|before| before.record(&after.id));
+        if let Some(held) = held.filter(|held| !is_same(held, after)) {
+            let history = Filing::of(&held.id, &table, &mut histories)?;
+            if !is_filed(held, history.in_force.as_ref()) {
+                history.add(&taken_over((**held).clone()), &mut table)?;
+            }
+        }
+    }
+    for filed in filed.iter().filter(|filed| filed.kind != FiledKind::Archived) {
+        Filing::of(&filed.record.id, &table, &mut histories)?.add(filed, &mut table)?;
+    }
+    Ok(())
+}
+
+/// The history of a rule, as far as its next version needs to know it.
+struct Filing {
+    /// Of its versions, oldest first.
+    numbers: VecDeque<u64>,
+    next: u64,
+    /// Of its last version, if that was in one.
+    rollout: Option<String>,
+    /// The last one that was in force.
+    in_force: Option<Record>,
+}
+
+impl Filing {
+    /// Reads it, once for each group.
+    fn of<'a>(
+        id: &RuleId,
+        table: &Table<'_, (&'static str, u64), (u8, &'static str, &'static [u8])>,
+        known: &'a mut BTreeMap<RuleId, Filing>,
+    ) -> Result<&'a mut Filing, redb::Error> {
+        if !known.contains_key(id) {
+            let (numbers, next) = (VecDeque::new(), 0);
+            let mut read = Filing { numbers, next, rollout: None, in_force: None };
+            for line in table.range((id.as_str(), 0)..=(id.as_str(), u64::MAX))?.rev() {
+                let (key, value) = line?;
+                if read.numbers.is_empty() || read.in_force.is_none() {
+                    let (kind, node, record) = value.value();
+                    let filed = read_filed(kind, node, record).ok();
+                    if read.numbers.is_empty() {
+                        read.next = key.value().1 + 1;
+                        read.rollout = filed.as_ref().and_then(rollout_in);
+                    }
+                    let in_force = filed.filter(Filed::was_in_force);
+                    read.in_force = read.in_force.or(in_force.map(|filed| filed.record));
+                }
+                read.numbers.push_front(key.value().1);
+            }
+            known.insert(id.clone(), read);
+        }
+        Ok(known.get_mut(id).expect("it was inserted if it was missing"))
+    }
+
+    fn add(
+        &mut self,
+        filed: &Filed,
+        table: &mut Table<'_, (&'static str, u64), (u8, &'static str, &'static [u8])>,
+    ) -> Result<(), redb::Error> {
+        let (id, rollout) = (filed.record.id.as_str(), rollout_in(filed));
+        if rollout.is_some() && rollout == self.rollout {
+            // The stages of a rollout would leave no room for what was there before.
+            let former = self.numbers.pop_back();
+            former.map(|former| table.remove((id, former)).map(drop)).transpose()?;
+        }
+        let node = filed.node.as_ref().map_or("", |node| node.as_str());
+        let record = encode_noted(&filed.record, &filed.note);
+        table.insert((id, self.next), (filed.kind as u8, node, record.as_slice()))?;
+        self.numbers.push_back(self.next);
+        (self.next, self.rollout) = (self.next + 1, rollout);
+        if filed.was_in_force() {
+            self.in_force = Some(filed.record.clone());
+        }
+        if self.numbers.len() > limits::HISTORY {
+            let oldest = self.numbers.pop_front();
+            oldest.map(|oldest| table.remove((id, oldest)).map(drop)).transpose()?;
+        }
+        Ok(())
+    }
+}
+
+/// The rollout that a version is in.
+fn rollout_in(filed: &Filed) -> Option<String> {
+    Some(rollout_of(filed.record.body.data()?)?.id)
+}
+
+/// Whether the version in force is in the history; `newest` is the last one there that was in force.
+fn is_filed(held: &Record, newest: Option<&Record>) -> bool {
+    newest.is_some_and(|newest| is_same(newest, held))
+}
+
+/// A version that came with the ledger of a node.
+fn taken_over(record: Record) -> Filed {
+    Filed { record, kind: FiledKind::Merged, node: None, note: CommitNote::default() }
+}
+
+/// Whether two records of a rule are one version: a merge may give it another revision.
+pub(crate) fn is_same(one: &Record, other: &Record) -> bool {
+    one.version == other.version && one.body == other.body
+}
+
+/// One line of the table.
+pub(crate) fn read_filed(kind: u8, node: &str, record: &[u8]) -> Result<Filed, StoreError> {
+    let known = FiledKind::ALL.get(usize::from(kind)).copied();
+    let (record, note) = decode_noted(record).map_err(damaged("a rule's history"))?;
+    Ok(Filed {
+        record,
+        kind: known.ok_or_else(|| StoreError::Damaged("a rule's history".to_owned()))?,
+        node: NodeId::parse(node),
+        note,
+    })
+}
+
+/// As it stands in page tokens.
+impl fmt::Display for HistoryPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", if self.is_archived { ARCHIVED } else { "" }, self.number)
+    }
+}
+
+impl FromStr for HistoryPlace {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<HistoryPlace, Self::Err> {
+        let archived = text.strip_prefix(ARCHIVED);
+        let number = archived.unwrap_or(text).parse()?;
+        Ok(HistoryPlace { is_archived: archived.is_some(), number })
+    }
+}
+
+/// By rule and number: kind, the node that wrote the override, record with its note.
+pub(crate) const HISTORY: TableDefinition<'_, (&str, u64), (u8, &str, &[u8])> =
+    TableDefinition::new("history");
+const ARCHIVED: &str = "archived-";

@@ -1,0 +1,217 @@
+//! The cluster key's file: made apart from the store, and replaced by a rotation only.
+//!
+//! After a rotation it also has the links that lead from the first key of the cluster to this one.
+//! Invariant: a key that lies under its final name has had a store beside it. A first start that
+//! is cut short leaves the key under its first name, and the next start goes on from there.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use rand::TryRng;
+use rand::rngs::SysRng;
+
+use super::error::StoreError;
+use crate::model::ids::ClusterId;
+use crate::model::key::{KeyLink, PrivateKey, Signature};
+use crate::model::trust::Trust;
+use crate::wire::file_text;
+use crate::wire::ledger_proto::{decode_key_link, encode_key_link};
+
+/// The cluster key, and how it follows from the first one.
+#[derive(Clone)]
+pub(crate) struct ClusterKeys {
+    pub(crate) key: PrivateKey,
+    /// The rotations, oldest first.
+    pub(crate) links: Vec<KeyLink>,
+    /// The former key's word for the authority that came with this one: nodes that do not know of the
+    /// rotation accept it.
+    pub(crate) vouched: Option<Signature>,
+}
+
+impl ClusterKeys {
+    pub(crate) fn first(key: PrivateKey) -> ClusterKeys {
+        ClusterKeys { key, links: Vec::new(), vouched: None }
+    }
+
+    /// The cluster, whose name is that of its first key.
+    pub(crate) fn cluster(&self) -> ClusterId {
+        let first = self.links.first().map_or_else(|| self.key.public(), |link| link.old);
+        first.cluster()
+    }
+
+    /// Trusts the first key, and all that followed.
+    pub(crate) fn trust(&self) -> Trust {
+        let first = self.links.first().map_or_else(|| self.key.public(), |link| link.old);
+        let mut trust = Trust::configured(vec![first]);
+        for link in &self.links {
+            trust.follow(link);
+        }
+        trust
+    }
+}
+
+/// Where the key is and how far the first start came.
+pub(crate) struct KeyFile {
+    path: PathBuf,
+    new_path: PathBuf,
+}
+
+impl KeyFile {
+    pub(crate) fn within(directory: &Path) -> KeyFile {
+        KeyFile { path: directory.join(NAME), new_path: directory.join(NEW_NAME) }
+    }
+
+    /// The key of a start before this one.
+    pub(crate) fn settled(&self) -> Result<Option<ClusterKeys>, StoreError> {
+        read(&self.path)
+    }
+
+    /// The key of a first start that is under way; made if there is none.
+    pub(crate) fn begun(&self) -> Result<ClusterKeys, StoreError> {
+        if let Some(key) = read(&self.new_path)? {
+            return Ok(key);
+        }
+        let key = ClusterKeys::first(new_key(&self.path)?);
+        // Under a third name first: a torn file must not look like a key.
+        let draft = self.new_path.with_extension("draft");
+        write(&draft, &key).map_err(StoreError::io("write", &draft))?;
+        fs::rename(&draft, &self.new_path).map_err(StoreError::io("rename", &draft))?;
+        self.sync_directory()?;
+        Ok(key)
+    }
+
+    /// The key of a first start that was cut short, if there was one.
+    pub(crate) fn unfinished(&self) -> Result<Option<ClusterKeys>, StoreError> {
+        read(&self.new_path)
+    }
+
+    /// The store is there: the key takes its final name.
+    pub(crate) fn settle(&self) -> Result<(), StoreError> {
+        self.sync_directory()?;
+        fs::rename(&self.new_path, &self.path).map_err(StoreError::io("rename", &self.new_path))?;
+        self.sync_directory()
+    }
+
+    /// Writes the key of a running orchestrator again where its file is gone.
+    pub(crate) fn restore(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
+        if self.settled()?.is_some() { Ok(()) } else { self.replace(keys) }
+    }
+
+    /// Writes these keys in place of what is there.
+    pub(crate) fn replace(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
+        let directory = self.path.parent().unwrap_or(Path::new("."));
+        fs::create_dir_all(directory).map_err(StoreError::io("make", directory))?;
+        let draft = self.new_path.with_extension("draft");
+        write(&draft, keys).map_err(StoreError::io("write", &draft))?;
+        fs::rename(&draft, &self.path).map_err(StoreError::io("rename", &draft))?;
+        self.sync_directory()
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn sync_directory(&self) -> Result<(), StoreError> {
+        let directory = self.path.parent().unwrap_or(Path::new("."));
+        File::open(directory)
+            .and_then(|opened| opened.sync_all())
+            .map_err(StoreError::io("sync", directory))
+    }
+}
+
+/// A random key for the file at `path`.
+pub(crate) fn new_key(path: &Path) -> Result<PrivateKey, StoreError> {
+    let mut seed = [0u8; 32];
+    SysRng
+        .try_fill_bytes(&mut seed)
+        .map_err(|_| StoreError::io("make a key", path)(io::Error::other("no randomness")))?;
+    Ok(PrivateKey::from_seed(seed))
+}
+
+fn read(path: &Path) -> Result<Option<ClusterKeys>, StoreError> {
+    let text = match fs::read(path) {
+        // Editors may have added a byte-order mark and carriage returns to a copy.
+        Ok(bytes) => file_text::decode(bytes).unwrap_or_default().replace('\r', ""),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(StoreError::io("read", path)(error)),
+    };
+    let keys = text.strip_prefix(HEADER).and_then(parse);
+    keys.map(Some).ok_or_else(|| StoreError::BadKey(path.to_owned()))
+}
+
+/// The seed of the key, then `link HEX` for each rotation and `vouched HEX`.
+fn parse(text: &str) -> Option<ClusterKeys> {
+    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    let seed = parse_hex(lines.next()?)?.try_into().ok()?;
+    let mut keys = ClusterKeys::first(PrivateKey::from_seed(seed));
+    for line in lines {
+        let (word, value) = line.split_once(' ')?;
+        let value = parse_hex(value)?;
+        match word {
+            "link" => keys.links.push(decode_key_link(&value).ok()?),
+            "vouched" => keys.vouched = Some(Signature(value.try_into().ok()?)),
+            _ => return None,
+        }
+    }
+    // A key that its links do not lead to is from another file.
+    (keys.trust().newest() == Some(keys.key.public())).then_some(keys)
+}
+
+fn write(path: &Path, keys: &ClusterKeys) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    file.write_all(HEADER.as_bytes())?;
+    writeln!(file, "{}", hex(&keys.key.seed()))?;
+    for link in &keys.links {
+        writeln!(file, "link {}", hex(&encode_key_link(link)))?;
+    }
+    if let Some(vouched) = &keys.vouched {
+        writeln!(file, "vouched {}", hex(&vouched.0))?;
+    }
+    file.sync_all()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn parse_hex(text: &str) -> Option<Vec<u8>> {
+    if !text.len().is_multiple_of(2) || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    let digits = text.as_bytes().chunks_exact(2).map(|digits| std::str::from_utf8(digits).ok());
+    digits.map(|digits| u8::from_str_radix(digits?, 16).ok()).collect()
+}
+
+const NAME: &str = "cluster.key";
+const NEW_NAME: &str = "cluster.key.new";
+const HEADER: &str = "tradewind cluster key v1: keep a copy in a safe place\n";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::ids::Epoch;
+
+    #[test]
+    fn a_key_is_read_from_a_copy_that_an_editor_saved() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = KeyFile::within(directory.path());
+        let mut keys = file.begun().unwrap();
+        let (old, cluster) = (keys.key.clone(), keys.cluster());
+        keys.key = PrivateKey::from_seed([7; 32]);
+        keys.links.push(KeyLink::sign(&old, keys.key.public(), (cluster, 1, Epoch(9))));
+        keys.vouched = Some(Signature([5; 64]));
+        file.replace(&keys).unwrap();
+        fs::rename(&file.path, &file.new_path).unwrap();
+        let text = fs::read_to_string(&file.new_path).unwrap();
+        fs::write(&file.path, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
+        let read = file.settled().unwrap().unwrap();
+        assert_eq!(read.key.seed(), keys.key.seed());
+        assert_eq!(read.cluster(), cluster);
+        assert_eq!((read.links, read.vouched), (keys.links, keys.vouched));
+        fs::write(&file.path, text.replace("link ", "knot ")).unwrap();
+        assert!(file.settled().is_err());
+    }
+}

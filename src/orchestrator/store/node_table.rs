@@ -1,0 +1,84 @@
+//! The tables of nodes in the store: who said hello, and who has ended normally since.
+//!
+//! The second table came after the first release: a store without it is complete.
+
+use std::collections::BTreeSet;
+
+use redb::{
+    ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction,
+};
+
+use super::damaged;
+use super::error::StoreError;
+use crate::model::follow::Hello;
+use crate::model::ids::NodeId;
+use crate::model::limits;
+use crate::storage::format::open_table;
+use crate::wire::stream::follow_proto::{decode_hello, encode_hello};
+
+/// What is to be remembered of a node.
+#[derive(Clone)]
+pub(crate) enum NodeChange {
+    /// It said hello, and something of it is new.
+    Hello(Box<Hello>),
+    /// It ended normally.
+    ShutDown(NodeId),
+    /// An operator removed it.
+    Forgotten(NodeId),
+}
+
+/// The nodes of a store.
+#[derive(Default)]
+pub(crate) struct StoredNodes {
+    pub(crate) hellos: Vec<Hello>,
+    /// Those that had ended normally.
+    pub(crate) shut_down: BTreeSet<NodeId>,
+}
+
+/// Writes changes in their order.
+pub(crate) fn write_nodes(
+    transaction: &WriteTransaction,
+    changes: &[NodeChange],
+) -> Result<(), redb::Error> {
+    let mut nodes = transaction.open_table(NODES)?;
+    let mut shut_down = transaction.open_table(SHUT_DOWN)?;
+    for change in changes {
+        match change {
+            NodeChange::Hello(hello) => {
+                nodes.insert(hello.node.as_str(), encode_hello(hello).as_slice())?;
+                shut_down.remove(hello.node.as_str())?;
+            }
+            NodeChange::ShutDown(node) => drop(shut_down.insert(node.as_str(), ())?),
+            NodeChange::Forgotten(node) => {
+                nodes.remove(node.as_str())?;
+                shut_down.remove(node.as_str())?;
+            }
+        }
+    }
+    while nodes.len()? > limits::FOLLOWERS as u64 {
+        nodes.pop_first()?;
+    }
+    while shut_down.len()? > limits::FOLLOWERS as u64 {
+        shut_down.pop_first()?;
+    }
+    Ok(())
+}
+
+/// Reads all nodes.
+pub(crate) fn read_nodes(transaction: &ReadTransaction) -> Result<StoredNodes, StoreError> {
+    let mut stored = StoredNodes::default();
+    let table = transaction.open_table(NODES)?;
+    for line in table.iter()? {
+        let (_, hello) = line?;
+        stored.hellos.push(decode_hello(hello.value()).map_err(damaged("a node"))?);
+    }
+    let Some(table) = open_table(transaction, SHUT_DOWN)? else { return Ok(stored) };
+    for line in table.iter()? {
+        let (node, _) = line?;
+        stored.shut_down.extend(NodeId::parse(node.value()));
+    }
+    Ok(stored)
+}
+
+const NODES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("nodes");
+const SHUT_DOWN: TableDefinition<'_, &str, ()> = TableDefinition::new("shut_down");

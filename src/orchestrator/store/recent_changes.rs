@@ -1,0 +1,253 @@
+//! The commits of the last hour: who changed which rules, and why.
+//!
+//! Bounded, and in memory; after a start they are read from the histories of the rules.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::Store;
+use super::error::StoreError;
+use super::history::HistoryEntry;
+use crate::engine::filed::Filed;
+use crate::model::commit_note::CommitNote;
+use crate::model::head::Position;
+use crate::model::ids::{Revision, RuleId};
+use crate::model::ledger::Ledger;
+use crate::model::limits;
+use crate::model::marks::is_mark;
+use crate::model::moment::WallTime;
+use crate::model::record::Record;
+
+/// One commit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RecentChange {
+    pub(crate) position: Position,
+    pub(crate) at: WallTime,
+    pub(crate) note: CommitNote,
+    /// The first of them, by id.
+    pub(crate) rules: Vec<ChangedRule>,
+    pub(crate) rules_total: usize,
+}
+
+/// A rule in a commit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ChangedRule {
+    pub(crate) id: RuleId,
+    /// Its version before; 0 if there was none.
+    pub(crate) from: u64,
+    /// Its version now; none if it was retired.
+    pub(crate) to: Option<u64>,
+}
+
+/// The newest commits.
+#[derive(Debug, Default)]
+pub(crate) struct RecentChanges {
+    // Oldest first. Invariant: at most RECENT_COMMITS.
+    changes: Mutex<VecDeque<Arc<RecentChange>>>,
+}
+
+impl RecentChange {
+    /// What a commit changed; nothing if both ledgers have the same rules.
+    pub(crate) fn between(
+        before: &Ledger,
+        after: &Ledger,
+        note: CommitNote,
+    ) -> Option<RecentChange> {
+        let mut changed = match before.head().epoch == after.head().epoch {
+            true => after.changed_after(before.head().revision),
+            // A merge may go on from the other ledger.
+            false => after.records().cloned().collect(),
+        };
+        let old = |id: &RuleId| before.record(id).and_then(|record| live_version(record));
+        changed.retain(|record| old(&record.id) != live_version(record));
+        let at = changed.iter().map(|record| record.changed).max()?;
+        changed.sort_by(|one, other| one.id.cmp(&other.id));
+        let rules = changed.iter().take(limits::RECENT_COMMIT_RULES).map(|record| ChangedRule {
+            id: record.id.clone(),
+            from: old(&record.id).unwrap_or(0),
+            to: live_version(record),
+        });
+        let (rules, rules_total) = (rules.collect(), changed.len());
+        Some(RecentChange { position: after.position(), at, note, rules, rules_total })
+    }
+}
+
+impl RecentChange {
+    /// What another orchestrator changed, commit by commit.
+    pub(crate) fn filed(before: &Ledger, after: &Ledger, filed: &[Filed]) -> Vec<RecentChange> {
+        let in_force = |filed: &&Filed| filed.was_in_force();
+        let mut versions: BTreeMap<&RuleId, Option<u64>> = BTreeMap::new();
+        let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
+        for Filed { record, note, .. } in filed.iter().filter(in_force) {
+            let to = live_version(record);
+            let held = || before.record(&record.id).and_then(|record| live_version(record));
+            let from = versions.insert(&record.id, to).unwrap_or_else(held);
+            if from == to {
+                continue;
+            }
+            let from = from.unwrap_or(0);
+            let position = Position { revision: record.revision, ..after.position() };
+            let change = changes.entry(record.revision).or_insert_with(|| RecentChange {
+                position,
+                at: record.changed,
+                note: note.clone(),
+                rules: Vec::new(),
+                rules_total: 0,
+            });
+            change.rules_total += 1;
+            if change.rules.len() < limits::RECENT_COMMIT_RULES {
+                change.rules.push(ChangedRule { id: record.id.clone(), from, to });
+            }
+        }
+        changes.into_values().collect()
+    }
+}
+
+impl RecentChanges {
+    /// Those of a store that was opened. A rule that changed in the last hour has its earlier
+    /// changes of that time in its history.
+    pub(crate) fn read(
+        store: &Store,
+        ledger: &Ledger,
+        now: WallTime,
+    ) -> Result<RecentChanges, StoreError> {
+        let since = now.0.saturating_sub(HOUR);
+        let mut rules: Vec<&Arc<Record>> = ledger
+            .records()
+            .filter(|record| record.changed.0 >= since && !is_mark(record.id.as_str()))
+            .collect();
+        rules.sort_by_key(|record| Reverse(record.revision));
+        let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
+        for record in rules.iter().take(limits::RECENT_COMMITS * limits::RECENT_COMMIT_RULES) {
+            for (entry, from) in in_force(&store.history(&record.id)?) {
+                let version = &entry.filed.record;
+                if version.changed.0 < since {
+                    break;
+                }
+                let change = changes.entry(version.revision).or_insert_with(|| RecentChange {
+                    position: Position { revision: version.revision, ..ledger.position() },
+                    at: version.changed,
+                    note: entry.filed.note.clone(),
+                    rules: Vec::new(),
+                    rules_total: 0,
+                });
+                change.rules_total += 1;
+                change.rules.push(ChangedRule {
+                    id: version.id.clone(),
+                    from,
+                    to: live_version(version),
+                });
+            }
+        }
+        for (revision, change) in &mut changes {
+            change.rules.sort_by(|one, other| one.id.cmp(&other.id));
+            change.rules.truncate(limits::RECENT_COMMIT_RULES);
+            let newer = rules.partition_point(|record| record.revision > *revision);
+            let total = rules.partition_point(|record| record.revision >= *revision) - newer;
+            change.rules_total = change.rules_total.max(total);
+        }
+        let recent = RecentChanges::default();
+        recent.add(changes.into_values().collect());
+        Ok(recent)
+    }
+
+    /// Those of a store that was written anew.
+    pub(crate) fn replace(&self, with: RecentChanges) {
+        let with = with.changes.into_inner().unwrap_or_else(PoisonError::into_inner);
+        *self.changes.lock().unwrap_or_else(PoisonError::into_inner) = with;
+    }
+
+    /// Adds commits; the oldest make room.
+    pub(crate) fn add(&self, changes: Vec<RecentChange>) {
+        let mut held = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        held.extend(changes.into_iter().map(Arc::new));
+        let surplus = held.len().saturating_sub(limits::RECENT_COMMITS);
+        held.drain(..surplus);
+    }
+
+    /// The commits of the last hour, newest first.
+    pub(crate) fn list(&self, now: WallTime) -> Vec<Arc<RecentChange>> {
+        let held = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = now.0.saturating_sub(HOUR);
+        held.iter().rev().filter(|change| change.at.0 >= since).cloned().collect()
+    }
+}
+
+/// The versions that were in force, newest first, each with the live version before it; 0 for none.
+fn in_force(history: &[HistoryEntry]) -> Vec<(&HistoryEntry, u64)> {
+    let entries = history.iter().filter(|entry| entry.filed.was_in_force());
+    let entries: Vec<&HistoryEntry> = entries.collect();
+    let before =
+        |at: usize| entries.get(at + 1).and_then(|entry| live_version(&entry.filed.record));
+    let numbered = entries.iter().enumerate();
+    numbered.map(|(at, entry)| (*entry, before(at).unwrap_or(0))).collect()
+}
+
+/// None where it is gone, or no rule.
+fn live_version(record: &Record) -> Option<u64> {
+    let is_live = !record.body.is_retired() && !is_mark(record.id.as_str());
+    is_live.then(|| record.version.get())
+}
+
+/// Milliseconds.
+const HOUR: u64 = 3_600_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::commits::{Commits, Intent, Write};
+    use crate::model::key::PrivateKey;
+    use crate::model::record::Body;
+
+    fn id(text: &str) -> RuleId {
+        RuleId::parse(text).unwrap()
+    }
+
+    fn intent(rule: &str, text: Option<&'static str>) -> Intent {
+        let body = text.map_or(Body::Retired, |text| Body::Live(text.into()));
+        Intent { id: id(rule), body, expected: None, version: None }
+    }
+
+    fn write(commits: &mut Commits, intents: Vec<Intent>) -> Option<RecentChange> {
+        let before = commits.ledger().clone();
+        let note = CommitNote::new("anna@laptop", "why");
+        commits.decide(&Write { intents, ..Write::default() }, WallTime(7)).unwrap();
+        RecentChange::between(&before, commits.ledger(), note)
+    }
+
+    #[test]
+    fn a_commit_names_its_rules_with_both_versions() {
+        let key = PrivateKey::from_seed([1; 32]);
+        let ledger = Ledger::genesis(key.public().cluster(), |head| head.sign(&key));
+        let mut commits = Commits::new(ledger, key.public(), None);
+        let changed = |id: &str, from, to| ChangedRule { id: super::tests::id(id), from, to };
+        let first = write(&mut commits, vec![intent("b", Some("1")), intent("a", Some("1"))]);
+        assert_eq!(first.unwrap().rules, [changed("a", 0, Some(1)), changed("b", 0, Some(1))]);
+        assert_eq!(write(&mut commits, vec![intent("a", Some("1"))]), None);
+        let second = write(&mut commits, vec![intent("a", None), intent("b", Some("2"))]).unwrap();
+        assert_eq!(second.rules, [changed("a", 1, None), changed("b", 1, Some(2))]);
+        assert_eq!(second.position.revision.0, 2);
+        let many = (0..30).map(|number| intent(&format!("r{number}"), Some("1"))).collect();
+        let many = write(&mut commits, many).unwrap();
+        assert_eq!((many.rules.len(), many.rules_total), (limits::RECENT_COMMIT_RULES, 30));
+    }
+
+    #[test]
+    fn only_the_last_hour_and_the_newest_commits_are_listed() {
+        let recent = RecentChanges::default();
+        let change = |at: u64| RecentChange {
+            position: Position { epoch: crate::model::ids::Epoch(1), revision: Default::default() },
+            at: WallTime(at),
+            note: CommitNote::default(),
+            rules: Vec::new(),
+            rules_total: 0,
+        };
+        recent.add(vec![change(1), change(HOUR), change(HOUR + 1)]);
+        let times = |now| recent.list(WallTime(now)).iter().map(|it| it.at.0).collect::<Vec<_>>();
+        assert_eq!(times(HOUR + 2), [HOUR + 1, HOUR]);
+        recent.add((0..500).map(|number| change(HOUR + number)).collect());
+        assert_eq!(times(HOUR).len(), limits::RECENT_COMMITS);
+        assert_eq!(times(HOUR)[0], HOUR + 499);
+    }
+}

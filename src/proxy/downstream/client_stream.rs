@@ -1,0 +1,136 @@
+//! The byte stream of a client's connection as HTTP reads it: bytes that were read too early come
+//! first, and the connection's activity is recorded.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, BufMut, Bytes};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::io::poll_read_buf;
+
+use crate::proxy::transport::activity::Activity;
+
+/// A connection to which bytes can be returned after they were read.
+pub(crate) struct ClientStream<T> {
+    unread: Bytes,
+    inner: T,
+    activity: Rc<Activity>,
+    shuts_down: bool,
+}
+
+impl<T> ClientStream<T> {
+    /// Wraps a connection from which nothing was read.
+    pub(crate) fn new(inner: T, activity: Rc<Activity>) -> ClientStream<T> {
+        ClientStream { unread: Bytes::new(), inner, activity, shuts_down: true }
+    }
+
+    /// Returns bytes to the front of the stream.
+    pub(crate) fn unread(&mut self, bytes: Bytes) {
+        self.unread = if self.unread.is_empty() {
+            bytes
+        } else {
+            [bytes, self.unread.split_off(0)].concat().into()
+        };
+    }
+
+    /// Whether returned bytes were not read again.
+    pub(crate) fn has_unread(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
+    /// Sets whether `poll_shutdown` closes the sending direction. In clear text the drop that
+    /// follows does so with one system call less. It does not suffice for TLS, nor where the other
+    /// direction stays open.
+    pub(crate) fn set_shuts_down(&mut self, shuts_down: bool) {
+        self.shuts_down = shuts_down;
+    }
+
+    fn record<R>(&self, written: Poll<R>) -> Poll<R> {
+        self.activity.set_write_blocked(written.is_pending());
+        written
+    }
+}
+
+impl<T: AsyncRead + Unpin> ClientStream<T> {
+    /// Waits until the stream is readable; false at its end. Takes memory only for bytes that were
+    /// received.
+    pub(crate) async fn readable(&mut self) -> io::Result<bool> {
+        if !self.unread.is_empty() {
+            return Ok(true);
+        }
+        self.unread = poll_fn(|cx| {
+            let mut space = [MaybeUninit::uninit(); 512];
+            let mut buffer = ReadBuf::uninit(&mut space);
+            ready!(Pin::new(&mut self.inner).poll_read(cx, &mut buffer))?;
+            Poll::Ready(io::Result::Ok(Bytes::copy_from_slice(buffer.filled())))
+        })
+        .await?;
+        Ok(!self.unread.is_empty())
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for ClientStream<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.unread.is_empty() && buffer.remaining() <= READ_BYTES_MAX {
+            ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
+            self.activity.set_has_read();
+        } else if self.unread.is_empty() {
+            let mut limited = (&mut *buffer).limit(READ_BYTES_MAX);
+            ready!(poll_read_buf(Pin::new(&mut self.inner), cx, &mut limited))?;
+            self.activity.set_has_read();
+        } else {
+            let taken = self.unread.len().min(buffer.remaining());
+            buffer.put_slice(&self.unread[..taken]);
+            self.unread.advance(taken);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.inner).poll_write(cx, bytes);
+        self.record(written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.inner).poll_write_vectored(cx, slices);
+        self.record(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.inner).poll_flush(cx);
+        self.record(flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.shuts_down {
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}
+
+/// Bytes per read, few enough that a piece is still in the processor's cache when it is written to
+/// the target, and the buffer when the next piece is read.
+const READ_BYTES_MAX: usize = 32 << 10;

@@ -1,0 +1,25 @@
+//! The Date field of responses, made once a second in each thread.
+
+use std::cell::RefCell;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use http::header::HeaderValue;
+
+/// The current date (RFC 9110, section 6.6.1).
+pub(crate) fn now() -> HeaderValue {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    LAST.with_borrow_mut(|(at, value)| {
+        if *at != since {
+            let text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(since));
+            if let Ok(date) = HeaderValue::try_from(text) {
+                (*at, *value) = (since, date);
+            }
+        }
+        value.clone()
+    })
+}
+
+thread_local! {
+    static LAST: RefCell<(u64, HeaderValue)> =
+        const { RefCell::new((u64::MAX, HeaderValue::from_static(""))) };
+}

@@ -1,0 +1,86 @@
+//! Checks the frames of an HTTP/2 client for what h2 leaves open: the time for a field block.
+//!
+//! Until a field block is complete no other frame may be sent (RFC 9113, section 4.3), so a slow
+//! one blocks the whole connection. The timer exists only while the proxy waits for the rest of
+//! one.
+
+use std::future::Future;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
+
+use crate::proxy::transport::delegate::delegate_writes;
+use crate::proxy::transport::http2_frames::{CONTINUATION, END_HEADERS, FrameScanner, HEADERS};
+
+/// A client's connection; reading fails once a field block takes too long.
+pub(crate) struct FrameGuard<T> {
+    inner: T,
+    /// The time for a field block.
+    timeout: Duration,
+    frames: FrameScanner,
+    /// Whether the last frame belongs to a field block, and whether another one continues it.
+    in_block: bool,
+    continues: bool,
+    /// Field blocks that have begun.
+    blocks: u64,
+    /// The block that is waited for, and its timer.
+    timer: Option<(u64, Pin<Box<Sleep>>)>,
+}
+
+impl<T> FrameGuard<T> {
+    /// Of a connection from which nothing was read.
+    pub(crate) fn new(inner: T, timeout: Duration) -> FrameGuard<T> {
+        FrameGuard {
+            inner,
+            timeout,
+            frames: FrameScanner::of_client(),
+            in_block: false,
+            continues: false,
+            blocks: 0,
+            timer: None,
+        }
+    }
+
+    fn scan(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let mut at = 0;
+        while let Some(frame) = self.frames.next_frame(bytes, &mut at)? {
+            self.in_block = matches!(frame.kind, HEADERS | CONTINUATION);
+            self.continues = self.in_block && frame.flags & END_HEADERS == 0;
+            self.blocks += u64::from(frame.kind == HEADERS);
+        }
+        Ok(())
+    }
+
+    /// Nothing can be read at the moment; ready once the timeout is over.
+    fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let is_incomplete = self.continues || self.in_block && self.frames.is_in_payload();
+        if !is_incomplete {
+            self.timer = None;
+            return Poll::Pending;
+        }
+        let (block, timeout) = (self.blocks, self.timeout);
+        let timer = self.timer.take().filter(|(begun, _)| *begun == block);
+        let start = || (block, Box::pin(tokio::time::sleep(timeout)));
+        self.timer.insert(timer.unwrap_or_else(start)).1.as_mut().poll(cx)
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for FrameGuard<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        if Pin::new(&mut self.inner).poll_read(cx, buffer)?.is_pending() {
+            return self.poll_timeout(cx).map(|()| Err(ErrorKind::TimedOut.into()));
+        }
+        Poll::Ready(self.scan(&buffer.filled()[before..]))
+    }
+}
+
+delegate_writes!([T: AsyncWrite + Unpin] FrameGuard<T>, inner);

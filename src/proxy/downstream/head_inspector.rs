@@ -1,0 +1,248 @@
+//! Inspects the bytes of a request head while hyper reads them: for a request line that is too
+//! long, and for valid heads that hyper would refuse.
+//!
+//! hyper refuses a head that is too large without saying which part of it is; a request line that
+//! does not end has a status of its own (RFC 9112, section 3). hyper also has room for 100 header
+//! fields only, unless it allocates memory for more with each request, and its URI type refuses
+//! characters that some clients send. In these cases hyper gets an error instead of the bytes,
+//! which are returned to the stream: `head_buffer` reads such a head.
+
+use std::cell::Cell;
+use std::error::Error;
+use std::fmt::{self, Display, Formatter};
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use memchr::{memchr, memchr_iter};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::proxy::downstream::client_stream::ClientStream;
+use crate::proxy::transport::activity::Activity;
+use crate::proxy::transport::delegate::delegate_writes;
+use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
+
+/// A connection whose request heads are inspected while hyper reads them.
+pub(crate) struct HeadInspector<'a, T> {
+    inner: ClientStream<T>,
+    scan: HeadScan,
+    activity: &'a Activity,
+    /// Why hyper reads no more.
+    stopped: &'a Cell<Option<io::Error>>,
+}
+
+/// What was read of a request head.
+#[derive(Debug, Default)]
+struct HeadScan {
+    /// The number of the request on its connection.
+    request: u64,
+    /// Bytes of the request line.
+    line_bytes: usize,
+    /// Whether the method was read, so that the target follows.
+    has_method: bool,
+    line_ended: bool,
+    fields: usize,
+    /// Whether the last read ended within a field.
+    in_field: bool,
+}
+
+/// Why hyper is not to read on.
+#[derive(Debug)]
+enum Stopped {
+    /// The request line is longer than the largest head.
+    TooLong,
+    /// hyper would refuse this head.
+    Unusual,
+}
+
+impl<'a, T> HeadInspector<'a, T> {
+    /// Where hyper is stopped, the reason is stored in `stopped`.
+    pub(crate) fn new(
+        inner: ClientStream<T>,
+        activity: &'a Activity,
+        stopped: &'a Cell<Option<io::Error>>,
+    ) -> HeadInspector<'a, T> {
+        HeadInspector { inner, scan: HeadScan::default(), activity, stopped }
+    }
+
+    /// Returns the connection.
+    pub(crate) fn into_inner(self) -> ClientStream<T> {
+        self.inner
+    }
+}
+
+impl HeadScan {
+    /// Scans bytes that were read while `request` was expected. Fails if its request line is longer
+    /// than `line_bytes_max`, or if hyper would refuse the head. Bytes that arrive together with
+    /// the end of the request before are not scanned.
+    fn scan(&mut self, request: u64, read: &[u8], line_bytes_max: usize) -> io::Result<()> {
+        if self.request != request {
+            *self = HeadScan { request, ..HeadScan::default() };
+        }
+        let (mut fields, mut in_field) = (read, self.in_field);
+        if !self.line_ended {
+            // Empty lines may come first (RFC 9112, section 2.2).
+            let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
+            let skipped = match self.line_bytes {
+                0 => read.iter().position(|byte| !is_line_end(byte)).unwrap_or(read.len()),
+                _ => 0,
+            };
+            let line = &read[skipped..];
+            let end = memchr(b'\n', line);
+            self.line_ended = end.is_some();
+            let (line, rest) = line.split_at(end.unwrap_or(line.len()));
+            self.line_bytes += line.len();
+            if self.line_bytes > line_bytes_max {
+                return Err(io::Error::other(Stopped::TooLong));
+            }
+            if self.has_unusual_target(line) {
+                return Err(io::Error::other(Stopped::Unusual));
+            }
+            // Without the end of the line.
+            (fields, in_field) = (rest.get(1..).unwrap_or_default(), false);
+            if fields.len() < FIELD_BYTES_MIN * USUAL_FIELDS && fields.ends_with(b"\r\n\r\n") {
+                // Most heads are complete by now, and too short for many fields.
+                return Ok(());
+            }
+        }
+        self.in_field = fields.last().is_some_and(|byte| *byte != b'\n');
+        let lines = memchr_iter(b'\n', fields).count();
+        // Usually there are fewer lines, whatever they contain.
+        if self.fields + lines < USUAL_FIELDS {
+            self.fields += lines;
+            return Ok(());
+        }
+        self.fields += fields_of_head(fields, in_field);
+        if self.fields < USUAL_FIELDS { Ok(()) } else { Err(io::Error::other(Stopped::Unusual)) }
+    }
+
+    /// Whether this part of the request line has a byte in its target that hyper's URI type may
+    /// refuse.
+    fn has_unusual_target(&mut self, line: &[u8]) -> bool {
+        // Without a branch per byte, so that the compiler can vectorise it.
+        let has_unusual =
+            |bytes: &[u8]| bytes.iter().fold(false, |any, byte| any | is_unusual(*byte));
+        if self.line_ended && !has_unusual(line) {
+            return false;
+        }
+        let mut target = line;
+        if !self.has_method {
+            let Some(end) = memchr(b' ', line) else { return false };
+            // hyper refuses at once what is not a method.
+            if !line[..end].iter().all(u8::is_ascii_graphic) {
+                return false;
+            }
+            self.has_method = true;
+            target = &line[end..];
+        }
+        has_unusual(target)
+    }
+}
+
+/// Whether hyper's URI type may refuse a target with this byte.
+fn is_unusual(byte: u8) -> bool {
+    matches!(byte, b'"' | b'<' | b'>' | b'`' | 0x80..)
+}
+
+/// Counts the lines before the empty one that ends a head, if that is there; a body may follow it.
+/// `in_field`: the first line is the rest of a field that the last read began.
+fn fields_of_head(mut bytes: &[u8], in_field: bool) -> usize {
+    let end = memchr(b'\n', bytes).filter(|_| in_field);
+    if let Some(end) = end {
+        bytes = &bytes[end + 1..];
+    }
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+    let fields =
+        lines.take_while(|line| line.ends_with(b"\n") && !matches!(line, [b'\n'] | [b'\r', _]));
+    usize::from(end.is_some()) + fields.count()
+}
+
+/// Whether hyper was stopped because of the length of the request line.
+pub(crate) fn is_too_long(stopped: &io::Error) -> bool {
+    let reason = stopped.get_ref().and_then(|inner| inner.downcast_ref());
+    matches!(reason, Some(Stopped::TooLong))
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for HeadInspector<'_, T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
+        let Some(request) = self.activity.expected_request() else { return Poll::Ready(Ok(())) };
+        let read = &buffer.filled()[before..];
+        let Err(reason) = self.scan.scan(request, read, REQUEST_HEAD_BYTES as usize) else {
+            return Poll::Ready(Ok(()));
+        };
+        // hyper ignores the buffer after an error.
+        self.inner.unread(Bytes::copy_from_slice(read));
+        self.stopped.set(Some(reason));
+        Poll::Ready(Err(ErrorKind::Other.into()))
+    }
+}
+
+delegate_writes!([T: AsyncWrite + Unpin] HeadInspector<'_, T>, inner);
+
+impl Display for Stopped {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Stopped::TooLong => "the request line is too long",
+            Stopped::Unusual => "the request head is to be buffered first",
+        })
+    }
+}
+
+impl Error for Stopped {}
+
+/// Header fields for which hyper has room without allocating memory.
+pub(crate) const USUAL_FIELDS: usize = 100;
+
+/// Bytes of the shortest field, `a:` and the end of its line.
+const FIELD_BYTES_MIN: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_line_is_too_long_however_it_is_split() {
+        for step in [1, 7, 64, 100] {
+            let mut head = HeadScan::default();
+            let fits = [b"\r\n".as_slice(), &[b'a'; 64], b"\nX: yyyyyyyyyyyyyyyyyyyy"].concat();
+            assert!(fits.chunks(step).all(|some| head.scan(1, some, 64).is_ok()), "{step}");
+            assert!(head.scan(1, &[b'a'; 100], 64).is_ok(), "those are its fields");
+            let endless = [b'a'; 200];
+            let taken = endless.chunks(step).take_while(|some| head.scan(2, some, 64).is_ok());
+            assert_eq!(taken.count(), 64 / step, "{step}");
+            let late = [[b'a'; 65].as_slice(), b"\n"].concat();
+            assert!(late.chunks(step).any(|some| head.scan(3, some, 64).is_err()), "{step}");
+        }
+    }
+
+    #[test]
+    fn a_head_is_unusual_by_its_target_and_its_fields_and_by_nothing_else() {
+        let few = format!("GET / HTTP/1.1\r\n{}\r\n", "x: \"<\r\n".repeat(USUAL_FIELDS - 2));
+        let many = format!("GET / HTTP/1.1\r\n{}", "x: 1\r\n".repeat(USUAL_FIELDS));
+        let with_body = format!("{few}{}", "a\n".repeat(USUAL_FIELDS));
+        for (text, usual) in [
+            (few.as_str(), true),
+            (&many, false),
+            ("GET /a?b=%22 HTTP/1.1\r\nx: `\r\n", true),
+            ("GET /a?b=\" HTTP/1.1\r\n", false),
+            ("GET /\u{e9}", false),
+            ("G`T / HTTP/1.1\r\n", true),
+        ] {
+            for step in [1, 7, 64, text.len()] {
+                let mut head = HeadScan::default();
+                let all = text.as_bytes().chunks(step).all(|some| head.scan(1, some, 999).is_ok());
+                assert_eq!(all, usual, "{text:?} in pieces of {step}");
+            }
+        }
+        let mut head = HeadScan::default();
+        assert!(head.scan(1, with_body.as_bytes(), 999).is_ok(), "the body has no fields");
+        assert!(head.scan(2, b"\x16\x03\x01 \xe9", 999).is_ok(), "hyper refuses TLS at once");
+    }
+}

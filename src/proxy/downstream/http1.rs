@@ -1,0 +1,333 @@
+//! A client's connection that speaks HTTP/1.1.
+//!
+//! hyper parses and writes HTTP. This module releases hyper's buffers while the connection is idle,
+//! reads heads that hyper cannot read by itself, closes the connection when the node drains, and
+//! hands it on where it becomes a tunnel or turns out to speak HTTP/2.
+
+use std::cell::Cell;
+use std::future::{Future, poll_fn};
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Buf;
+use http::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use crate::proxy::downstream::client_stream::ClientStream;
+use crate::proxy::downstream::drain::{DrainSignal, Phase};
+use crate::proxy::downstream::gauge::GaugeGuard;
+use crate::proxy::downstream::head_buffer::{self, ReadError};
+use crate::proxy::downstream::head_inspector::{self, HeadInspector, USUAL_FIELDS};
+use crate::proxy::downstream::http2;
+use crate::proxy::downstream::lingering::linger;
+use crate::proxy::downstream::service::{ConnectionService, Liveness};
+use crate::proxy::transport::activity::Activity;
+use crate::proxy::transport::client_body::ClientBody;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers::{MOST_FIELDS, REQUEST_HEAD_BYTES};
+use crate::proxy::transport::reused_timer::Timer;
+
+/// Serves requests until the connection ends; a connection that speaks HTTP/2 is served as such.
+pub(crate) async fn serve<T>(stream: T, service: ConnectionService, phase: watch::Receiver<Phase>)
+where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+{
+    let mut drain = pin!(DrainSignal::new(phase));
+    let bounds = &service.worker.bounds;
+    let (check_after, lingering) = (bounds.rest.min(bounds.head), bounds.lingering);
+    let mut check = Timer::new(Instant::now() + check_after);
+    let mut stream = ClientStream::new(stream, service.client.activity.clone());
+    let mut state = State { closing: false, fields_max: USUAL_FIELDS };
+    loop {
+        let serving = serve_requests(stream, &service, drain.as_mut(), &mut check, &mut state);
+        let resumed = match Box::pin(serving).await {
+            Next::Http2(stream) => return Box::pin(http2::serve(stream, service, drain)).await,
+            Next::Idle(stream) => wait_idle(stream, &service, drain.as_mut(), &mut check).await,
+            Next::ReadHead(stream) => Box::pin(read_head(stream, &service, &mut state)).await,
+            Next::Shutdown(stream) => return Box::pin(shut_down(stream)).await,
+            Next::Linger(mut stream) => {
+                stream.set_shuts_down(true);
+                return Box::pin(linger(stream, lingering)).await;
+            }
+            Next::Close => return,
+        };
+        let Some(resumed) = resumed else { return };
+        check.reset(Instant::now() + check_after);
+        stream = resumed;
+    }
+}
+
+/// What outlives hyper's connection, which is built anew after each idle period.
+struct State {
+    /// Whether the client was told that the connection closes.
+    closing: bool,
+    /// For how many header fields of a request hyper has room.
+    fields_max: usize,
+}
+
+/// What is to be done with a connection that hyper no longer serves.
+enum Next<T> {
+    /// It began with the preface of HTTP/2 (RFC 9113, section 3.4), which hyper reports as an
+    /// error: no other connection pays for the check.
+    Http2(ClientStream<T>),
+    /// It is idle: wait without buffers.
+    Idle(ClientStream<T>),
+    /// A request head has begun that hyper cannot read, or that arrives slowly.
+    ReadHead(ClientStream<T>),
+    /// It was idle for too long.
+    Shutdown(ClientStream<T>),
+    /// The last response was written, and the client may still be sending.
+    Linger(ClientStream<T>),
+    Close,
+}
+
+/// Has hyper serve requests. The connection's deadlines are checked whenever `check` elapses.
+async fn serve_requests<T>(
+    mut stream: ClientStream<T>,
+    service: &ConnectionService,
+    mut drain: Pin<&mut impl Future<Output = bool>>,
+    check: &mut Timer,
+    state: &mut State,
+) -> Next<T>
+where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+{
+    let client = &service.client;
+    let requests = service_fn(|request: Request<Incoming>| {
+        let (parts, body) = request.into_parts();
+        service.answer(parts, ClientBody::Http1(body))
+    });
+    stream.set_shuts_down(client.is_secured());
+    let stopped = Cell::new(None);
+    let stream = HeadInspector::new(stream, &client.activity, &stopped);
+    let mut serving = builder(state.fields_max).serve_connection(TokioIo::new(stream), requests);
+    let ended = loop {
+        tokio::select! {
+            biased;
+            ended = drive(&client.activity, |cx| serving.poll_without_shutdown(cx)) => break ended,
+            graceful = drain.as_mut(), if !state.closing => {
+                if !graceful {
+                    return Next::Close;
+                }
+                state.closing = true;
+                Pin::new(&mut serving).graceful_shutdown();
+            }
+            () = &mut *check => match service.liveness() {
+                Liveness::Late => return Next::Close,
+                Liveness::Active { check_at } => check.reset(check_at),
+                Liveness::Idle { close_at } if client.activity.is_idle() => {
+                    check.reset(close_at);
+                    let stream = take_stream(serving.into_parts());
+                    return next_when_idle(stream, &client.activity, close_at, state.closing);
+                }
+                Liveness::Idle { close_at } if close_at <= Instant::now() => {
+                    return Next::Shutdown(take_stream(serving.into_parts()));
+                }
+                Liveness::Idle { close_at } => {
+                    let check_at = Instant::now() + service.worker.bounds.rest;
+                    check.reset(check_at.min(close_at));
+                }
+            }
+        }
+    };
+    // Taken in any case: a tunnel that is left in `client` keeps `client` alive.
+    let tunnel = client.take_tunnel();
+    if let Some(why) = stopped.take() {
+        let stream = take_stream(serving.into_parts());
+        return Box::pin(next_when_stopped(why, stream, service)).await;
+    }
+    // hyper is not polled again after an error: it might complete a body that is not complete.
+    if let Err(error) = ended {
+        let stream = take_stream(serving.into_parts());
+        return next_after_error(&error, stream, service, state.closing);
+    }
+    if let Some(tunnel) = tunnel {
+        let parts = serving.into_parts();
+        let mut stream = parts.io.into_inner().into_inner();
+        stream.set_shuts_down(true);
+        Box::pin(tunnel.carry(stream, &parts.read_buf)).await;
+        return Next::Close;
+    }
+    let complete = Pin::new(&mut serving).await.is_ok();
+    let stream = take_stream(serving.into_parts());
+    if complete && (stream.has_unread() || client.activity.may_send_on()) {
+        return Next::Linger(stream);
+    }
+    Next::Close
+}
+
+/// Settings of hyper for requests with up to so many header fields.
+fn builder(fields_max: usize) -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    // hyper would set a timer for each request; `check` covers the same deadline.
+    builder.header_read_timeout(None).half_close(false);
+    builder.max_header_size(REQUEST_HEAD_BYTES as usize);
+    builder.max_buf_size(REQUEST_HEAD_BYTES as usize);
+    if fields_max > USUAL_FIELDS {
+        // Each request allocates memory for so many from here on.
+        builder.max_headers(fields_max);
+    }
+    builder
+}
+
+/// The next step for an idle connection, which is closed at `close_at` at the latest.
+fn next_when_idle<T>(
+    stream: ClientStream<T>,
+    activity: &Activity,
+    close_at: Instant,
+    closing: bool,
+) -> Next<T> {
+    // Bytes behind a head that was buffered before are not a head.
+    if stream.has_unread() && activity.expected_request().is_some() {
+        Next::ReadHead(stream)
+    } else if closing || stream.has_unread() || close_at <= Instant::now() {
+        Next::Shutdown(stream)
+    } else {
+        Next::Idle(stream)
+    }
+}
+
+/// The next step after `HeadInspector` has stopped hyper.
+async fn next_when_stopped<T>(
+    why: io::Error,
+    mut stream: ClientStream<T>,
+    service: &ConnectionService,
+) -> Next<T>
+where
+    T: AsyncWrite + Unpin,
+{
+    if head_inspector::is_too_long(&why) {
+        service.refuse(&mut stream, Failure::TargetTooLong).await;
+        return Next::Linger(stream);
+    }
+    Next::ReadHead(stream)
+}
+
+/// The next step after an error of hyper.
+fn next_after_error<T>(
+    error: &hyper::Error,
+    stream: ClientStream<T>,
+    service: &ConnectionService,
+    closing: bool,
+) -> Next<T> {
+    // Over TLS, HTTP/2 is negotiated by ALPN or not at all (RFC 9113, section 3.3).
+    let may_be_http2 =
+        !service.client.is_secured() && !service.client.has_sent_request.get() && !closing;
+    if may_be_http2 && error.is_parse_version_h2() {
+        return Next::Http2(stream);
+    }
+    if !error.is_parse() {
+        return Next::Close;
+    }
+    // hyper has written the response.
+    service.record_unreadable(if error.is_parse_too_large() { 431 } else { 400 });
+    Next::Linger(stream)
+}
+
+/// Reads a complete request head for hyper; `None` where the connection ends instead.
+async fn read_head<T>(
+    mut stream: ClientStream<T>,
+    service: &ConnectionService,
+    state: &mut State,
+) -> Option<ClientStream<T>>
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    let bounds = &service.worker.bounds;
+    match head_buffer::read(&mut stream, Instant::now() + bounds.head_transfer).await {
+        Ok(fields) => {
+            // Without room for the fields hyper refuses the head.
+            state.fields_max = if fields > MOST_FIELDS { USUAL_FIELDS } else { fields };
+            service.client.activity.set_has_head();
+            return Some(stream);
+        }
+        Err(ReadError::Refused(failure)) => {
+            service.refuse(&mut stream, failure).await;
+            stream.set_shuts_down(true);
+            linger(stream, bounds.lingering).await;
+        }
+        Err(ReadError::Closed) => {}
+    }
+    None
+}
+
+/// Drives a connection to its end. Several pieces of a body are passed on per turn: after the turns
+/// of all other connections nothing of this one is left in the processor's cache.
+fn drive<T>(
+    activity: &Activity,
+    mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
+) -> impl Future<Output = T> {
+    poll_fn(move |cx| {
+        for _ in 1..PIECES_PER_TURN {
+            let polled = poll(cx);
+            if polled.is_ready() || !activity.is_reading_on() {
+                return polled;
+            }
+        }
+        poll(cx)
+    })
+}
+
+/// Waits without buffers for the next request; `None` once the connection has ended.
+async fn wait_idle<T>(
+    mut stream: ClientStream<T>,
+    service: &ConnectionService,
+    mut drain: Pin<&mut impl Future<Output = bool>>,
+    check: &mut Timer,
+) -> Option<ClientStream<T>>
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    let _gauge = GaugeGuard::new(&service.worker.metrics, |metrics| &metrics.resting);
+    service.client.timer.clear();
+    loop {
+        tokio::select! {
+            biased;
+            readable = stream.readable() => return matches!(readable, Ok(true)).then_some(stream),
+            _ = drain.as_mut() => break,
+            () = &mut *check => match service.liveness() {
+                Liveness::Late => break,
+                Liveness::Idle { close_at } if close_at <= Instant::now() => break,
+                Liveness::Active { check_at: at } | Liveness::Idle { close_at: at } => {
+                    check.reset(at);
+                }
+            }
+        }
+    }
+    Box::pin(shut_down(stream)).await;
+    None
+}
+
+/// Closes the sending direction. Over TLS this tells the client that nothing is missing (RFC 9112,
+/// section 9.8).
+async fn shut_down<T: AsyncWrite + Unpin>(mut stream: ClientStream<T>) {
+    let _ = timeout(SHUTDOWN_TIMEOUT, stream.shutdown()).await;
+}
+
+/// Takes the connection back from hyper, with the bytes that hyper has read and not parsed.
+fn take_stream<T, S>(parts: http1::Parts<TokioIo<HeadInspector<'_, T>>, S>) -> ClientStream<T> {
+    let (mut stream, mut unread) = (parts.io.into_inner().into_inner(), parts.read_buf);
+    // Some clients send an empty line behind a body; it belongs to no head (RFC 9112, section 2.2).
+    while let Some(end) = [&b"\r\n"[..], b"\n"].into_iter().find(|end| unread.starts_with(end)) {
+        unread.advance(end.len());
+    }
+    // An empty `Bytes` may keep hyper's buffer allocated.
+    if !unread.is_empty() {
+        stream.unread(unread);
+    }
+    stream
+}
+
+/// Pieces of a body per turn of a connection: half a megabyte, which takes less than half a
+/// millisecond.
+const PIECES_PER_TURN: usize = 16;
+/// How long closing the sending direction may take.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

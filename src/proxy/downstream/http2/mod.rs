@@ -1,0 +1,149 @@
+//! A client's connection that speaks HTTP/2: many requests at once, one task each.
+//!
+//! h2 handles frames and their limits. This module accepts streams, closes a connection without any,
+//! and closes the connection of a client that mostly resets its streams. `stream` serves one stream,
+//! `windows` decides how much a client may send ahead.
+
+mod stream;
+mod tunnel;
+mod windows;
+
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::server::{Builder, Connection};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::timeout;
+
+use crate::proxy::downstream::client_stream::ClientStream;
+use crate::proxy::downstream::frame_guard::FrameGuard;
+use crate::proxy::downstream::http2::windows::Windows;
+use crate::proxy::downstream::service::ConnectionService;
+use crate::proxy::downstream::streams::{OpenStream, Streams};
+use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
+
+/// Serves streams until the client closes the connection, or `drain` resolves and all streams have
+/// ended; where it resolves to false, the connection is closed at once.
+pub(in crate::proxy) async fn serve<T>(
+    stream: ClientStream<T>,
+    service: ConnectionService,
+    mut drain: Pin<&mut impl Future<Output = bool>>,
+) where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+{
+    let mut bounds = service.worker.bounds;
+    if service.client.node().is_some() {
+        bounds.head = bounds.head.max(NODE_IDLE);
+    }
+    let mut closing = false;
+    let handshake = builder().handshake(FrameGuard::new(stream, bounds.head_transfer));
+    let mut handshake = pin!(timeout(bounds.head, handshake));
+    let connection = loop {
+        tokio::select! {
+            connection = handshake.as_mut() => break connection,
+            graceful = drain.as_mut(), if !closing => {
+                if !graceful {
+                    return;
+                }
+                closing = true;
+            }
+        }
+    };
+    let Ok(Ok(connection)) = connection else { return };
+    let streams = Rc::new(Streams::new(service.client.activity.clone()));
+    let mut serving = Serving::new(connection, service, streams.clone(), bounds.asked);
+    if closing {
+        serving.connection.graceful_shutdown();
+    }
+    let mut idle = pin!(streams.idle_for(bounds.head));
+    loop {
+        tokio::select! {
+            // Why the connection ended makes no difference.
+            () = poll_fn(|cx| serving.poll(cx)) => return,
+            () = streams.reset_flood.notified() => return,
+            graceful = drain.as_mut(), if !closing => {
+                if !graceful {
+                    return;
+                }
+                closing = true;
+                serving.connection.graceful_shutdown();
+            }
+            () = streams.shutdown.notified(), if !closing => {
+                closing = true;
+                serving.connection.graceful_shutdown();
+            }
+            () = idle.as_mut() => break,
+        }
+    }
+    serving.connection.graceful_shutdown();
+    let not_closed = async {
+        let timeout = CLOSE_TIMEOUT.min(bounds.head);
+        tokio::time::sleep(timeout).await;
+        streams.idle_for(timeout).await;
+    };
+    tokio::select! {
+        () = poll_fn(|cx| serving.poll(cx)) => {}
+        () = streams.reset_flood.notified() => {}
+        // The client has no request under way.
+        () = not_closed => {}
+    }
+}
+
+fn builder() -> Builder {
+    let mut builder = Builder::new();
+    builder
+        .enable_connect_protocol()
+        .max_concurrent_streams(windows::STREAMS_MAX)
+        .max_header_list_size(REQUEST_HEAD_BYTES)
+        .initial_window_size(windows::STREAM_WINDOW)
+        .initial_connection_window_size(windows::CONNECTION_WINDOW)
+        .max_send_buffer_size(SEND_BUFFER);
+    builder
+}
+
+/// A connection after its handshake.
+struct Serving<T> {
+    connection: Connection<FrameGuard<ClientStream<T>>, Bytes>,
+    service: ConnectionService,
+    streams: Rc<Streams>,
+    windows: Windows,
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
+    fn new(
+        mut connection: Connection<FrameGuard<ClientStream<T>>, Bytes>,
+        service: ConnectionService,
+        streams: Rc<Streams>,
+        asked: (Duration, Duration),
+    ) -> Serving<T> {
+        let windows = Windows::new(connection.ping_pong(), asked);
+        Serving { connection, service, streams, windows }
+    }
+
+    /// Drives the connection and begins to serve its streams; ready once it has ended.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        loop {
+            if self.windows.poll(cx, &mut self.connection, self.streams.active()).is_ready() {
+                return Poll::Ready(());
+            }
+            let Some(Ok((request, respond))) = ready!(self.connection.poll_accept(cx)) else {
+                return Poll::Ready(());
+            };
+            self.windows.heard();
+            let open = OpenStream::new(&self.streams);
+            let meter = self.windows.meter.clone();
+            tokio::task::spawn_local(stream::serve(&self.service, request, respond, meter, open));
+        }
+    }
+}
+
+/// Bytes of a response that may wait in memory, per stream.
+const SEND_BUFFER: usize = 64 << 10;
+/// How long a connection of another node may be idle: a new one takes it several round trips.
+const NODE_IDLE: Duration = Duration::from_secs(600);
+/// How long a client without streams may take to close the connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,0 +1,170 @@
+//! One stream of a client's connection: its request, interim responses, and the response.
+
+use std::cell::RefCell;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::server::SendResponse;
+use h2::{Reason, RecvStream, SendStream};
+use http::header::{CONTENT_LENGTH, DATE, HeaderValue};
+use http::{Method, Request, Response};
+use http_body::Body;
+use tokio::time::Instant;
+
+use super::tunnel::StreamIo;
+use crate::proxy::downstream::date;
+use crate::proxy::downstream::service::ConnectionService;
+use crate::proxy::downstream::streams::OpenStream;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::body::tunnel::Tunnel;
+use crate::proxy::transport::client_body::ClientBody;
+use crate::proxy::transport::received_stream::{Interim, Meter, ReceivedStream};
+use crate::proxy::transport::stall::WriteTimeout;
+
+/// Serves a stream. `meter` measures the request bodies of the connection. Dropping the task resets the
+/// stream.
+pub(super) fn serve(
+    service: &ConnectionService,
+    request: Request<RecvStream>,
+    mut respond: SendResponse<Bytes>,
+    meter: Rc<Meter>,
+    mut open: OpenStream,
+) -> impl Future<Output = ()> + use<> {
+    let (parts, stream) = request.into_parts();
+    let interim = Rc::<Interim>::default();
+    // A stream that may become a tunnel has no request body.
+    let (body, from_client) = if parts.method == Method::CONNECT {
+        (ClientBody::Empty, Some(stream))
+    } else {
+        let body = ReceivedStream::new(stream, &parts.headers, meter, interim.clone());
+        (ClientBody::Http2(body), None)
+    };
+    let stalled = service.worker.bounds.stalled;
+    let answer = service.answer(parts, body);
+    async move {
+        let response = {
+            let mut answer = pin!(answer);
+            poll_fn(|cx| {
+                if let Poll::Ready(response) = answer.as_mut().poll(cx) {
+                    return Poll::Ready(response.ok());
+                }
+                while let Some(early) = interim.take() {
+                    // The final response does not depend on it.
+                    let _ = respond.send_informational(early);
+                }
+                // A reset: the client no longer waits.
+                respond.poll_reset(cx).map(|_| None)
+            })
+            .await
+        };
+        let Some(response) = response else { return };
+        open.answered();
+        let (mut parts, body) = response.into_parts();
+        parts.headers.entry(DATE).or_insert_with(date::now);
+        let head = Response::from_parts(parts, ());
+        match (body, from_client) {
+            (ProxyBody::Refused, _) => respond.send_reset(Reason::REFUSED_STREAM),
+            (ProxyBody::Closed, _) => respond.send_reset(Reason::CANCEL),
+            (ProxyBody::Tunnel(tunnel), Some(from)) => {
+                if let Some(to) = begin(&mut respond, head, false) {
+                    Box::pin(carry(*tunnel, from, to, stalled)).await;
+                }
+            }
+            (body, _) => send(&mut respond, head, body, stalled).await,
+        }
+    }
+}
+
+/// Sends the head of a response; resets the stream where h2 refuses it.
+fn begin(
+    respond: &mut SendResponse<Bytes>,
+    head: Response<()>,
+    ends: bool,
+) -> Option<SendStream<Bytes>> {
+    let sent = respond.send_response(head, ends);
+    if sent.is_err() {
+        respond.send_reset(Reason::INTERNAL_ERROR);
+    }
+    sent.ok()
+}
+
+/// Sends a response. Returning before its end resets the stream.
+async fn send(
+    respond: &mut SendResponse<Bytes>,
+    mut head: Response<()>,
+    mut body: ProxyBody,
+    stalled: Duration,
+) {
+    let ends = body.is_end_stream();
+    if !ends && let Some(length) = body.size_hint().exact() {
+        let length = || HeaderValue::from(length);
+        head.headers_mut().entry(CONTENT_LENGTH).or_insert_with(length);
+    }
+    let Some(mut to) = begin(respond, head, ends).filter(|_| !ends) else { return };
+    loop {
+        let frame = poll_fn(|cx| match to.poll_reset(cx) {
+            Poll::Pending => Pin::new(&mut body).poll_frame(cx).map(Ok),
+            Poll::Ready(_) => Poll::Ready(Err(())),
+        });
+        let Ok(frame) = frame.await else { return };
+        let frame = match frame {
+            None => return drop(to.send_data(Bytes::new(), true)),
+            Some(Err(_)) => return to.send_reset(Reason::INTERNAL_ERROR),
+            Some(Ok(frame)) => frame,
+        };
+        match frame.into_data() {
+            Ok(data) => {
+                let last = body.is_end_stream();
+                if !data.is_empty() && !has_room(&mut to, stalled, body.until()).await {
+                    return;
+                }
+                if to.send_data(data, last).is_err() || last {
+                    return;
+                }
+            }
+            Err(frame) => {
+                if let Ok(trailers) = frame.into_trailers() {
+                    let _ = to.send_trailers(trailers);
+                }
+                return;
+            }
+        }
+    }
+}
+
+/// Waits until the client lets more be sent; false once it has read nothing for too long, or the
+/// response is late. Reserves a single byte, so that a stream that waits takes nothing of the window
+/// that it shares with others.
+async fn has_room(to: &mut SendStream<Bytes>, stalled: Duration, until: Option<Instant>) -> bool {
+    to.reserve_capacity(1);
+    let mut timer = None;
+    poll_fn(|cx| {
+        while to.capacity() == 0 {
+            match to.poll_capacity(cx) {
+                Poll::Ready(Some(Ok(_))) => {}
+                Poll::Ready(_) => return Poll::Ready(false),
+                Poll::Pending => {
+                    let idle = Instant::now() + stalled;
+                    let deadline = until.map_or(idle, |until| until.min(idle));
+                    let timer =
+                        timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
+                    return timer.as_mut().poll(cx).map(|()| false);
+                }
+            }
+        }
+        Poll::Ready(true)
+    })
+    .await
+}
+
+/// Carries the bytes of a tunnel until either side ends it.
+async fn carry(tunnel: Tunnel, from: RecvStream, to: SendStream<Bytes>, stalled: Duration) {
+    let to = Rc::new(RefCell::new(to));
+    let stream = StreamIo::new(from, to.clone());
+    let reset = poll_fn(|cx| to.borrow_mut().poll_reset(cx).map(|_| ()));
+    tunnel.carry_stream(WriteTimeout::new(stream, stalled), reset).await;
+}

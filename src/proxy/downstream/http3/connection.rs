@@ -1,0 +1,185 @@
+//! A client's connection that speaks HTTP/3: accepts its streams, closes it once it is idle, and closes that
+//! of a client that mostly resets its streams.
+
+use std::cell::{Cell, RefCell};
+use std::future::Future;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quinn::crypto::rustls::HandshakeData;
+use quinn::{Connection, RecvStream, SendStream, VarInt};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::control::{self, ClientStreams, Control};
+use super::response_stream::{ResponseStream, SendWindow};
+use super::stream;
+use crate::proxy::downstream::drain::{ACCEPT_GRACE, DrainSignal, Phase};
+use crate::proxy::downstream::gauge::GaugeGuard;
+use crate::proxy::downstream::service::ConnectionService;
+use crate::proxy::downstream::streams::{OpenStream, Streams};
+use crate::proxy::exchange::client::{Client, Gateway};
+use crate::proxy::exchange::worker::Worker;
+use crate::proxy::transport::http3::codes;
+use crate::proxy::transport::http3::request_stream::RequestStream;
+use crate::tls::store::Certificates;
+
+/// Serves a connection until either side closes it.
+pub(crate) async fn serve(
+    connection: Connection,
+    certificates: Arc<Certificates>,
+    worker: Rc<Worker>,
+    phase: watch::Receiver<Phase>,
+) {
+    let _gauge = GaugeGuard::new(&worker.metrics, |metrics| &metrics.connections);
+    let Some(client) = client(&connection, &certificates, &worker) else { return };
+    let Some(control) = Control::open(&connection).await else { return };
+    let streams = Rc::new(Streams::new(client.activity.clone()));
+    let serving = Serving {
+        service: RefCell::new(Rc::new(ConnectionService { worker, client: Rc::new(client) })),
+        window: Rc::new(SendWindow::new(connection.clone())),
+        known: Rc::default(),
+        next: Cell::new(0),
+        certificates,
+        streams,
+        connection,
+    };
+    // Why the connection ended makes no difference.
+    let _ = serving.run(control, phase).await;
+    serving.connection.close(codes::NO_ERROR, b"");
+}
+
+/// The client at the current address of a connection, with the certificate that it was shown.
+fn client(connection: &Connection, certificates: &Certificates, worker: &Worker) -> Option<Client> {
+    let handshake = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
+    let identity = certificates.choose(handshake.server_name.as_deref())?;
+    let address = connection.remote_address().ip();
+    let is_trusted = worker.trusted_proxies.iter().any(|network| network.contains(address));
+    let gateway = Gateway { announces: false, is_trusted, ended_tls: false };
+    Some(Client::new(address, Some(identity), gateway))
+}
+
+/// The client has closed the connection, or it is lost.
+struct Closed;
+
+struct Serving {
+    connection: Connection,
+    certificates: Arc<Certificates>,
+    /// Replaced where the client has moved to another address.
+    service: RefCell<Rc<ConnectionService>>,
+    streams: Rc<Streams>,
+    known: Rc<ClientStreams>,
+    window: Rc<SendWindow>,
+    /// The id of the next request.
+    next: Cell<u64>,
+}
+
+impl Serving {
+    /// Accepts streams until the connection is to be closed, then those that were sent before the client
+    /// could know it. Requests that come later can be sent again over another connection.
+    async fn run(&self, mut control: Control, phase: watch::Receiver<Phase>) -> Result<(), Closed> {
+        let idle = self.service.borrow().worker.bounds.head;
+        let mut graceful = true;
+        let ends = async {
+            let mut drain = pin!(DrainSignal::new(phase));
+            tokio::select! {
+                drained = drain.as_mut() => graceful = drained,
+                () = self.streams.shutdown.notified() => {}
+                () = self.streams.idle_for(idle) => {}
+            }
+        };
+        self.accept_until(ends, &mut control).await?;
+        if !graceful {
+            return Ok(());
+        }
+        control.go_away(LAST_STREAM).await;
+        self.accept_until(sleep(ACCEPT_GRACE), &mut control).await?;
+        control.go_away(self.next.get()).await;
+        self.refuse_until(self.streams.idle_for(LAST_PACKETS)).await
+    }
+
+    /// Serves streams until `ends` resolves.
+    async fn accept_until(
+        &self,
+        ends: impl Future<Output = ()>,
+        control: &mut Control,
+    ) -> Result<(), Closed> {
+        let mut ends = pin!(ends);
+        let mut silent = pin!(sleep(KEEP_ALIVE));
+        loop {
+            tokio::select! {
+                biased;
+                accepted = self.connection.accept_bi() => {
+                    let (to, from) = accepted.map_err(|_| Closed)?;
+                    self.next.set(u64::from(VarInt::from(from.id())) + 4);
+                    self.begin(to, from);
+                }
+                accepted = self.connection.accept_uni() => {
+                    let stream = accepted.map_err(|_| Closed)?;
+                    let (connection, known) = (self.connection.clone(), self.known.clone());
+                    tokio::task::spawn_local(control::read(stream, connection, known));
+                }
+                () = self.streams.reset_flood.notified() => return Err(self.flooded()),
+                () = silent.as_mut(), if self.streams.active() > 0 => {
+                    control.keep_alive().await;
+                    silent.as_mut().reset(Instant::now() + KEEP_ALIVE);
+                }
+                () = ends.as_mut() => return Ok(()),
+            }
+        }
+    }
+
+    /// Refuses streams until `ends` resolves.
+    async fn refuse_until(&self, ends: impl Future<Output = ()>) -> Result<(), Closed> {
+        let mut ends = pin!(ends);
+        loop {
+            tokio::select! {
+                accepted = self.connection.accept_bi() => {
+                    let (mut to, mut from) = accepted.map_err(|_| Closed)?;
+                    // Fails where the client has reset it already.
+                    let _ = to.reset(codes::REQUEST_REJECTED);
+                    let _ = from.stop(codes::REQUEST_REJECTED);
+                }
+                () = self.streams.reset_flood.notified() => return Err(self.flooded()),
+                () = ends.as_mut() => return Ok(()),
+            }
+        }
+    }
+
+    fn begin(&self, to: SendStream, from: RecvStream) {
+        let service = self.service_at(self.connection.remote_address().ip());
+        let from = RequestStream::new(from, self.connection.clone());
+        let to = ResponseStream::new(to, self.window.clone());
+        let open = OpenStream::new(&self.streams);
+        tokio::task::spawn_local(stream::serve(service, from, to, open));
+    }
+
+    /// The service for requests from this address: rules may depend on it, and it is logged.
+    fn service_at(&self, address: IpAddr) -> Rc<ConnectionService> {
+        let mut current = self.service.borrow_mut();
+        if current.client.address() != address
+            && let Some(mut moved) = client(&self.connection, &self.certificates, &current.worker)
+        {
+            moved.activity = current.client.activity.clone();
+            let (worker, client) = (current.worker.clone(), Rc::new(moved));
+            *current = Rc::new(ConnectionService { worker, client });
+        }
+        current.clone()
+    }
+
+    fn flooded(&self) -> Closed {
+        self.connection.close(codes::EXCESSIVE_LOAD, b"");
+        Closed
+    }
+}
+
+/// The largest id of a request (RFC 9114, section 5.2): all that are on their way are served.
+const LAST_STREAM: u64 = (1 << 62) - 4;
+/// After the last response: time for what acknowledges or repeats it.
+const LAST_PACKETS: Duration = Duration::from_millis(100);
+/// How long a connection with requests is silent before something is sent: less than half of the 30
+/// seconds after which many clients take it for dead.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);

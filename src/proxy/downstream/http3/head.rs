@@ -1,0 +1,188 @@
+//! The head of a request over HTTP/3 (RFC 9114, sections 4.2 and 4.3): fields become the parts that rules
+//! and targets see. What any version of HTTP may not have is refused later, in `request/admission.rs`.
+
+use bytes::Bytes;
+use h2::ext::Protocol;
+use http::header::{CONNECTION, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{HeaderMap, Method, Request, Uri, Version, request};
+
+use crate::proxy::transport::http3::field_lines::{FieldLines, Name, SectionError};
+
+/// The fields with a colon.
+#[derive(Default)]
+struct PseudoFields {
+    method: Option<Method>,
+    scheme: Option<Scheme>,
+    authority: Option<Authority>,
+    path: Option<PathAndQuery>,
+    protocol: Option<Protocol>,
+}
+
+/// Reads the head of a request.
+pub(crate) fn read(section: Bytes) -> Result<request::Parts, SectionError> {
+    let mut lines = FieldLines::new(section)?;
+    let (mut pseudo, mut headers) = (PseudoFields::default(), HeaderMap::new());
+    while let Some((name, value)) = lines.next()? {
+        match name {
+            Name::Field(name) => {
+                let value = HeaderValue::from_maybe_shared(value);
+                let value = value.map_err(|_| SectionError::Malformed)?;
+                if is_of_connection(&name, &value) {
+                    return Err(SectionError::Malformed);
+                }
+                headers.append(name, value);
+            }
+            _ if !headers.is_empty() => return Err(SectionError::Malformed),
+            name => pseudo.set(&name, value).ok_or(SectionError::Malformed)?,
+        }
+    }
+    let (mut parts, ()) = Request::new(()).into_parts();
+    let has_host = headers.contains_key(http::header::HOST);
+    parts.headers = headers;
+    parts.version = Version::HTTP_3;
+    pseudo.fill(&mut parts, has_host).ok_or(SectionError::Malformed)?;
+    Ok(parts)
+}
+
+/// Whether a field is about a connection of HTTP/1.1, and makes the message malformed.
+fn is_of_connection(name: &HeaderName, value: &HeaderValue) -> bool {
+    [CONNECTION, TRANSFER_ENCODING, UPGRADE].contains(name)
+        || matches!(name.as_str(), "keep-alive" | "proxy-connection")
+        || *name == TE && value != "trailers"
+}
+
+impl PseudoFields {
+    /// None where the field is not valid, is not one of a request, or was there before.
+    fn set(&mut self, name: &Name, value: Bytes) -> Option<()> {
+        fn once<T>(field: &mut Option<T>, value: Option<T>) -> Option<()> {
+            let value = value.filter(|_| field.is_none())?;
+            *field = Some(value);
+            Some(())
+        }
+        match name {
+            Name::Scheme | Name::Path if value.is_empty() => None,
+            Name::Method => once(&mut self.method, Method::from_bytes(&value).ok()),
+            Name::Scheme => once(&mut self.scheme, Scheme::try_from(&value[..]).ok()),
+            Name::Authority => once(&mut self.authority, Authority::from_maybe_shared(value).ok()),
+            // The type of URLs would drop a fragment.
+            Name::Path if value.contains(&b'#') => None,
+            Name::Path => once(&mut self.path, PathAndQuery::from_maybe_shared(value).ok()),
+            Name::Protocol => {
+                once(&mut self.protocol, str::from_utf8(&value).ok().map(Protocol::from))
+            }
+            Name::Status | Name::Field(_) => None,
+        }
+    }
+
+    /// Method and URL; none where a field is missing, or one too many.
+    fn fill(self, parts: &mut request::Parts, has_host: bool) -> Option<()> {
+        let PseudoFields { method, scheme, authority, path, protocol } = self;
+        parts.method = method?;
+        let is_connect = parts.method == Method::CONNECT;
+        if is_connect && protocol.is_none() {
+            // RFC 9114, section 4.4. No rule takes it.
+            let alone = scheme.is_none() && path.is_none();
+            parts.uri = Uri::from(authority.filter(|_| alone)?);
+            return Some(());
+        }
+        if protocol.is_some() && !is_connect || authority.is_none() && !has_host {
+            return None;
+        }
+        let mut uri = http::uri::Parts::default();
+        // A URL cannot have a scheme without an authority; Host takes its place.
+        uri.scheme = Some(scheme?).filter(|_| authority.is_some());
+        (uri.authority, uri.path_and_query) = (authority, Some(path?));
+        parts.uri = Uri::from_parts(uri).ok()?;
+        if let Some(protocol) = protocol {
+            parts.extensions.insert(protocol);
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fields as literals, without any number.
+    fn section(fields: &[(&str, &str)]) -> Bytes {
+        let mut coded = vec![0, 0];
+        for (name, value) in fields {
+            assert!(name.len() < 134 && value.len() < 127);
+            match name.len().checked_sub(7) {
+                None => coded.push(0x20 | name.len() as u8),
+                Some(rest) => coded.extend([0x27, rest as u8]),
+            }
+            coded.extend(name.bytes());
+            coded.push(value.len() as u8);
+            coded.extend(value.bytes());
+        }
+        coded.into()
+    }
+
+    const GET: [(&str, &str); 4] =
+        [(":method", "GET"), (":scheme", "https"), (":authority", "a:1"), (":path", "/x?y")];
+
+    fn with(more: &[(&str, &str)]) -> Result<request::Parts, SectionError> {
+        read(section(&[&GET[..], more].concat()))
+    }
+
+    #[test]
+    fn a_head_has_the_parts_of_other_versions() {
+        let parts = with(&[("te", "trailers"), ("x", "1"), ("x", "2")]).unwrap();
+        assert_eq!((parts.method, parts.version), (Method::GET, Version::HTTP_3));
+        assert_eq!(parts.uri, "https://a:1/x?y");
+        assert_eq!(parts.headers.get_all("x").iter().count(), 2);
+        let parts =
+            read(section(&[GET[0], GET[1], GET[3], ("host", "b")])).expect("Host is enough");
+        assert_eq!((parts.uri.path(), parts.uri.host()), ("/x", None));
+    }
+
+    #[test]
+    fn a_websocket_may_be_asked_for() {
+        let parts = read(section(&[
+            (":method", "CONNECT"),
+            (":protocol", "websocket"),
+            GET[1],
+            GET[2],
+            GET[3],
+        ]));
+        let protocol = parts.unwrap().extensions.get::<Protocol>().cloned();
+        assert_eq!(protocol, Some(Protocol::from_static("websocket")));
+        assert!(read(section(&[(":method", "CONNECT"), GET[2]])).is_ok());
+    }
+
+    #[test]
+    fn malformed_heads_are_refused() {
+        let more: [&[(&str, &str)]; 11] = [
+            &[("connection", "close")],
+            &[("transfer-encoding", "chunked")],
+            &[("keep-alive", "1")],
+            &[("te", "gzip")],
+            &[("x", "1"), (":path", "/")],
+            &[(":path", "/again")],
+            &[(":status", "200")],
+            &[(":other", "1")],
+            &[("X", "1")],
+            &[("x", "a\nb")],
+            &[(":protocol", "websocket")],
+        ];
+        for more in more {
+            assert_eq!(with(more).err(), Some(SectionError::Malformed), "{more:?}");
+        }
+        for missing in GET {
+            let rest: Vec<_> = GET.into_iter().filter(|field| *field != missing).collect();
+            assert_eq!(read(section(&rest)).err(), Some(SectionError::Malformed), "{rest:?}");
+        }
+        let cases = [
+            [GET[0], GET[1], GET[2], (":path", "")],
+            [GET[0], GET[1], GET[2], (":path", "/a#b")],
+            [GET[0], (":scheme", ""), GET[2], GET[3]],
+            [(":method", "CONNECT"), GET[1], GET[2], GET[3]],
+        ];
+        for case in cases {
+            assert_eq!(read(section(&case)).err(), Some(SectionError::Malformed), "{case:?}");
+        }
+    }
+}

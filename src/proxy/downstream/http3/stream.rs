@@ -1,0 +1,246 @@
+//! One request over HTTP/3: its head, interim responses, and the response.
+
+use std::convert::Infallible;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http::header::{CONTENT_LENGTH, DATE, HeaderValue};
+use http::{HeaderMap, Method, Response, StatusCode, request};
+use http_body::Body;
+use tokio::time::timeout;
+
+use super::head;
+use super::response_stream::ResponseStream;
+use super::tunnel::StreamIo;
+use crate::proxy::downstream::date;
+use crate::proxy::downstream::service::ConnectionService;
+use crate::proxy::downstream::streams::OpenStream;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::transport::client_body::ClientBody;
+use crate::proxy::transport::headers;
+use crate::proxy::transport::http3::codes;
+use crate::proxy::transport::http3::field_lines::{SectionError, write_section};
+use crate::proxy::transport::http3::frames::{DATA, Frame};
+use crate::proxy::transport::http3::request_stream::{RequestStream, StreamEnd};
+use crate::proxy::transport::http3::upload::Upload;
+use crate::proxy::transport::http3::varint;
+use crate::proxy::transport::received_stream::Interim;
+use crate::proxy::transport::stall::WriteTimeout;
+
+/// Serves a stream, until the client has all of the response.
+pub(super) async fn serve(
+    service: Rc<ConnectionService>,
+    mut from: RequestStream,
+    mut to: ResponseStream,
+    mut open: OpenStream,
+) {
+    let reading = timeout(service.worker.bounds.head_transfer, read_head(&service, &mut from));
+    let parts = match reading.await {
+        Ok(Ok(parts)) => parts,
+        Ok(Err(Unreadable::TooLarge)) => return refuse(&service, &mut to, &mut open).await,
+        Ok(Err(Unreadable::Malformed)) => return to.reset(codes::MESSAGE_ERROR),
+        Ok(Err(Unreadable::Incomplete)) | Err(_) => return to.reset(codes::REQUEST_INCOMPLETE),
+    };
+    let interim = Rc::<Interim>::default();
+    let (body, from_client) = match take_body(from, &parts, &interim).await {
+        Ok(taken) => taken,
+        Err(()) => return to.reset(codes::MESSAGE_ERROR),
+    };
+    let mut stopped = pin!(to.stopped());
+    let stalled = service.worker.bounds.stalled;
+    let answer = service.answer(parts, body);
+    let response = answered(answer, &interim, &mut to, stopped.as_mut(), stalled).await;
+    let Some(response) = response else { return to.reset(codes::REQUEST_CANCELLED) };
+    open.answered();
+    let (mut head, body) = response.into_parts();
+    head.headers.entry(DATE).or_insert_with(date::now);
+    match (body, from_client) {
+        (ProxyBody::Refused, _) => return to.reset(codes::REQUEST_REJECTED),
+        (ProxyBody::Closed, _) => return to.reset(codes::REQUEST_CANCELLED),
+        (ProxyBody::Tunnel(tunnel), Some(from)) => {
+            let mut written = BytesMut::new();
+            write_section(Some(head.status), &head.headers, &mut written);
+            if to.write(&mut [written.freeze()], stalled, None).await {
+                let stream = WriteTimeout::new(StreamIo::new(from, to), stalled);
+                Box::pin(tunnel.carry_stream(stream, stopped)).await;
+            }
+            return;
+        }
+        (body, _) => {
+            let response = Response::from_parts(head, body);
+            if !send(response, &mut to, stopped.as_mut(), stalled).await {
+                return;
+            }
+        }
+    }
+    // The connection counts as in use until then: closing it would discard what was not received.
+    stopped.await;
+}
+
+/// Why there is no head.
+enum Unreadable {
+    TooLarge,
+    Malformed,
+    /// Or the connection ended.
+    Incomplete,
+}
+
+async fn read_head(
+    service: &ConnectionService,
+    from: &mut RequestStream,
+) -> Result<request::Parts, Unreadable> {
+    let section = match poll_fn(|cx| from.poll_next(cx)).await {
+        Ok(Some(Frame::Fields(section))) => section,
+        Err(StreamEnd::TooLarge) => return Err(Unreadable::TooLarge),
+        _ => return Err(Unreadable::Incomplete),
+    };
+    head::read(section).map_err(|error| match error {
+        SectionError::TooLarge => Unreadable::TooLarge,
+        SectionError::Malformed => {
+            service.record_unreadable(StatusCode::BAD_REQUEST.as_u16());
+            Unreadable::Malformed
+        }
+        SectionError::Compression => {
+            from.violated(codes::DECOMPRESSION_FAILED);
+            Unreadable::Incomplete
+        }
+    })
+}
+
+/// The body of a request, or the stream where it may become a tunnel. Fails where there is no body though
+/// the head announces one.
+async fn take_body(
+    mut from: RequestStream,
+    parts: &request::Parts,
+    interim: &Rc<Interim>,
+) -> Result<(ClientBody, Option<RequestStream>), ()> {
+    if parts.method == Method::CONNECT {
+        return Ok((ClientBody::Empty, Some(from)));
+    }
+    // Most requests end with their head, in one datagram.
+    let first = poll_fn(|cx| Poll::Ready(from.poll_next(cx))).await;
+    let first = match first {
+        Poll::Ready(Ok(first)) => first,
+        Poll::Ready(Err(_)) => return Err(()),
+        Poll::Pending => None,
+    };
+    if first.is_none() && from.has_ended() {
+        let announced = headers::content_length(&parts.headers);
+        return if announced.unwrap_or(0) == 0 { Ok((ClientBody::Empty, None)) } else { Err(()) };
+    }
+    let upload = Upload::new(from, first, &parts.headers, interim.clone());
+    Ok((ClientBody::Http3(Box::new(upload)), None))
+}
+
+/// Waits for the response, and sends interim ones meanwhile; none once the client does not wait any more.
+async fn answered(
+    answer: impl Future<Output = Result<Response<ProxyBody>, Infallible>>,
+    interim: &Interim,
+    to: &mut ResponseStream,
+    mut stopped: Pin<&mut impl Future<Output = ()>>,
+    stalled: Duration,
+) -> Option<Response<ProxyBody>> {
+    let mut answer = pin!(answer);
+    loop {
+        let early = poll_fn(|cx| {
+            if let Poll::Ready(response) = answer.as_mut().poll(cx) {
+                return Poll::Ready(Some(Err(response.ok())));
+            }
+            match interim.take() {
+                Some(early) => Poll::Ready(Some(Ok(early))),
+                None => stopped.as_mut().poll(cx).map(|()| None),
+            }
+        });
+        let early = match early.await? {
+            Ok(early) => early,
+            Err(response) => return response,
+        };
+        let mut written = BytesMut::new();
+        write_section(Some(early.status()), early.headers(), &mut written);
+        if !to.write(&mut [written.freeze()], stalled, None).await {
+            return None;
+        }
+    }
+}
+
+/// Sends a response; false where it did not come to its end.
+async fn send(
+    response: Response<ProxyBody>,
+    to: &mut ResponseStream,
+    mut stopped: Pin<&mut impl Future<Output = ()>>,
+    stalled: Duration,
+) -> bool {
+    let (mut head, mut body) = response.into_parts();
+    if !body.is_end_stream()
+        && let Some(length) = body.size_hint().exact()
+    {
+        head.headers.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
+    }
+    // Heads and the headers of frames wait here for the data behind them.
+    let mut written = BytesMut::with_capacity(HEAD);
+    write_section(Some(head.status), &head.headers, &mut written);
+    while !body.is_end_stream() {
+        let mut next = |cx: &mut Context<'_>| match Pin::new(&mut body).poll_frame(cx) {
+            Poll::Pending => stopped.as_mut().poll(cx).map(|()| Err(())),
+            Poll::Ready(frame) => Poll::Ready(Ok(frame)),
+        };
+        let frame = match poll_fn(|cx| Poll::Ready(next(cx))).await {
+            Poll::Ready(frame) => frame,
+            Poll::Pending => {
+                if !written.is_empty()
+                    && !to.write(&mut [written.split().freeze()], stalled, None).await
+                {
+                    return false;
+                }
+                poll_fn(next).await
+            }
+        };
+        let frame = match frame {
+            Ok(Some(Ok(frame))) => frame,
+            Ok(None) => break,
+            // A reset says that the response is not complete. What was sent before may still arrive.
+            Ok(Some(Err(_))) | Err(()) => return false,
+        };
+        match frame.into_data() {
+            Ok(data) if data.is_empty() => {}
+            Ok(data) => {
+                varint::write(DATA, &mut written);
+                varint::write(data.len() as u64, &mut written);
+                let mut chunks: [Bytes; 2] = [written.split().freeze(), data];
+                if !to.write(&mut chunks, stalled, body.until()).await {
+                    return false;
+                }
+            }
+            Err(frame) => {
+                write_section(None, &frame.into_trailers().unwrap_or_default(), &mut written);
+                break;
+            }
+        }
+    }
+    if !written.is_empty() && !to.write(&mut [written.freeze()], stalled, body.until()).await {
+        return false;
+    }
+    to.finish();
+    true
+}
+
+/// Responds to a request whose head is too large to be read.
+async fn refuse(service: &ConnectionService, to: &mut ResponseStream, open: &mut OpenStream) {
+    let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+    service.record_unreadable(status.as_u16());
+    open.answered();
+    let mut headers = HeaderMap::new();
+    headers.insert(DATE, date::now());
+    let mut written = BytesMut::new();
+    write_section(Some(status), &headers, &mut written);
+    if to.write(&mut [written.freeze()], service.worker.bounds.stalled, None).await {
+        to.finish();
+    }
+}
+
+/// Bytes that most heads of responses fit into.
+const HEAD: usize = 512;

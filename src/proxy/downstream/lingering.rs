@@ -1,0 +1,74 @@
+//! Lingering close of a connection whose last response was written.
+//!
+//! Closing a socket to which the client still sends resets the connection, and the reset may
+//! overtake the last response. So the proxy closes its own direction first and discards what is
+//! received until the client closes too, or has had time to read (RFC 9112, section 9.6).
+
+use std::future::poll_fn;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::{Instant, timeout_at};
+
+/// Waits for the client to close, for `timeout` at the most and `SILENCE` without a byte.
+pub(crate) async fn linger<T>(mut stream: T, timeout: Duration)
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    let end = Instant::now() + timeout;
+    // Where this fails, reading fails too.
+    let _ = timeout_at(end, stream.shutdown()).await;
+    while Instant::now() < end {
+        let silent = (Instant::now() + SILENCE).min(end);
+        if !matches!(timeout_at(silent, discard(&mut stream)).await, Ok(true)) {
+            return;
+        }
+    }
+}
+
+/// Reads once; false at the end of the stream and after an error.
+async fn discard<T: AsyncRead + Unpin>(stream: &mut T) -> bool {
+    poll_fn(|cx| {
+        let mut space = [MaybeUninit::uninit(); 16 << 10];
+        let mut buffer = ReadBuf::uninit(&mut space);
+        let read = ready!(Pin::new(&mut *stream).poll_read(cx, &mut buffer));
+        Poll::Ready(read.is_ok() && !buffer.filled().is_empty())
+    })
+    .await
+}
+
+/// How long the client may send nothing before the connection is closed.
+const SILENCE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn it_ends_when_the_client_closes_or_is_silent_or_the_time_is_over() {
+        let timeout = Duration::from_secs(30);
+        for (every, times, lasts) in [(1, 3, 3), (1, 100, 30), (6, 9, 5), (4, 9, 30)] {
+            let (near, mut far) = tokio::io::duplex(64);
+            let begun = Instant::now();
+            let sending = tokio::spawn(async move {
+                assert_eq!(
+                    far.read(&mut [0]).await.unwrap(),
+                    0,
+                    "the proxy has closed its direction"
+                );
+                for _ in 0..times {
+                    tokio::time::sleep(Duration::from_secs(every)).await;
+                    let _ = far.write_all(b"more").await;
+                }
+            });
+            linger(near, timeout).await;
+            assert_eq!(begun.elapsed().as_secs(), lasts, "{every} s, {times} times");
+            sending.abort();
+        }
+    }
+}

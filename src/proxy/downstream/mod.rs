@@ -1,0 +1,15 @@
+//! The server side of HTTP/1.1, HTTP/2 and HTTP/3 on the connections of clients.
+
+pub(super) mod client_stream;
+mod date;
+pub(super) mod drain;
+mod frame_guard;
+pub(super) mod gauge;
+mod head_buffer;
+mod head_inspector;
+pub(super) mod http1;
+pub(super) mod http2;
+pub(super) mod http3;
+pub(super) mod lingering;
+pub(super) mod service;
+mod streams;

@@ -1,0 +1,122 @@
+//! The service that answers the requests of one client's connection, and when that connection is
+//! idle. Every request gets a response: one that panics gets a 500.
+
+use std::convert::Infallible;
+use std::future::{Future, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use http::{Response, request};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::time::Instant;
+
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::client::Client;
+use crate::proxy::exchange::recorder;
+use crate::proxy::exchange::reply;
+use crate::proxy::exchange::worker::Worker;
+use crate::proxy::transport::client_body::ClientBody;
+use crate::proxy::transport::failure::Failure;
+
+/// The client of a connection, and the traffic thread that serves it.
+pub(crate) struct ConnectionService {
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) client: Rc<Client>,
+}
+
+/// What a check of an HTTP/1.1 connection has found.
+pub(crate) enum Liveness {
+    /// A response has passed its deadline.
+    Late,
+    /// The connection is in use, or was until shortly before: check again at this time.
+    Active { check_at: Instant },
+    /// It has been idle for a while, and is closed at this time if it stays so.
+    Idle { close_at: Instant },
+}
+
+impl ConnectionService {
+    /// Responds to a request whose head could not be read.
+    pub(crate) async fn refuse(&self, stream: &mut (impl AsyncWrite + Unpin), failure: Failure) {
+        self.record_unreadable(failure.status().as_u16());
+        // The client may have closed the connection.
+        let _ = stream.write_all(&reply::closing_response(failure, &self.worker.node)).await;
+    }
+
+    /// Counts and logs a request whose head could not be read; no other code sees its response.
+    pub(crate) fn record_unreadable(&self, status: u16) {
+        recorder::unreadable(&self.worker, self.client.text(), status);
+    }
+
+    /// Checks the connection's deadlines.
+    pub(crate) fn liveness(&self) -> Liveness {
+        let (bounds, now) = (self.worker.bounds, Instant::now());
+        if self.client.activity.is_late(now) {
+            return Liveness::Late;
+        }
+        let Some(since) = self.client.activity.idle_since() else {
+            return Liveness::Active { check_at: now + bounds.rest.min(bounds.head) };
+        };
+        let (parks_at, close_at) = (since + bounds.rest, since + bounds.head);
+        let check_at = parks_at.min(close_at);
+        if check_at > now { Liveness::Active { check_at } } else { Liveness::Idle { close_at } }
+    }
+
+    /// Responds to a request, even if serving it panics.
+    pub(crate) fn answer(
+        &self,
+        parts: request::Parts,
+        body: ClientBody,
+    ) -> impl Future<Output = Result<Response<ProxyBody>, Infallible>> + use<> {
+        self.client.activity.set_has_head();
+        self.client.has_sent_request.set(true);
+        // Built in place: the future has three kilobytes.
+        let place = Box::new_uninit();
+        let serving =
+            Box::write(place, self.worker.clone().serve(self.client.clone(), parts, body));
+        let mut serving = CatchPanic(Box::into_pin(serving));
+        let worker = self.worker.clone();
+        let respond = move |served: Result<_, ()>| {
+            Ok(served.unwrap_or_else(|()| {
+                tracing::error!("serving a request panicked; its client gets a 500");
+                reply::failed(Failure::Internal, &worker.node, false)
+            }))
+        };
+        poll_fn(move |cx| Pin::new(&mut serving).poll(cx).map(&respond))
+    }
+}
+
+/// A future whose panic is an error, so that a defect in one request ends no other one.
+struct CatchPanic<F>(Pin<Box<F>>);
+
+impl<F: Future> Future for CatchPanic<F> {
+    type Output = Result<F::Output, ()>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let inner = &mut self.0;
+        match catch_unwind(AssertUnwindSafe(|| inner.as_mut().poll(cx))) {
+            Ok(polled) => polled.map(Ok),
+            Err(_) => Poll::Ready(Err(())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_of_one_request_is_an_error_and_nothing_more() {
+        async fn defect(when: u32) -> u32 {
+            for _ in 0..when {
+                tokio::task::yield_now().await;
+            }
+            assert!(when != 2, "a defect");
+            when
+        }
+        assert_eq!(CatchPanic(Box::pin(defect(1))).await, Ok(1));
+        assert_eq!(CatchPanic(Box::pin(defect(2))).await, Err(()));
+        assert_eq!(CatchPanic(Box::pin(defect(3))).await, Ok(3));
+    }
+}

@@ -1,0 +1,165 @@
+//! Receives a response ahead of a client that reads slowly, so that its target can go on.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use tokio::task::AbortHandle;
+
+use crate::proxy::exchange::body::response::OpenBody;
+use crate::proxy::transport::body::BodyTimeouts;
+use crate::proxy::transport::buffers::{Buffers, Held};
+use crate::proxy::transport::exchange_error::ExchangeError;
+use crate::proxy::upstream::pool::Lease;
+
+/// A response body that a task of its own receives; dropping it ends that.
+pub(crate) struct ResponseAhead {
+    queue: Rc<Queue>,
+    receiving: AbortHandle,
+}
+
+/// What was received and not passed on yet.
+#[derive(Default)]
+struct Queue {
+    frames: RefCell<VecDeque<Received>>,
+    /// Bytes of the frames.
+    bytes: Cell<usize>,
+    /// The size of the part that is still to come, if it is known.
+    left: Cell<Option<u64>>,
+    ended: Cell<bool>,
+    reader: Cell<Option<Waker>>,
+    writer: Cell<Option<Waker>>,
+}
+
+type Received = (Result<Frame<Bytes>, ExchangeError>, usize, Option<Held>);
+
+impl ResponseAhead {
+    /// Receives up to `most` bytes ahead, as long as the node has memory for them.
+    pub(crate) fn begin(
+        lease: Lease,
+        most: usize,
+        buffers: Arc<Buffers>,
+        timeouts: BodyTimeouts,
+        open: OpenBody,
+    ) -> ResponseAhead {
+        let queue = Rc::<Queue>::default();
+        queue.left.set(lease.size_hint().exact());
+        let receiving = receive(lease, queue.clone(), most, buffers, timeouts, open);
+        let receiving = tokio::task::spawn_local(receiving).abort_handle();
+        ResponseAhead { queue, receiving }
+    }
+
+    pub(crate) fn poll_frame(
+        &self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
+        let queue = &self.queue;
+        let Some((frame, bytes, _)) = queue.frames.borrow_mut().pop_front() else {
+            if queue.ended.get() {
+                return Poll::Ready(None);
+            }
+            queue.reader.set(Some(cx.waker().clone()));
+            return Poll::Pending;
+        };
+        queue.bytes.set(queue.bytes.get() - bytes);
+        if let Some(writer) = queue.writer.take() {
+            writer.wake();
+        }
+        Poll::Ready(Some(frame))
+    }
+
+    pub(crate) fn is_end_stream(&self) -> bool {
+        self.queue.ended.get() && self.queue.frames.borrow().is_empty()
+    }
+
+    pub(crate) fn size_hint(&self) -> SizeHint {
+        let whole = self.queue.left.get().map(|left| left + self.queue.bytes.get() as u64);
+        whole.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+impl Drop for ResponseAhead {
+    fn drop(&mut self) {
+        // The connection of an incomplete response is closed.
+        if !self.queue.ended.get() {
+            self.receiving.abort();
+        }
+    }
+}
+
+impl Queue {
+    /// Waits until another frame may be received: one always, if nothing waits.
+    async fn has_room(&self, most: usize, is_short: bool) {
+        poll_fn(|cx| {
+            let bytes = self.bytes.get();
+            if bytes == 0 && self.frames.borrow().is_empty() || bytes < most && !is_short {
+                return Poll::Ready(());
+            }
+            self.writer.set(Some(cx.waker().clone()));
+            Poll::Pending
+        })
+        .await;
+    }
+
+    fn put(&self, received: Received) {
+        self.bytes.set(self.bytes.get() + received.1);
+        self.frames.borrow_mut().push_back(received);
+        self.wake();
+    }
+
+    fn end(&self) {
+        self.ended.set(true);
+        self.left.set(Some(0));
+        self.wake();
+    }
+
+    fn wake(&self) {
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+    }
+}
+
+/// Receives a response to its end. `open` counts it at its target until then.
+async fn receive(
+    mut lease: Lease,
+    queue: Rc<Queue>,
+    most: usize,
+    buffers: Arc<Buffers>,
+    timeouts: BodyTimeouts,
+    open: OpenBody,
+) {
+    let mut is_short = false;
+    loop {
+        queue.has_room(most, is_short).await;
+        let frame = match poll_fn(|cx| lease.poll_frame(cx)).await {
+            Some(Ok(frame)) => frame,
+            Some(Err(error)) => {
+                queue.put((Err(error), 0, None));
+                return;
+            }
+            None => break,
+        };
+        let bytes = frame.data_ref().map_or(0, Bytes::len);
+        let held = buffers.hold(bytes);
+        is_short = held.is_none();
+        let last = frame.is_trailers() || lease.is_end_stream();
+        queue.left.set(lease.size_hint().exact());
+        if last {
+            queue.ended.set(true);
+        }
+        queue.put((Ok(frame), bytes, held));
+        if last {
+            break;
+        }
+    }
+    queue.end();
+    if let Some(rest) = lease.give_back() {
+        rest.finish_in_background(timeouts, open);
+    }
+}

@@ -1,0 +1,6 @@
+//! The bodies of responses, and tunnels.
+
+mod ahead;
+pub(in crate::proxy) mod compressed;
+pub(in crate::proxy) mod response;
+pub(in crate::proxy) mod tunnel;

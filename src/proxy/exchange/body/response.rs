@@ -1,0 +1,283 @@
+//! Bodies of responses: streamed from a target to the client, or made by the proxy itself.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::header::HeaderName;
+use http_body::{Body, Frame, SizeHint};
+use tokio::time::Instant;
+
+use crate::proxy::exchange::body::ahead::ResponseAhead;
+use crate::proxy::exchange::body::compressed::CompressedBody;
+use crate::proxy::exchange::body::tunnel::Tunnel;
+use crate::proxy::exchange::recorder::RequestRecorder;
+use crate::proxy::routes::active::TargetState;
+use crate::proxy::transport::body::{BodyError, BodyTimeouts, Progress, Watch, ends};
+use crate::proxy::transport::buffers::Buffers;
+use crate::proxy::transport::exchange_error::ExchangeError;
+use crate::proxy::upstream::pool::Lease;
+use crate::telemetry::request_record::Outcome;
+
+/// A response body as the client sees it.
+pub(crate) enum ProxyBody {
+    /// Made by the proxy itself.
+    Full(Option<Bytes>),
+    /// Streamed from a target.
+    Streamed(Box<ResponseBody>),
+    /// The same, compressed here.
+    Compressed(Box<CompressedBody>),
+    /// The stream of an HTTP/2 client becomes a tunnel.
+    Tunnel(Box<Tunnel>),
+    /// Resets the stream of an HTTP/2 client: the request was not processed and can be sent again.
+    Refused,
+    /// Closes the connection, or the stream of an HTTP/2 client, before anything is sent.
+    Closed,
+}
+
+/// A response body from a target.
+pub(crate) struct ResponseBody {
+    watch: Watch,
+    /// Ends the body early, once everything before it was passed on.
+    broken: Option<BodyError>,
+    source: Source,
+    /// None once the rest of the request body holds them.
+    counted: Option<(Option<OpenBody>, Rc<RequestRecorder>)>,
+    progress: Rc<Progress>,
+    /// Its bytes are not those that the client gets.
+    pub(crate) is_counted_elsewhere: bool,
+}
+
+/// Where a response body comes from.
+enum Source {
+    /// The connection to the target; returned to its pool at the end of the body.
+    Target(Lease),
+    /// A task that receives it ahead of the client.
+    Ahead(ResponseAhead),
+}
+
+/// How far ahead of its client a response is received.
+pub(crate) struct Ahead {
+    pub(crate) bytes: u64,
+    pub(crate) buffers: Arc<Buffers>,
+}
+
+/// Counts a body or a tunnel at its target until it is dropped.
+pub(crate) struct OpenBody(Arc<TargetState>);
+
+impl ProxyBody {
+    /// No body.
+    pub(crate) fn empty() -> ProxyBody {
+        ProxyBody::Full(None)
+    }
+
+    /// These bytes.
+    pub(crate) fn full(bytes: Bytes) -> ProxyBody {
+        ProxyBody::Full(Some(bytes).filter(|bytes| !bytes.is_empty()))
+    }
+
+    /// Bytes of a body made by the proxy itself.
+    pub(crate) fn own_length(&self) -> usize {
+        match self {
+            ProxyBody::Full(Some(bytes)) => bytes.len(),
+            _ => 0,
+        }
+    }
+
+    /// By when the body has to be complete.
+    pub(crate) fn until(&self) -> Option<Instant> {
+        match self {
+            ProxyBody::Streamed(body) => body.until(),
+            ProxyBody::Compressed(body) => body.until(),
+            _ => None,
+        }
+    }
+}
+
+impl ResponseBody {
+    /// A body that comes from a target over `lease`; trailers with these names are not passed on.
+    pub(crate) fn new(
+        timeouts: BodyTimeouts,
+        named: Vec<HeaderName>,
+        mut lease: Lease,
+        open: OpenBody,
+        recorder: Rc<RequestRecorder>,
+        progress: Rc<Progress>,
+        ahead: Option<Ahead>,
+    ) -> ResponseBody {
+        // A client may read nothing of the response before all of its request is sent.
+        lease.send_in_background();
+        let (watch, broken) = (Watch::new(timeouts, named), None);
+        recorder.activity.ends_by(watch.timeouts.until);
+        let (source, open) = match ahead.filter(|_| !lease.is_end_stream()) {
+            None => (Source::Target(lease), Some(open)),
+            Some(Ahead { bytes, buffers }) => {
+                let ahead = ResponseAhead::begin(lease, bytes as usize, buffers, timeouts, open);
+                (Source::Ahead(ahead), None)
+            }
+        };
+        let counted = Some((open, recorder));
+        let is_counted_elsewhere = false;
+        let mut whole =
+            ResponseBody { watch, broken, source, counted, progress, is_counted_elsewhere };
+        if whole.source.is_end_stream() {
+            whole.ended();
+        }
+        whole
+    }
+
+    /// Returns an error one poll late: hyper drops what it has not yet written when it sees one.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        if let Some(error) = self.broken.take() {
+            return Poll::Ready(Some(Err(error)));
+        }
+        let polled = self.source.poll_frame(cx);
+        if polled.is_ready() && !self.progress.is_complete() {
+            self.progress.answered.set(Instant::now());
+        }
+        match ready!(self.watch.over(polled, &self.progress.moved, cx)) {
+            Some(Err(error)) => {
+                self.record(|recorder| recorder.ends(Outcome::Truncated));
+                self.broken = Some(error);
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+            frame => Poll::Ready(frame),
+        }
+    }
+
+    pub(crate) fn until(&self) -> Option<Instant> {
+        self.watch.timeouts.until
+    }
+
+    /// How long it is, if that is known.
+    pub(crate) fn size(&self) -> Option<u64> {
+        self.source.size_hint().exact()
+    }
+
+    fn record(&self, note: impl FnOnce(&RequestRecorder)) {
+        if let Some((_, recorder)) = &self.counted {
+            note(recorder);
+        }
+    }
+
+    /// The response is complete. The request runs on until the rest of its body is sent.
+    fn ended(&mut self) {
+        self.record(|recorder| recorder.ends(Outcome::Forwarded));
+        if let Source::Target(lease) = &mut self.source
+            && let Some(rest) = lease.give_back()
+        {
+            rest.finish_in_background(self.watch.timeouts, self.counted.take());
+        }
+    }
+}
+
+impl Source {
+    fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
+        match self {
+            Source::Target(lease) => lease.poll_frame(cx),
+            Source::Ahead(ahead) => ahead.poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Source::Target(lease) => lease.is_end_stream(),
+            Source::Ahead(ahead) => ahead.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Source::Target(lease) => lease.size_hint(),
+            Source::Ahead(ahead) => ahead.size_hint(),
+        }
+    }
+}
+
+impl OpenBody {
+    /// One more body at this target.
+    pub(crate) fn begin(target: &Arc<TargetState>) -> OpenBody {
+        target.cell.body_begin();
+        OpenBody(target.clone())
+    }
+}
+
+impl Drop for OpenBody {
+    fn drop(&mut self) {
+        self.0.cell.body_done();
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let body = self.get_mut();
+        let frame = ready!(body.poll(cx));
+        if let Some(Ok(data)) = frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref))
+            && !body.is_counted_elsewhere
+        {
+            body.record(|recorder| recorder.sent(data.map_or(0, Bytes::len)));
+        }
+        if !matches!(frame, Some(Err(_))) && (ends(&frame) || body.source.is_end_stream()) {
+            body.ended();
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.broken.is_none() && self.source.is_end_stream()
+    }
+}
+
+impl Body for ProxyBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        match self.get_mut() {
+            ProxyBody::Full(bytes) => Poll::Ready(bytes.take().map(|b| Ok(Frame::data(b)))),
+            // `client/http2` sends no body then.
+            ProxyBody::Tunnel(_) | ProxyBody::Refused => Poll::Ready(None),
+            // hyper drops what it has not yet written, which is the head.
+            ProxyBody::Closed => Poll::Ready(Some(Err(BodyError::Withheld))),
+            ProxyBody::Streamed(body) => Pin::new(&mut **body).poll_frame(cx),
+            ProxyBody::Compressed(body) => body.poll(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            ProxyBody::Full(bytes) => bytes.is_none(),
+            ProxyBody::Tunnel(_) | ProxyBody::Refused | ProxyBody::Closed => false,
+            ProxyBody::Streamed(body) => body.is_end_stream(),
+            ProxyBody::Compressed(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            ProxyBody::Full(bytes) => {
+                SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
+            }
+            ProxyBody::Streamed(body) => body.source.size_hint(),
+            ProxyBody::Compressed(_)
+            | ProxyBody::Tunnel(_)
+            | ProxyBody::Refused
+            | ProxyBody::Closed => SizeHint::default(),
+        }
+    }
+}

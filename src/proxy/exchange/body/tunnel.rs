@@ -1,0 +1,183 @@
+//! A tunnel: a connection that stopped being HTTP carries bytes both ways until one side is done or
+//! nothing moves. A silent tunnel holds no buffer. Which requests become one: `upgrade`.
+
+use std::cell::Cell;
+use std::future::{Future, pending, poll_fn};
+use std::io::{self, ErrorKind};
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Poll, ready};
+
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+use crate::proxy::exchange::body::response::OpenBody;
+use crate::proxy::exchange::recorder::RequestRecorder;
+use crate::proxy::transport::body::BodyTimeouts;
+use crate::proxy::transport::reused_timer::Timer;
+use crate::proxy::upstream::http1::connection::Stream;
+use crate::telemetry::request_record::Outcome;
+
+/// The target's side of a tunnel, waiting for the client's side.
+pub(crate) struct Tunnel {
+    /// The connection to the target, and what was read of it behind the head of the response.
+    target: (Box<dyn Stream>, Bytes),
+    timeouts: BodyTimeouts,
+    _open: OpenBody,
+    recorder: Rc<RequestRecorder>,
+}
+
+impl Tunnel {
+    pub(crate) fn new(
+        target: (Box<dyn Stream>, Bytes),
+        timeouts: BodyTimeouts,
+        open: OpenBody,
+        recorder: Rc<RequestRecorder>,
+    ) -> Tunnel {
+        recorder.ends(Outcome::Tunnelled);
+        Tunnel { target, timeouts, _open: open, recorder }
+    }
+
+    /// Carries bytes until the end; `early` was read behind the client's request already.
+    pub(crate) async fn carry<C>(mut self, client: C, early: &[u8])
+    where
+        C: AsyncRead + AsyncWrite,
+    {
+        // How a tunnel ended matters to neither side: both connections are closed.
+        self.run(client, early, pending()).await;
+    }
+
+    /// Carries bytes over a stream, until the client resets it at the latest. Where one side breaks
+    /// off, the other one is reset and not closed in order (RFC 9113, section 8.5; RFC 8441, section
+    /// 5).
+    pub(crate) async fn carry_stream<C>(mut self, client: C, reset: impl Future<Output = ()>)
+    where
+        C: AsyncRead + AsyncWrite,
+    {
+        if !self.run(client, &[], reset).await {
+            self.reset_on_drop();
+        }
+    }
+
+    /// Returns whether both sides closed in order.
+    async fn run<C>(&mut self, client: C, early: &[u8], reset: impl Future<Output = ()>) -> bool
+    where
+        C: AsyncRead + AsyncWrite,
+    {
+        let (target, behind_head) = &mut self.target;
+        let recorder = &self.recorder;
+        let (moved, ended, broken) =
+            (Cell::new(Instant::now()), Cell::new(false), Cell::new(false));
+        let (mut from_client, mut to_client) = tokio::io::split(client);
+        let (mut from_target, mut to_target) = tokio::io::split(target);
+        let received = |bytes| recorder.received(bytes);
+        let up = async {
+            match copy(early, &mut from_client, &mut to_target, &moved, received).await {
+                Ok(()) => {
+                    broken.set(to_target.shutdown().await.is_err());
+                }
+                // What the target has sent before may still arrive.
+                Err(Failed::Writing) => broken.set(true),
+                Err(Failed::Reading(_)) => return Err(()),
+            }
+            Ok(())
+        };
+        let sent = |bytes| recorder.sent(bytes);
+        let down = async {
+            let in_order =
+                match copy(behind_head, &mut from_target, &mut to_client, &moved, sent).await {
+                    // Many servers close TLS without close_notify.
+                    Err(Failed::Reading(error)) => error.kind() == ErrorKind::UnexpectedEof,
+                    Err(Failed::Writing) => false,
+                    Ok(()) => true,
+                };
+            if !in_order || broken.get() {
+                // Over HTTP/2 the connection's task sends what was written; a reset discards it.
+                yield_now().await;
+                return Err(());
+            }
+            ended.set(true);
+            to_client.shutdown().await.map_err(|_| ())
+        };
+        let both = async { tokio::try_join!(up, down) };
+        let given_up = async {
+            reset.await;
+            if ended.get() {
+                pending().await
+            }
+        };
+        tokio::select! {
+            biased;
+            both = both => both.is_ok() && !broken.get(),
+            () = given_up => false,
+            () = silence(&moved, &self.timeouts) => false,
+        }
+    }
+
+    /// Closes the connection to the target without an orderly end.
+    pub(crate) fn reset_on_drop(mut self) {
+        self.target.0.reset_on_drop();
+    }
+}
+
+/// Why one direction ended early.
+enum Failed {
+    Reading(io::Error),
+    Writing,
+}
+
+/// Copies one direction to its end, beginning with what was read before; the other direction may go
+/// on. `carried` is told how many bytes were written.
+async fn copy<R, W>(
+    early: &[u8],
+    mut from: R,
+    mut to: W,
+    moved: &Cell<Instant>,
+    carried: impl Fn(usize),
+) -> Result<(), Failed>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    write(early, &mut to).await?;
+    carried(early.len());
+    loop {
+        let bytes = read(&mut from).await.map_err(Failed::Reading)?;
+        moved.set(Instant::now());
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        write(&bytes, &mut to).await?;
+        carried(bytes.len());
+        moved.set(Instant::now());
+    }
+}
+
+async fn write<W: AsyncWrite + Unpin>(bytes: &[u8], to: &mut W) -> Result<(), Failed> {
+    to.write_all(bytes).await.map_err(|_| Failed::Writing)?;
+    to.flush().await.map_err(|_| Failed::Writing)
+}
+
+/// Reads what there is; takes memory only when there is something.
+async fn read<R: AsyncRead + Unpin>(from: &mut R) -> io::Result<Vec<u8>> {
+    poll_fn(|cx| {
+        let mut space = [MaybeUninit::uninit(); MOST_AT_ONCE];
+        let mut buffer = ReadBuf::uninit(&mut space);
+        ready!(Pin::new(&mut *from).poll_read(cx, &mut buffer))?;
+        Poll::Ready(Ok(buffer.filled().to_vec()))
+    })
+    .await
+}
+
+/// Returns when nothing has moved for too long, or when all of it has taken too long.
+async fn silence(moved: &Cell<Instant>, timeouts: &BodyTimeouts) {
+    let deadline = || timeouts.deadline(moved.get());
+    let mut timer = Timer::new(deadline());
+    poll_fn(|cx| timer.poll_passed(deadline, cx)).await;
+}
+
+/// Bytes carried in one step.
+const MOST_AT_ONCE: usize = 16 << 10;

@@ -1,0 +1,144 @@
+//! The client of a connection: its address, the certificate that it was shown, and which hosts and
+//! schemes it may ask for. Knows no socket: `client/connection.rs` owns that.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use http::header::HeaderValue;
+use http::{Uri, uri};
+
+use crate::model::network;
+use crate::proxy::exchange::body::tunnel::Tunnel;
+use crate::proxy::transport::activity::Activity;
+use crate::proxy::transport::node_identity::NodePeer;
+use crate::proxy::transport::reused_timer::TimerSlot;
+use crate::proxy::upstream::connection_auth::Logins;
+use crate::tls::store::Identity;
+
+/// What is known of a load balancer or proxy between the client and this node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Gateway {
+    /// It begins connections with a PROXY header, which states the client's address.
+    pub(crate) announces: bool,
+    /// It is a trusted proxy: its forwarding headers are used.
+    pub(crate) is_trusted: bool,
+    /// The client connected to it over TLS.
+    pub(crate) ended_tls: bool,
+}
+
+/// The client of a connection; shared by all requests on it.
+pub(crate) struct Client {
+    address: IpAddr,
+    /// The address as text.
+    text: HeaderValue,
+    /// The certificate that it was shown; none in clear text.
+    identity: Option<Identity>,
+    gateway: Gateway,
+    /// Whether a gateway may have terminated TLS: one that is known, or any client with a private
+    /// address.
+    may_be_gateway: bool,
+    /// Whether the client used TLS, to this node or to the gateway.
+    uses_tls: bool,
+    /// Whether there was a request on this connection.
+    pub(crate) has_sent_request: Cell<bool>,
+    pub(crate) activity: Rc<Activity>,
+    /// The timer for one response after the other.
+    pub(crate) timer: TimerSlot,
+    /// What the connection becomes once the 101 response is written.
+    pub(crate) tunnel: RefCell<Option<Tunnel>>,
+    /// Connections to targets that it may be logged in on; most clients never have any.
+    logins: OnceCell<Rc<Logins>>,
+    /// Another node, which relays requests.
+    node: Option<Box<NodePeer>>,
+}
+
+impl Client {
+    pub(crate) fn new(address: IpAddr, identity: Option<Identity>, gateway: Gateway) -> Client {
+        let text = HeaderValue::try_from(address.to_canonical().to_string());
+        // An address is always visible ASCII.
+        let text = text.unwrap_or(HeaderValue::from_static("unknown"));
+        let activity = Rc::new(Activity::new());
+        let is_known = gateway.announces || gateway.is_trusted;
+        Client {
+            address,
+            text,
+            gateway,
+            may_be_gateway: is_known || network::is_private(address),
+            uses_tls: identity.is_some() || gateway.ended_tls,
+            identity,
+            has_sent_request: Cell::new(false),
+            activity,
+            timer: TimerSlot::default(),
+            tunnel: RefCell::default(),
+            logins: OnceCell::new(),
+            node: None,
+        }
+    }
+
+    /// Another node, which passes on requests of its clients, and says who they are.
+    pub(crate) fn of_node(address: IpAddr, node: NodePeer) -> Client {
+        let gateway = Gateway { announces: false, is_trusted: true, ended_tls: true };
+        Client { node: Some(Box::new(node)), ..Client::new(address, None, gateway) }
+    }
+
+    /// The node at the other end, if it is one that relays requests.
+    pub(crate) fn node(&self) -> Option<&NodePeer> {
+        self.node.as_deref()
+    }
+
+    /// The load balancer or proxy in front of this node.
+    pub(crate) fn gateway(&self) -> Gateway {
+        self.gateway
+    }
+
+    /// Whether the connection uses TLS.
+    pub(crate) fn is_secured(&self) -> bool {
+        self.identity.is_some() || self.node.is_some()
+    }
+
+    /// Whether the client may also reach this node over HTTP/3. A gateway may not pass on datagrams.
+    pub(crate) fn may_use_http3(&self) -> bool {
+        self.is_secured() && !self.gateway.announces && !self.gateway.is_trusted
+    }
+
+    /// The scheme of a request for this URI: a gateway may have terminated TLS.
+    pub(crate) fn scheme(&self, uri: &Uri) -> &'static str {
+        let said = self.may_be_gateway && uri.scheme() == Some(&uri::Scheme::HTTPS);
+        if self.uses_tls || said { "https" } else { "http" }
+    }
+
+    /// Whether requests for this host may use this connection.
+    pub(crate) fn may_use_host(&self, host: &str) -> bool {
+        self.identity.as_ref().is_none_or(|identity| host.is_empty() || identity.serves(host))
+    }
+
+    /// Whether requests with the scheme of this URI may: only a gateway asks for `https` in clear
+    /// text (RFC 9110, section 7.4).
+    pub(crate) fn may_use_scheme(&self, uri: &Uri) -> bool {
+        self.uses_tls || self.may_be_gateway || uri.scheme() != Some(&uri::Scheme::HTTPS)
+    }
+
+    /// The tunnel that the connection becomes, if it stops being HTTP.
+    pub(crate) fn take_tunnel(&self) -> Option<Tunnel> {
+        self.tunnel.borrow_mut().take()
+    }
+
+    /// The connections to targets that belong to this client alone, if it has had any.
+    pub(crate) fn known_logins(&self) -> Option<&Rc<Logins>> {
+        self.logins.get()
+    }
+
+    /// The same, for another connection to be added.
+    pub(crate) fn logins(&self) -> &Rc<Logins> {
+        self.logins.get_or_init(Rc::default)
+    }
+
+    pub(crate) fn address(&self) -> IpAddr {
+        self.address
+    }
+
+    pub(crate) fn text(&self) -> &HeaderValue {
+        &self.text
+    }
+}

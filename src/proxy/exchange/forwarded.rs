@@ -1,0 +1,299 @@
+//! Forwarding headers of trusted proxies: X-Forwarded-For, -Proto and -Host, and Forwarded (RFC
+//! 7239).
+//!
+//! Read once a request and kept with its head: address and scheme of the client, and the hops that
+//! targets are told of. From any other client these headers are ignored (`headers` drops them).
+
+use std::net::{IpAddr, SocketAddr};
+
+use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue};
+use http::request;
+
+use crate::model::network::Network;
+use crate::proxy::exchange::client::Client;
+use crate::proxy::transport::headers::{
+    self, TrustedForwarding, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO,
+};
+
+/// One hop, as the headers name it.
+struct Hop<'h> {
+    text: &'h str,
+    scheme: Option<&'static str>,
+}
+
+/// Where a request comes from, as its connection says.
+struct Peer<'c> {
+    address: IpAddr,
+    text: &'c HeaderValue,
+    /// Whether a PROXY header states the address: then it is that of the client before the load
+    /// balancer, which may have written it to X-Forwarded-For, too.
+    announced: bool,
+    scheme: &'static str,
+}
+
+/// Reads the forwarding headers of this client, if they come from a trusted proxy.
+pub(crate) fn read(parts: &mut request::Parts, client: &Client, proxies: &[Network]) {
+    if client.gateway().is_trusted {
+        let is_proxy = |address| proxies.iter().any(|network| network.contains(address));
+        let peer = Peer {
+            address: client.address().to_canonical(),
+            text: client.text(),
+            announced: client.gateway().announces,
+            scheme: client.scheme(&parts.uri),
+        };
+        if let Some(sent) = TrustedForwarding::by(&parts.headers, &peer, is_proxy) {
+            parts.extensions.insert(sent);
+        }
+    }
+}
+
+/// What `read` found; mostly nothing.
+pub(crate) fn of(parts: &request::Parts) -> Option<&TrustedForwarding> {
+    parts.extensions.get()
+}
+
+/// The address of the client that sent the request first.
+pub(crate) fn client<'a>(parts: &'a request::Parts, client: &'a Client) -> &'a HeaderValue {
+    of(parts).map_or(client.text(), |trusted| &trusted.client)
+}
+
+/// The same address, to be compared with others.
+pub(crate) fn client_address(parts: &request::Parts, client: &Client) -> IpAddr {
+    of(parts).map_or(client.address(), |trusted| trusted.client_address)
+}
+
+/// The scheme that it used.
+pub(crate) fn scheme(parts: &request::Parts, client: &Client) -> &'static str {
+    of(parts).map_or_else(|| client.scheme(&parts.uri), |trusted| trusted.scheme)
+}
+
+impl TrustedForwarding {
+    fn by(
+        headers: &HeaderMap,
+        peer: &Peer<'_>,
+        is_proxy: impl Fn(IpAddr) -> bool,
+    ) -> Option<TrustedForwarding> {
+        let tells = |name: &HeaderName| {
+            *name == FORWARDED || headers::is_forwarding_header(name.as_str().as_bytes())
+        };
+        let peer_text = peer.text.to_str().ok().filter(|_| headers.keys().any(tells))?;
+        let [addresses, schemes] =
+            [X_FORWARDED_FOR, X_FORWARDED_PROTO].map(|it| texts(headers, &it));
+        // A proxy that writes X-Forwarded-For may pass on Forwarded as its client sent it.
+        let elements = if addresses.is_empty() { elements(headers) } else { Vec::new() };
+        let mut hops: Vec<Hop<'_>> = if addresses.is_empty() {
+            elements.iter().map(|element| Hop::of_element(element)).collect()
+        } else {
+            addresses.iter().map(|text| Hop { text, scheme: None }).collect()
+        };
+        let is_last = |hop: &Hop<'_>| address(hop.text) == Some(peer.address);
+        let adds_peer = !peer.announced || !hops.last().is_some_and(is_last);
+        if peer.announced && adds_peer {
+            hops.push(Hop { text: peer_text, scheme: None });
+        }
+        let mut first = None;
+        for (behind, hop) in hops.iter().rev().enumerate() {
+            // What stands before an entry that is no address may come from anywhere.
+            let Some(address) = address(hop.text) else { break };
+            first = Some((address, hop.scheme, behind));
+            if !is_proxy(address) {
+                break;
+            }
+        }
+        let client = first.and_then(|(it, ..)| HeaderValue::try_from(it.to_string()).ok());
+        let client_address = first.map_or(peer.address, |(address, ..)| address);
+        // Proxies append to both lists, so that these correspond from their ends. Where a proxy
+        // replaces the scheme, or leaves it as it is, there are fewer schemes.
+        let without_scheme = usize::from(peer.announced && adds_peer);
+        let behind = first.map_or(0, |(.., behind)| behind).saturating_sub(without_scheme);
+        let said = schemes.iter().rev().nth(behind).or(schemes.first());
+        let said = said.and_then(|scheme| known_scheme(scheme));
+        let scheme = said.or(first.and_then(|(_, scheme, _)| scheme)).unwrap_or(peer.scheme);
+        let own = (!peer.announced).then_some(peer_text);
+        let addresses: Vec<&str> = hops.iter().map(|hop| hop.text).chain(own).collect();
+        let forwarded_for = HeaderValue::try_from(addresses.join(", ")).ok()?;
+        let forwarded = (!elements.is_empty()).then(|| {
+            let own = match peer_text.contains(':') {
+                true => format!("for=\"[{peer_text}]\""),
+                false => format!("for={peer_text}"),
+            };
+            let own = adds_peer.then_some(own);
+            let all: Vec<&str> = elements.iter().copied().chain(own.as_deref()).collect();
+            HeaderValue::try_from(all.join(", ")).ok()
+        });
+        let client = client.unwrap_or_else(|| peer.text.clone());
+        let host = headers.get(X_FORWARDED_HOST).cloned();
+        let forwarded = forwarded.flatten();
+        Some(TrustedForwarding { client, client_address, scheme, forwarded_for, host, forwarded })
+    }
+}
+
+impl<'h> Hop<'h> {
+    /// `for=192.0.2.60;proto=http;by=203.0.113.43` (RFC 7239, section 4).
+    fn of_element(element: &'h str) -> Hop<'h> {
+        let mut hop = Hop { text: "unknown", scheme: None };
+        for pair in unquoted(element, ';') {
+            let Some((name, value)) = pair.split_once('=') else { continue };
+            let value = value.trim().trim_matches('"');
+            if name.trim().eq_ignore_ascii_case("for") {
+                hop.text = value;
+            } else if name.trim().eq_ignore_ascii_case("proto") {
+                hop.scheme = known_scheme(value);
+            }
+        }
+        hop
+    }
+}
+
+/// The members of a list without quoted strings: a quote that a client sends hides no member.
+fn texts<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Vec<&'h str> {
+    let said = headers::members(headers, name).filter_map(|text| std::str::from_utf8(text).ok());
+    said.filter(|text| !text.is_empty()).collect()
+}
+
+/// The elements of Forwarded.
+fn elements(headers: &HeaderMap) -> Vec<&str> {
+    let lines = headers.get_all(FORWARDED).iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| unquoted(line, ',')).filter(|text| !text.is_empty()).collect()
+}
+
+/// The parts between separators outside of quoted strings (RFC 9110, section 5.6.4): a quoted
+/// string may contain the Host that a client sent.
+fn unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
+    let (mut quoted, mut escaped) = (false, false);
+    let separates = move |character: char| {
+        if std::mem::take(&mut escaped) {
+            return false;
+        }
+        escaped = quoted && character == '\\';
+        quoted ^= character == '"';
+        character == separator && !quoted
+    };
+    text.split(separates).map(str::trim)
+}
+
+/// Traefik writes `ws` and `wss` for WebSockets.
+fn known_scheme(text: &str) -> Option<&'static str> {
+    let known = [("http", "http"), ("https", "https"), ("ws", "http"), ("wss", "https")];
+    known.into_iter().find(|(said, _)| text.eq_ignore_ascii_case(said)).map(|(_, scheme)| scheme)
+}
+
+/// An address, with or without a port and the brackets of RFC 3986.
+fn address(text: &str) -> Option<IpAddr> {
+    let alone = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    let address = alone.parse().or_else(|_| text.parse::<SocketAddr>().map(|with| with.ip()));
+    address.ok().map(|address: IpAddr| address.to_canonical())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is taken from these fields, sent by 10.0.0.1, where 10.0.0.0/8 is trusted.
+    fn trusted(fields: &[(&'static str, &'static str)]) -> Option<TrustedForwarding> {
+        sent_by("10.0.0.1", false, fields)
+    }
+
+    /// The same of another address, which may be announced by a balancer that is trusted.
+    fn sent_by(
+        peer: &'static str,
+        announced: bool,
+        fields: &[(&'static str, &'static str)],
+    ) -> Option<TrustedForwarding> {
+        let mut headers = HeaderMap::new();
+        for (name, value) in fields {
+            headers.append(*name, HeaderValue::from_static(value));
+        }
+        let network = Network::parse("10.0.0.0/8").unwrap();
+        let (address, text) = (peer.parse().unwrap(), &HeaderValue::from_static(peer));
+        let peer = Peer { address, text, announced, scheme: "http" };
+        TrustedForwarding::by(&headers, &peer, |address| network.contains(address))
+    }
+
+    #[test]
+    fn the_client_is_the_last_that_is_not_trusted() {
+        for (said, client) in [
+            ("203.0.113.9", "203.0.113.9"),
+            ("6.6.6.6, 203.0.113.9", "203.0.113.9"),
+            ("6.6.6.6, 203.0.113.9, 10.0.0.7", "203.0.113.9"),
+            ("10.0.0.8, 10.0.0.7", "10.0.0.8"),
+            ("203.0.113.9:5555", "203.0.113.9"),
+            ("[2001:db8::9]:5555", "2001:db8::9"),
+            ("2001:DB8::9", "2001:db8::9"),
+            ("6.6.6.6, nonsense, 10.0.0.7", "10.0.0.7"),
+            ("nonsense", "10.0.0.1"),
+            ("\"6.6.6.6, 203.0.113.9", "203.0.113.9"),
+        ] {
+            let trusted = trusted(&[("x-forwarded-for", said)]).unwrap();
+            assert_eq!(trusted.client, client, "{said}");
+            assert_eq!(trusted.forwarded_for, format!("{said}, 10.0.0.1"));
+            assert_eq!((trusted.scheme, trusted.forwarded), ("http", None));
+        }
+        assert!(trusted(&[("accept", "*/*")]).is_none());
+        assert_eq!(trusted(&[("x-forwarded-port", "443")]).unwrap().forwarded_for, "10.0.0.1");
+    }
+
+    #[test]
+    fn the_scheme_is_taken_where_it_is_one() {
+        let scheme = |said| trusted(&[("x-forwarded-proto", said)]).unwrap().scheme;
+        assert_eq!(["https", "HTTPS", "http"].map(scheme), ["https", "https", "http"]);
+        assert_eq!(["https, http", "ftp"].map(scheme), ["http", "http"]);
+        assert_eq!(["wss", "ws", "https, https"].map(scheme), ["https", "http", "https"]);
+    }
+
+    #[test]
+    fn of_several_schemes_that_of_the_client_counts() {
+        for (addresses, schemes, scheme) in [
+            ("203.0.113.9", "https, https", "https"),
+            ("203.0.113.9, 10.0.0.7", "https, http", "https"),
+            ("203.0.113.9, 10.0.0.7", "http, https", "http"),
+            ("6.6.6.6, 203.0.113.9", "https, http", "http"),
+            ("203.0.113.9", "https, http", "http"),
+            ("203.0.113.9, 10.0.0.8, 10.0.0.7", "https, http", "https"),
+            ("203.0.113.9, 10.0.0.7", "https", "https"),
+        ] {
+            let sent = trusted(&[("x-forwarded-for", addresses), ("x-forwarded-proto", schemes)]);
+            assert_eq!(sent.unwrap().scheme, scheme, "{addresses}: {schemes}");
+        }
+        let twice = [("x-forwarded-proto", "https"), ("x-forwarded-proto", "https")];
+        assert_eq!(trusted(&twice).unwrap().scheme, "https");
+    }
+
+    #[test]
+    fn the_client_that_a_balancer_announces_is_a_hop_like_others() {
+        for (peer, said, client, forwarded_for) in [
+            ("203.0.113.9", "203.0.113.9", "203.0.113.9", "203.0.113.9"),
+            ("203.0.113.9", "6.6.6.6", "203.0.113.9", "6.6.6.6, 203.0.113.9"),
+            ("203.0.113.9", "6.6.6.6, 203.0.113.9", "203.0.113.9", "6.6.6.6, 203.0.113.9"),
+            ("10.0.0.7", "203.0.113.9", "203.0.113.9", "203.0.113.9, 10.0.0.7"),
+        ] {
+            let sent = sent_by(peer, true, &[("x-forwarded-for", said)]).unwrap();
+            assert_eq!(
+                (sent.client, sent.forwarded_for),
+                (client.parse().unwrap(), forwarded_for.parse().unwrap())
+            );
+        }
+        let only_scheme = sent_by("203.0.113.9", true, &[("x-forwarded-proto", "https")]).unwrap();
+        assert_eq!(
+            (only_scheme.scheme, only_scheme.forwarded_for.to_str().unwrap()),
+            ("https", "203.0.113.9")
+        );
+    }
+
+    #[test]
+    fn the_words_of_the_standard_say_the_same() {
+        let said = "for=6.6.6.6;proto=http, For=\"[2001:db8::9]:80\"; Proto=https;host=a";
+        let both = trusted(&[("forwarded", said)]).unwrap();
+        assert_eq!((both.client.to_str().unwrap(), both.scheme), ("2001:db8::9", "https"));
+        assert_eq!(both.forwarded_for, "6.6.6.6, [2001:db8::9]:80, 10.0.0.1");
+        assert_eq!(both.forwarded.unwrap(), format!("{said}, for=10.0.0.1"));
+        let tricked =
+            "for=203.0.113.9;host=\"a,for=6.6.6.6;for=6.6.6.6\\\",for=6.6.6.6\";proto=https";
+        let tricked = trusted(&[("forwarded", tricked)]).unwrap();
+        assert_eq!((tricked.client.to_str().unwrap(), tricked.scheme), ("203.0.113.9", "https"));
+        let both = trusted(&[("forwarded", "for=6.6.6.6"), ("x-forwarded-for", "203.0.113.9")]);
+        assert_eq!(both.unwrap().forwarded, None, "the client may have written that");
+        let hidden = trusted(&[("forwarded", "for=_hidden;proto=https")]).unwrap();
+        assert_eq!((hidden.client.to_str().unwrap(), hidden.scheme), ("10.0.0.1", "http"));
+    }
+}

@@ -1,0 +1,135 @@
+//! gRPC calls: HTTP/2 requests with deadlines and errors of their own.
+//!
+//! Follows the gRPC over HTTP/2 protocol: `grpc-timeout` limits the wait for a response, and errors
+//! of the proxy itself are sent as a gRPC status.
+
+use std::time::Duration;
+
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use http::{Response, StatusCode, Version, request};
+
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::transport::failure::Failure;
+
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+
+/// A gRPC call, as its head describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Call {
+    /// The deadline of the caller, where it sent one.
+    pub(crate) timeout: Option<Duration>,
+}
+
+impl Call {
+    /// The call, if this request is one.
+    pub(crate) fn of(parts: &request::Parts) -> Option<Call> {
+        is_call(parts).then(|| Call { timeout: timeout(&parts.headers) })
+    }
+}
+
+/// Whether a request is a gRPC call.
+pub(crate) fn is_call(parts: &request::Parts) -> bool {
+    parts.version >= Version::HTTP_2
+        && parts.headers.get(CONTENT_TYPE).is_some_and(|kind| {
+            kind.as_bytes().strip_prefix(b"application/grpc").is_some_and(|rest| {
+                // gRPC-Web has another body format.
+                rest.first().is_none_or(|next| matches!(next, b'+' | b';'))
+            })
+        })
+}
+
+/// Whether the head of a response says that the call failed at the target. Errors that the caller
+/// may have caused do not count: its own deadline, an unknown method.
+pub(crate) fn is_failure(headers: &HeaderMap) -> bool {
+    headers
+        .get(GRPC_STATUS)
+        .is_some_and(|status| matches!(status.as_bytes(), b"2" | b"13" | b"14" | b"15"))
+}
+
+/// Whether the code is UNAVAILABLE: the server is to blame, not the application.
+pub(crate) fn is_unavailable(headers: &HeaderMap) -> bool {
+    headers.get(GRPC_STATUS).is_some_and(|status| status == "14")
+}
+
+/// The value of `grpc-timeout`: at most eight digits and a unit.
+fn timeout(headers: &HeaderMap) -> Option<Duration> {
+    let (unit, digits) = headers.get(GRPC_TIMEOUT)?.as_bytes().split_last()?;
+    if digits.is_empty() || digits.len() > 8 || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let count: u64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(match unit {
+        b'H' => Duration::from_secs(count * 3_600),
+        b'M' => Duration::from_secs(count * 60),
+        b'S' => Duration::from_secs(count),
+        b'm' => Duration::from_millis(count),
+        b'u' => Duration::from_micros(count),
+        b'n' => Duration::from_nanos(count),
+        _ => return None,
+    })
+}
+
+/// Turns the response to a failure into that of gRPC: a head with the status, and no body. A
+/// misdirected request keeps its HTTP status, so that the client sends it over another connection.
+/// `overdue`: the deadline of the caller is over.
+pub(crate) fn convert_error(response: &mut Response<ProxyBody>, failure: Failure, overdue: bool) {
+    if failure == Failure::Misdirected {
+        return;
+    }
+    *response.status_mut() = StatusCode::OK;
+    *response.body_mut() = ProxyBody::empty();
+    let headers = response.headers_mut();
+    headers.remove(CONTENT_LENGTH);
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    headers.insert(GRPC_STATUS, HeaderValue::from(status(failure, overdue)));
+    headers.insert(GRPC_MESSAGE, HeaderValue::from_static(failure.detail()));
+}
+
+/// The gRPC status for a failure.
+fn status(failure: Failure, overdue: bool) -> u16 {
+    match failure {
+        Failure::ResponseTimeout => DEADLINE_EXCEEDED,
+        // Otherwise nothing was sent, and callers retry what is unavailable.
+        Failure::ConnectTimeout if overdue => DEADLINE_EXCEEDED,
+        Failure::NoRoute | Failure::MethodRefused => UNIMPLEMENTED,
+        Failure::BadRequest(_) | Failure::Internal | Failure::Loop | Failure::BadResponse => {
+            INTERNAL
+        }
+        Failure::SlowRequest => CANCELLED,
+        Failure::Denied(_) | Failure::Closed => PERMISSION_DENIED,
+        // A retry would fail in the same way.
+        Failure::TooLarge | Failure::TargetTooLong => RESOURCE_EXHAUSTED,
+        _ => UNAVAILABLE,
+    }
+}
+
+const CANCELLED: u16 = 1;
+const DEADLINE_EXCEEDED: u16 = 4;
+const PERMISSION_DENIED: u16 = 7;
+const RESOURCE_EXHAUSTED: u16 = 8;
+const UNIMPLEMENTED: u16 = 12;
+const INTERNAL: u16 = 13;
+const UNAVAILABLE: u16 = 14;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_have_a_unit_and_an_end() {
+        let read = |text: &'static str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(GRPC_TIMEOUT, HeaderValue::from_static(text));
+            timeout(&headers)
+        };
+        assert_eq!(read("2H"), Some(Duration::from_secs(7_200)));
+        assert_eq!(read("99999999H").map(|long| long.as_secs()), Some(99_999_999 * 3_600));
+        assert_eq!(read("150m"), Some(Duration::from_millis(150)));
+        assert_eq!(read("0u"), Some(Duration::ZERO));
+        for odd in ["", "5", "m", "-1S", "100000000S", "1s", "1 S", "+1S"] {
+            assert_eq!(read(odd), None, "{odd}");
+        }
+    }
+}

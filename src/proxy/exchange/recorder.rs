@@ -1,0 +1,321 @@
+//! The record of a request: filled in by its stages, and read once the request has ended.
+//!
+//! A request runs for as long as something holds its recorder: the stages, the body of the
+//! response, an upload that takes longer than the response, or a tunnel. Dropping the last holder
+//! ends it, whatever the reason, and calls `finish` exactly once.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use http::header::{HOST, HeaderValue, REFERER, USER_AGENT};
+use http::{Method, StatusCode, Version, request};
+use tokio::time::Instant;
+
+use crate::model::moment::Moment;
+use crate::proxy::exchange::trace::RequestTrace;
+use crate::proxy::exchange::worker::Worker;
+use crate::proxy::routes::active::{ActiveRoute, TargetState};
+use crate::proxy::transport::activity::Activity;
+use crate::proxy::transport::body::Progress;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers::REQUEST_ID;
+use crate::proxy::upstream::relays::Relay;
+use crate::telemetry::access_line::{LineTexts, Texts};
+use crate::telemetry::request_metrics::{CountedAt, RuleCounters};
+use crate::telemetry::request_record::{Outcome, RequestRecord};
+
+/// The record of a running request.
+pub(crate) struct RequestRecorder {
+    worker: Rc<Worker>,
+    pub(crate) activity: Rc<Activity>,
+    pub(crate) begun: Instant,
+    /// As the client sent it.
+    method: Method,
+    /// The rule that matched.
+    route: OnceCell<Arc<ActiveRoute>>,
+    /// Whether the request counts towards the limit of its rule.
+    limited: Cell<bool>,
+    /// The target of the last attempt, as a place among those of the rule.
+    target: Cell<usize>,
+    record: RefCell<RequestRecord>,
+    /// Counts the bytes of the request's body; `None` where it has none.
+    pub(crate) upload: Cell<Option<Rc<Progress>>>,
+    /// For the access log: the head is dropped before the request ends.
+    texts: Cell<Option<Box<LineTexts>>>,
+    /// Where traces are exported.
+    trace: OnceCell<Rc<RequestTrace>>,
+    /// The relay that got the request last.
+    relay: Cell<Option<Arc<Relay>>>,
+    /// The node that relayed the request to this one, and counts it.
+    from: OnceCell<Box<str>>,
+}
+
+impl RequestRecorder {
+    /// The head of a request is complete.
+    pub(crate) fn begin(
+        worker: &Rc<Worker>,
+        activity: &Rc<Activity>,
+        parts: &request::Parts,
+        bodiless: bool,
+    ) -> Rc<RequestRecorder> {
+        worker.metrics.in_flight.fetch_add(1, Relaxed);
+        activity.begins(bodiless);
+        let begun = Instant::now();
+        let record = RequestRecord::new(worker.clock.at(begun.into_std()), parts.version);
+        Rc::new(RequestRecorder {
+            worker: worker.clone(),
+            activity: activity.clone(),
+            begun,
+            method: parts.method.clone(),
+            route: OnceCell::new(),
+            limited: Cell::new(false),
+            target: Cell::new(0),
+            record: RefCell::new(record),
+            upload: Cell::new(None),
+            texts: Cell::new(None),
+            trace: OnceCell::new(),
+            relay: Cell::new(None),
+            from: OnceCell::new(),
+        })
+    }
+
+    /// When the head was complete.
+    pub(crate) fn begun_at(&self) -> Moment {
+        self.record.borrow().begun
+    }
+
+    /// Copies what the access log shows of the head. `own_id` is the request id made here, where
+    /// the client sent none.
+    pub(crate) fn describe(
+        &self,
+        parts: &request::Parts,
+        client: &HeaderValue,
+        own_id: Option<&HeaderValue>,
+    ) {
+        let access_log = self.worker.access_log.as_ref().filter(|log| log.is_read());
+        let Some(access_log) = access_log else { return };
+        let host = match parts.uri.authority() {
+            Some(authority) => authority.as_str().as_bytes(),
+            None => parts.headers.get(HOST).map_or(b"".as_slice(), HeaderValue::as_bytes),
+        };
+        let request_id = own_id.or_else(|| parts.headers.get(REQUEST_ID));
+        self.texts.set(Some(access_log.copy(&Texts {
+            client: Some(client.as_bytes()),
+            method: Some(self.method.as_str().as_bytes()),
+            host: Some(host),
+            path: Some(parts.uri.path().as_bytes()),
+            request_id: request_id.map(HeaderValue::as_bytes),
+            user_agent: parts.headers.get(USER_AGENT).map(HeaderValue::as_bytes),
+            referrer: parts.headers.get(REFERER).map(HeaderValue::as_bytes),
+            ..Texts::default()
+        })));
+    }
+
+    /// The request goes to its target over this node.
+    pub(crate) fn relay(&self, relay: &Arc<Relay>) {
+        self.relay.set(Some(relay.clone()));
+    }
+
+    /// Another node has sent the request, and counts it.
+    pub(crate) fn relayed_from(&self, node: &str) {
+        self.from.get_or_init(|| node.into());
+    }
+
+    /// The request belongs to this trace.
+    pub(crate) fn trace(&self, trace: RequestTrace) -> Rc<RequestTrace> {
+        self.trace.get_or_init(|| Rc::new(trace)).clone()
+    }
+
+    /// This rule matched.
+    pub(crate) fn matched(&self, route: Arc<ActiveRoute>) -> &Arc<ActiveRoute> {
+        self.record.borrow_mut().rule_version = route.payload.version;
+        self.route.get_or_init(|| route)
+    }
+
+    /// The rule that matched, if any.
+    pub(crate) fn route(&self) -> Option<&Arc<ActiveRoute>> {
+        self.route.get()
+    }
+
+    /// Whether the rule has as many requests as it may.
+    pub(crate) fn is_limit_reached(&self) -> bool {
+        let route = self.route.get().map(|route| &route.payload);
+        route.is_some_and(|route| route.limits().any(|(most, all)| all.load(Relaxed) >= most))
+    }
+
+    /// Counts the request towards the limits of its rule and its sites, where there are any and none is
+    /// reached.
+    pub(crate) fn enter_limit(&self) -> Result<(), Failure> {
+        let Some(route) = self.route.get().map(|route| &route.payload) else { return Ok(()) };
+        for (entered, (most, in_flight)) in route.limits().enumerate() {
+            if in_flight.fetch_add(1, Relaxed) >= most {
+                // A refused request takes no place, also while its body is read.
+                let taken = route.limits().take(entered + 1);
+                taken.for_each(|(_, in_flight)| _ = in_flight.fetch_sub(1, Relaxed));
+                return Err(Failure::RuleFull);
+            }
+        }
+        self.limited.set(true);
+        Ok(())
+    }
+
+    /// An attempt at a target of the rule begins.
+    pub(crate) fn attempt(&self, target: usize) {
+        self.record.borrow_mut().attempts += 1;
+        self.target.set(target);
+        if let Some(trace) = self.trace.get() {
+            trace.attempt(target);
+        }
+    }
+
+    /// The client gets the response of an earlier attempt, at this target.
+    pub(crate) fn answers(&self, target: usize) {
+        self.target.set(target);
+    }
+
+    /// The current attempt has ended: with the head of a response, or without.
+    pub(crate) fn attempt_ended(&self, result: Result<u16, Failure>) {
+        if let Some(trace) = self.trace.get() {
+            trace.attempt_ended(result);
+        }
+    }
+
+    /// A target has responded at this moment, and was waited for this long in total.
+    pub(crate) fn target_responded(&self, at: Moment, waited: Duration) {
+        let mut record = self.record.borrow_mut();
+        let took = at.since(record.begun);
+        record.overhead = Some(took.saturating_sub(waited));
+        record.responded = Some(took);
+        if let Some((counters, counted_at)) = self.counted() {
+            counters.exchanges(counted_at).responded(took);
+        }
+    }
+
+    /// Where the traffic with the target of the last attempt is counted.
+    fn counted(&self) -> Option<(&RuleCounters, &CountedAt)> {
+        let rule = &self.route.get()?.payload;
+        Some((&rule.stats.counters, &rule.upstreams.get(self.target.get())?.counted_at))
+    }
+
+    /// The head of the response is known. Counts the request here and not at its end, so that a
+    /// tunnel or a stream of many hours is seen at once.
+    pub(crate) fn respond(&self, status: StatusCode) {
+        let mut record = self.record.borrow_mut();
+        record.status = status.as_u16();
+        if self.from.get().is_some() {
+            self.worker.metrics.relayed.fetch_add(1, Relaxed);
+            return;
+        }
+        let rule = self.route.get().map(|route| &route.payload.stats.counters);
+        let counters = rule.unwrap_or(&self.worker.metrics.unrouted);
+        counters.request(record.protocol, self.method.as_str(), record.status);
+        self.worker.tally.answered.add(1);
+    }
+
+    /// Bytes that a tunnel carries were passed on to the target.
+    pub(crate) fn received(&self, bytes: usize) {
+        self.record.borrow_mut().received += bytes as u64;
+    }
+
+    /// Bytes of the response body, or of what a tunnel carries, were passed on to the client.
+    pub(crate) fn sent(&self, bytes: usize) {
+        self.record.borrow_mut().sent += bytes as u64;
+    }
+
+    /// How the request ends, unless something else happens before.
+    pub(crate) fn ends(&self, outcome: Outcome) {
+        self.record.borrow_mut().outcome = outcome;
+    }
+
+    /// Passes the record to everything that reads finished requests.
+    fn finish(&self) {
+        let record = &*self.record.borrow();
+        let Worker { tally, access_log, .. } = &*self.worker;
+        let (relay, from) = (self.relay.take(), self.from.get());
+        if from.is_none() {
+            tally.duration.observe(record.duration);
+        }
+        if let Some(overhead) = record.overhead {
+            tally.overhead.observe(overhead);
+        }
+        if record.responded.is_some()
+            && let Some((counters, counted_at)) = self.counted()
+        {
+            let exchanges = counters.exchanges(counted_at);
+            exchanges.exchanged(record.received, record.sent);
+            if let Some(place) = record.place() {
+                exchanges.ended(place);
+            }
+        }
+        let rule = self.route.get().map(|route| route.id.as_str());
+        if let (Some(access_log), Some(mut texts)) = (access_log, self.texts.take()) {
+            let target = target(self.route.get(), record.attempts, self.target.get());
+            texts.add_route(rule.map(str::as_bytes), target.map(|target| target.text.as_bytes()));
+            let relay = relay.as_ref().map(|relay| relay.node.as_bytes());
+            texts.add_nodes(relay, from.map(|node| node.as_bytes()));
+            access_log.send(record, texts);
+        }
+        if let Some(trace) = self.trace.get() {
+            trace.finish(self.method.as_str(), self.route.get(), record);
+        }
+        tracing::debug!(
+            rule,
+            version = record.rule_version.map(|version| version.get()),
+            method = self.method.as_str(),
+            status = record.status,
+            attempts = record.attempts,
+            received = record.received,
+            sent = record.sent,
+            outcome = ?record.outcome,
+            "request finished"
+        );
+        #[cfg(test)]
+        self.worker.metrics.finished(record);
+    }
+}
+
+impl Drop for RequestRecorder {
+    fn drop(&mut self) {
+        let now = Instant::now();
+        self.worker.metrics.in_flight.fetch_sub(1, Relaxed);
+        if let Some(route) = self.route.get().filter(|_| self.limited.get()) {
+            let limits = route.payload.limits();
+            limits.for_each(|(_, in_flight)| _ = in_flight.fetch_sub(1, Relaxed));
+        }
+        self.activity.ends(now);
+        if std::thread::panicking() && self.record.get_mut().status == 0 {
+            // The connection sends this response in place of the stage that panicked.
+            self.respond(Failure::Internal.status());
+            self.ends(Outcome::Failed);
+        }
+        let uploaded = self.upload.take().map_or(0, |progress| progress.received());
+        let record = self.record.get_mut();
+        record.received += uploaded;
+        record.duration = now - self.begun;
+        self.finish();
+    }
+}
+
+/// Records a request whose head could not be parsed: only its client is known, and no time.
+pub(crate) fn unreadable(worker: &Worker, client: &HeaderValue, status: u16) {
+    let begun = worker.clock.now();
+    let outcome = Outcome::Failed;
+    let record = RequestRecord { status, outcome, ..RequestRecord::new(begun, Version::HTTP_11) };
+    worker.metrics.unrouted.request(Version::HTTP_11, "", status);
+    worker.tally.answered.add(1);
+    if let Some(access_log) = worker.access_log.as_ref().filter(|log| log.is_read()) {
+        let texts = Texts { client: Some(client.as_bytes()), ..Texts::default() };
+        access_log.send(&record, access_log.copy(&texts));
+    }
+    #[cfg(test)]
+    worker.metrics.finished(&record);
+}
+
+/// The target of the last attempt, if there was any.
+fn target(route: Option<&Arc<ActiveRoute>>, attempts: u32, target: usize) -> Option<&TargetState> {
+    let upstream = route.filter(|_| attempts > 0)?.payload.upstreams.get(target)?;
+    Some(&upstream.known)
+}

@@ -1,0 +1,128 @@
+//! Responses that the proxy makes itself: errors and the fixed responses of rules. Redirects are in
+//! `redirect`.
+//!
+//! Errors name their cause in Proxy-Status (RFC 9209), so that a 502 of this proxy is not mistaken
+//! for one of the target.
+
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use http::header::{
+    ACCEPT, ALLOW, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, DATE, HeaderMap, HeaderName,
+    HeaderValue, RETRY_AFTER,
+};
+use http::{Response, StatusCode};
+
+use crate::model::rule::Respond;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::transport::failure::{Failure, Quota};
+use crate::proxy::transport::headers::{Fields, PROXY_STATUS};
+
+/// The methods that are named in Allow; others are passed on as well.
+pub(crate) const ALLOWED: HeaderValue =
+    HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE, PATCH, OPTIONS");
+
+/// The response to a failure.
+pub(crate) fn failed(failure: Failure, node: &str, accepts_json: bool) -> Response<ProxyBody> {
+    let status = failure.status();
+    let (kind, body) = if accepts_json {
+        let body = serde_json::json!({
+            "type": "about:blank",
+            "title": status.canonical_reason().unwrap_or("Error"),
+            "status": status.as_u16(),
+            "detail": failure.detail(),
+        });
+        ("application/problem+json", body.to_string())
+    } else {
+        ("text/plain; charset=utf-8", format!("{}\n", failure.detail()))
+    };
+    let mut response = Response::new(ProxyBody::full(Bytes::from(body)));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    if failure == Failure::MethodRefused {
+        headers.insert(ALLOW, ALLOWED);
+    }
+    if matches!(failure, Failure::RuleFull | Failure::Overloaded | Failure::Refused) {
+        headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    if let Failure::Limited(quota) = failure {
+        announce_quota(quota, headers);
+    }
+    let said = format!("tradewind-{node}; error={}", failure.cause());
+    if let Ok(said) = HeaderValue::from_str(&said) {
+        headers.insert(PROXY_STATUS, said);
+    }
+    response
+}
+
+/// Removes the content, which a response to HEAD must not have (RFC 9110, section 9.3.2), and keeps
+/// its length.
+pub(crate) fn without_content(response: &mut Response<ProxyBody>) {
+    let ProxyBody::Full(Some(content)) = response.body() else { return };
+    let length = HeaderValue::from(content.len());
+    *response.body_mut() = ProxyBody::empty();
+    response.headers_mut().insert(CONTENT_LENGTH, length);
+}
+
+/// The last response on a connection on which hyper no longer responds, as bytes.
+pub(crate) fn closing_response(failure: Failure, node: &str) -> Vec<u8> {
+    let (mut head, body) = failed(failure, node, false).into_parts();
+    let ProxyBody::Full(Some(body)) = body else { return Vec::new() };
+    let date = httpdate::fmt_http_date(SystemTime::now());
+    if let Ok(date) = HeaderValue::try_from(date) {
+        head.headers.insert(DATE, date);
+    }
+    head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    head.headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
+    // With its reason phrase.
+    let mut out = format!("HTTP/1.1 {}\r\n", head.status).into_bytes();
+    for (name, value) in &head.headers {
+        out.add(name, value);
+    }
+    out.extend_from_slice(b"\r\n");
+    out.extend_from_slice(&body);
+    out
+}
+
+/// Whether the client asks for errors in JSON.
+pub(crate) fn wants_json(headers: &HeaderMap) -> bool {
+    let accept = headers.get(ACCEPT);
+    accept.and_then(|accept| accept.to_str().ok()).is_some_and(|accept| accept.contains("json"))
+}
+
+/// The fixed response of a rule.
+pub(crate) fn fixed(rule: &Respond) -> Response<ProxyBody> {
+    let mut response = Response::new(ProxyBody::full(Bytes::copy_from_slice(rule.body.as_bytes())));
+    *response.status_mut() = StatusCode::from_u16(rule.status).unwrap_or(StatusCode::OK);
+    let headers = response.headers_mut();
+    if !rule.body.is_empty() {
+        let text = HeaderValue::from_static("text/plain; charset=utf-8");
+        headers.insert(CONTENT_TYPE, text);
+    }
+    for (name, value) in &rule.headers {
+        if let (Ok(name), Ok(value)) =
+            (http::HeaderName::try_from(name.as_str()), HeaderValue::from_str(value))
+        {
+            headers.insert(name, value);
+        }
+    }
+    response
+}
+
+/// Tells a client when to come again, also in the fields of draft-ietf-httpapi-ratelimit-headers-10.
+fn announce_quota(quota: Quota, headers: &mut HeaderMap) {
+    let Quota { count, window, wait } = quota;
+    headers.insert(RETRY_AFTER, HeaderValue::from(wait));
+    for (name, value) in [
+        (RATE_LIMIT_POLICY, format!("\"limit\";q={count};w={window}")),
+        (RATE_LIMIT, format!("\"limit\";r=0;t={wait}")),
+    ] {
+        if let Ok(value) = HeaderValue::try_from(value) {
+            headers.insert(name, value);
+        }
+    }
+}
+
+const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
+const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");

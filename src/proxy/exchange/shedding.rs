@@ -1,0 +1,53 @@
+//! Load shedding: requests are refused while too many are in flight or memory is short.
+//!
+//! A refusal (503 with Retry-After, and the connection closes) costs one request; running out of
+//! memory costs all connections. Read by each request, written by the node's watch over its memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+
+use tokio::sync::Notify;
+
+use crate::proxy::transport::buffers::Buffers;
+
+/// Why a node refuses requests, and what its traffic threads share besides.
+#[derive(Debug)]
+pub(crate) struct Shedding {
+    most_requests: i64,
+    memory_is_short: AtomicBool,
+    /// Notified when file descriptors run short: idle connections to targets are closed.
+    pub(crate) room: Arc<Notify>,
+    /// The memory for bodies that are received ahead.
+    pub(crate) buffers: Arc<Buffers>,
+}
+
+impl Shedding {
+    /// Allows so many requests in flight at the whole node, and so much memory for buffered bodies.
+    pub(crate) fn beyond(requests: u32, buffers: Buffers) -> Shedding {
+        Shedding {
+            most_requests: i64::from(requests),
+            memory_is_short: AtomicBool::new(false),
+            room: Arc::default(),
+            buffers: Arc::new(buffers),
+        }
+    }
+
+    /// Sets whether memory is short; returns whether that changed.
+    pub(crate) fn memory_is_short(&self, short: bool) -> bool {
+        self.memory_is_short.swap(short, Relaxed) != short
+    }
+
+    /// Whether a request is refused; `under_way` counts it already.
+    pub(crate) fn refuses(&self, under_way: &AtomicI64) -> bool {
+        under_way.load(Relaxed) > self.most_requests || self.memory_is_short.load(Relaxed)
+    }
+}
+
+impl Default for Shedding {
+    fn default() -> Shedding {
+        Shedding::beyond(REQUESTS, Buffers::default())
+    }
+}
+
+/// The default for requests in flight: at some 10 KiB each, a gigabyte.
+pub(crate) const REQUESTS: u32 = 100_000;

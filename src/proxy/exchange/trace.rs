@@ -1,0 +1,165 @@
+//! The spans of one request: one for the request, and one for each attempt at a target.
+//!
+//! Exists only where traces are exported; other requests pay one comparison a step.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use http::header::HeaderValue;
+use http::request;
+use rand::{Rng, RngExt};
+
+use crate::model::moment::Moment;
+use crate::model::span::{Span, SpanKind, SpanValue, TraceContext};
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers::TRACEPARENT;
+use crate::telemetry::request_record::{Outcome, RequestRecord};
+use crate::telemetry::tracer::Tracer;
+
+/// The trace that a request belongs to, and what was measured of it.
+pub(crate) struct RequestTrace {
+    tracer: Arc<Tracer>,
+    context: TraceContext,
+    /// Of the span of the request.
+    id: u64,
+    /// Where the random ids of attempts begin.
+    first_attempt: u64,
+    path: String,
+    host: Option<String>,
+    attempts: RefCell<Vec<AttemptSpan>>,
+}
+
+/// An attempt at a target.
+struct AttemptSpan {
+    target: usize,
+    begun: Moment,
+    ended: Option<(Moment, Result<u16, Failure>)>,
+}
+
+impl RequestTrace {
+    pub(crate) fn begin(
+        tracer: &Arc<Tracer>,
+        parts: &request::Parts,
+        rng: &mut impl Rng,
+    ) -> RequestTrace {
+        let received = parts.headers.get(TRACEPARENT).map(HeaderValue::as_bytes);
+        let context = tracer.begin(received, rng.random());
+        let host = parts.uri.host().map(str::to_owned).filter(|_| context.is_sampled);
+        let path = if context.is_sampled { parts.uri.path().to_owned() } else { String::new() };
+        let (id, first_attempt) = (rng.random::<u64>().max(1), rng.random());
+        let attempts = RefCell::default();
+        RequestTrace { tracer: tracer.clone(), context, id, first_attempt, path, host, attempts }
+    }
+
+    /// What the target of the current attempt gets as `traceparent`.
+    pub(crate) fn traceparent(&self) -> Option<HeaderValue> {
+        let attempt = self.attempts.borrow().len();
+        let parent = if self.context.is_sampled { self.attempt_id(attempt) } else { self.id };
+        HeaderValue::try_from(TraceContext { parent, ..self.context }.to_string()).ok()
+    }
+
+    fn attempt_id(&self, number: usize) -> u64 {
+        self.first_attempt.wrapping_add(number as u64).max(1)
+    }
+
+    pub(crate) fn attempt(&self, target: usize) {
+        let begun = self.tracer.clock().now();
+        self.attempts.borrow_mut().push(AttemptSpan { target, begun, ended: None });
+    }
+
+    pub(crate) fn attempt_ended(&self, result: Result<u16, Failure>) {
+        if let Some(attempt) = self.attempts.borrow_mut().last_mut() {
+            attempt.ended = Some((self.tracer.clock().now(), result));
+        }
+    }
+
+    /// Passes the spans on, once the request has ended.
+    pub(crate) fn finish(
+        &self,
+        method: &str,
+        route: Option<&Arc<ActiveRoute>>,
+        record: &RequestRecord,
+    ) {
+        if !self.context.is_sampled {
+            return;
+        }
+        let ended = record.begun + record.duration;
+        let text = |text: &str| SpanValue::Text(text.to_owned());
+        let number = |number: u64| SpanValue::Number(i64::try_from(number).unwrap_or(i64::MAX));
+        let mut attributes = vec![
+            ("http.request.method", text(method)),
+            ("url.path", text(&self.path)),
+            ("http.response.status_code", number(record.status.into())),
+        ];
+        attributes.extend(self.host.as_deref().map(|host| ("server.address", text(host))));
+        if let Some(route) = route {
+            attributes.push(("tradewind.rule", text(route.id.as_str())));
+            let version = record.rule_version.map(|version| version.get());
+            attributes.extend(version.map(|of| ("tradewind.rule_version", number(of))));
+        }
+        let is_failed = record.status >= 500 || !record.outcome.is_complete();
+        let error = is_failed.then(|| match record.outcome {
+            Outcome::Truncated => "the response broke off".to_owned(),
+            Outcome::Cancelled => "the client closed its connection".to_owned(),
+            _ => format!("status {}", record.status),
+        });
+        let rule = route.map_or("no rule", |route| route.id.as_str());
+        let mut spans = vec![Span {
+            trace: self.context.trace,
+            id: self.id,
+            parent: self.context.parent,
+            name: format!("{method} {rule}"),
+            kind: SpanKind::Server,
+            begun: record.begun,
+            ended,
+            attributes,
+            error,
+        }];
+        for (number, attempt) in (1..).zip(self.attempts.borrow().iter()) {
+            spans.push(self.attempt_span(number, attempt, method, route, ended));
+        }
+        self.tracer.export(spans);
+    }
+
+    fn attempt_span(
+        &self,
+        number: usize,
+        attempt: &AttemptSpan,
+        method: &str,
+        route: Option<&Arc<ActiveRoute>>,
+        last: Moment,
+    ) -> Span {
+        let upstream = route.and_then(|route| route.payload.upstreams.get(attempt.target));
+        let mut attributes = vec![("http.request.method", SpanValue::Text(method.to_owned()))];
+        if let Some(upstream) = upstream {
+            let address = &upstream.known.endpoint.address;
+            attributes.push(("server.address", SpanValue::Text(address.host.clone())));
+            attributes.push(("server.port", SpanValue::Number(address.port.into())));
+        }
+        if number > 1 {
+            let resent = i64::try_from(number - 1).unwrap_or(i64::MAX);
+            attributes.push(("http.request.resend_count", SpanValue::Number(resent)));
+        }
+        let (ended, result) = attempt.ended.unzip();
+        let error = match result {
+            Some(Ok(status)) => {
+                attributes.push(("http.response.status_code", SpanValue::Number(status.into())));
+                (status >= 500).then(|| format!("status {status}"))
+            }
+            Some(Err(failure)) => Some(failure.cause().to_owned()),
+            None => Some("the request ended before".to_owned()),
+        };
+        Span {
+            trace: self.context.trace,
+            id: self.attempt_id(number),
+            parent: self.id,
+            name: method.to_owned(),
+            kind: SpanKind::Client,
+            begun: attempt.begun,
+            ended: ended.unwrap_or(last),
+            attributes,
+            error,
+        }
+    }
+}

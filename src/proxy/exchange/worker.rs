@@ -1,0 +1,64 @@
+//! The state of one traffic thread, shared by its connections and requests.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use http::header::HeaderValue;
+use rand::rngs::SmallRng;
+use tokio::sync::Semaphore;
+
+use crate::model::network::Network;
+use crate::proxy::exchange::bounds::Bounds;
+use crate::proxy::exchange::shedding::Shedding;
+use crate::proxy::phases::acme::challenges::Challenges;
+use crate::proxy::phases::alt_svc::AltSvc;
+use crate::proxy::phases::auth::state::Logins;
+use crate::proxy::phases::rate_limit::limiter::RateLimiter;
+use crate::proxy::routes::sites::Routes;
+use crate::proxy::upstream::pool::Pool;
+use crate::proxy::upstream::relays::Relaying;
+use crate::telemetry::access_log::LogSender;
+use crate::telemetry::clock::Clock;
+use crate::telemetry::request_metrics::{RequestMetrics, Tally};
+use crate::telemetry::tracer::Tracer;
+
+/// The state of one traffic thread.
+pub(crate) struct Worker {
+    pub(crate) node: String,
+    /// `tradewind-NODE`: the name of this node in CDN-Loop and Via.
+    pub(crate) own: HeaderValue,
+    /// The entries for Via of requests received in HTTP/1.1, HTTP/1.0, HTTP/2 and HTTP/3.
+    pub(crate) via: [HeaderValue; 4],
+    pub(crate) routes: Arc<ArcSwap<Routes>>,
+    /// What certificate authorities are answered.
+    pub(crate) challenges: Arc<ArcSwap<Challenges>>,
+    pub(crate) limiter: Arc<RateLimiter>,
+    pub(crate) logins: Arc<Logins>,
+    pub(crate) pool: Rc<Pool>,
+    pub(crate) rng: RefCell<SmallRng>,
+    pub(crate) clock: Clock,
+    pub(crate) metrics: Arc<RequestMetrics>,
+    /// This thread's part of them.
+    pub(crate) tally: Arc<Tally>,
+    pub(crate) access_log: Option<Rc<LogSender>>,
+    pub(crate) tracer: Option<Arc<Tracer>>,
+    pub(crate) bounds: Bounds,
+    pub(crate) shedding: Arc<Shedding>,
+    /// Places for client connections at this thread.
+    pub(crate) connections: Arc<Semaphore>,
+    /// Load balancers that begin each connection with a PROXY header.
+    pub(crate) proxy_protocol_peers: Vec<Network>,
+    /// Trusted proxies, whose forwarding headers are read.
+    pub(crate) trusted_proxies: Vec<Network>,
+    /// The port to which requests over plain HTTP are redirected, before any rule.
+    pub(crate) https_port: Option<u16>,
+    pub(crate) relaying: Relaying,
+    /// A random number, so that threads begin with different relays.
+    pub(crate) turn: usize,
+    /// Connections close after the current response.
+    pub(crate) draining: Cell<bool>,
+    /// Tells clients of HTTPS that they can use HTTP/3, where it is served.
+    pub(crate) alt_svc: Option<AltSvc>,
+}

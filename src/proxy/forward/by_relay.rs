@@ -1,0 +1,169 @@
+//! Sends a request to its target over a relay: a node of the target's region, which alone reaches it.
+//!
+//! A relay that fails is neither a failure of the target nor an attempt of the rule: the next relay of the
+//! region is tried, as far as the request may be sent again. What the target does is told by the relay and
+//! counts as if it had been reached directly. `relayed` is the other side.
+
+use std::time::Duration;
+
+use http::header::HeaderValue;
+use tokio::time::Instant;
+
+use crate::proxy::exchange::context::RequestContext;
+use crate::proxy::exchange::recorder::RequestRecorder;
+use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
+use crate::proxy::forward::retry::Retries;
+use crate::proxy::forward::way::Way;
+use crate::proxy::transport::body::RequestBody;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::relay_headers::{self, RelayFailure};
+use crate::proxy::upstream::http2::connection::Exchange;
+
+impl TargetAttempt<'_> {
+    /// Sends the request to the target, or to a relay where only another region reaches the target.
+    pub(crate) async fn exchange(
+        &mut self,
+        context: &RequestContext<'_>,
+        recorder: &RequestRecorder,
+        retries: &mut Retries<'_>,
+        body: RequestBody,
+        waited: &mut Duration,
+    ) -> Result<TargetResponse, FailedAttempt> {
+        let (worker, route) = (self.worker, self.route);
+        let target = &route.payload.upstreams[self.index].known.endpoint.address;
+        match worker.relaying.elsewhere(target) {
+            None => self.send(context, recorder, retries, body, waited).await,
+            // Boxed, as most targets are reached directly.
+            Some(region) => {
+                let sending = self.send_by_relay(region, context, recorder, retries, body, waited);
+                Box::pin(sending).await
+            }
+        }
+    }
+
+    /// Sends the request over the relays of a region, one after the other, until one has passed it on.
+    async fn send_by_relay(
+        &mut self,
+        region: &str,
+        context: &RequestContext<'_>,
+        recorder: &RequestRecorder,
+        retries: &mut Retries<'_>,
+        mut body: RequestBody,
+        waited: &mut Duration,
+    ) -> Result<TargetResponse, FailedAttempt> {
+        let worker = self.worker;
+        let relays = worker.relaying.relays.load();
+        let mut next = relays.in_order(region, worker.turn, worker.clock.now()).into_iter();
+        let (mut refusing, mut pauses) = (Vec::new(), PAUSES.into_iter());
+        loop {
+            let Some(relay) = next.next() else {
+                // The rule may be new here, and on its way to them.
+                let Some(pause) = pauses.next().filter(|_| !refusing.is_empty()) else { break };
+                tokio::time::sleep(pause).await;
+                next = std::mem::take(&mut refusing).into_iter();
+                continue;
+            };
+            self.way = Way::Relay(relay.clone());
+            recorder.relay(&relay);
+            let failed = match self.send(context, recorder, retries, body, waited).await {
+                Ok(mut response) => match RelayFailure::of(response.head.headers()) {
+                    None => {
+                        relay.works();
+                        self.learn_waited(&mut response);
+                        return Ok(response);
+                    }
+                    Some(told) => {
+                        let failed = self.told(told, response, retries);
+                        if told != RelayFailure::Relay {
+                            relay.works();
+                            return Err(failed);
+                        }
+                        refusing.push(relay);
+                        failed
+                    }
+                },
+                Err(failed) if is_of_relay(failed.failure) => {
+                    relay.avoid(worker.clock.now());
+                    failed
+                }
+                Err(failed) => return Err(failed),
+            };
+            // A relay that broke off may have passed the request on.
+            let again = || retries.body_again(self.progress).filter(|_| retries.may_repeat());
+            let is_over = Instant::now() >= context.begun + context.head_timeout;
+            match failed.body.or_else(again) {
+                Some(again) if !is_over => body = again,
+                unsent => {
+                    self.spares_target = true;
+                    return Err(FailedAttempt { body: unsent, ..failed });
+                }
+            }
+        }
+        // From here the target cannot be reached, so that others of the rule are better.
+        Err(FailedAttempt { failure: Failure::NoRelay, body: Some(body), refused: false })
+    }
+
+    /// What a relay says instead of passing on a response.
+    fn told(
+        &self,
+        told: RelayFailure,
+        mut response: TargetResponse,
+        retries: &Retries<'_>,
+    ) -> FailedAttempt {
+        let (failure, unsent) = match told {
+            RelayFailure::Relay => (Failure::Refused, true),
+            RelayFailure::Target { failure, unsent } => (failure, unsent),
+        };
+        let kept = response.lease.http2().and_then(Exchange::take_refused);
+        let body = kept.or_else(|| retries.body_again(self.progress)).filter(|_| unsent);
+        if response.lease.is_end_stream() {
+            response.lease.give_back();
+        }
+        FailedAttempt { failure, body, refused: unsent }
+    }
+
+    /// Keeps how much of the latency is between relay and target.
+    fn learn_waited(&self, response: &mut TargetResponse) {
+        let headers = response.head.headers_mut();
+        let waited = headers.get(relay_headers::WAITED).and_then(|value| value.to_str().ok());
+        if let Some(waited) = waited.and_then(|text| text.parse().ok()) {
+            self.target().endpoint.learned.behind_relay.set(waited);
+        }
+        relay_headers::remove_all(headers);
+    }
+
+    /// The fields that tell a relay what to do, if the request goes to one.
+    pub(crate) fn relay_fields(
+        &self,
+        context: &RequestContext<'_>,
+    ) -> Option<[(http::HeaderName, HeaderValue); 3]> {
+        let Way::Relay(_) = &self.way else { return None };
+        let begun = context.begun.max(self.progress.moved());
+        let millis = |end: Instant| end.saturating_duration_since(Instant::now()).as_millis();
+        let mut deadline = millis(begun + context.head_timeout).to_string();
+        if let Some(until) = context.deadline {
+            deadline.push_str(&format!(" {}", millis(until)));
+        }
+        Some([
+            (relay_headers::TARGET, HeaderValue::from_str(&self.target().text).ok()?),
+            (relay_headers::RULE, HeaderValue::from_str(self.route.id.as_str()).ok()?),
+            (relay_headers::DEADLINE, HeaderValue::try_from(deadline).ok()?),
+        ])
+    }
+}
+
+/// Before relays that have refused a request are asked again: rules reach all nodes within these times.
+const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
+
+/// Whether this happens between this node and a relay, if that passes on what the target does.
+fn is_of_relay(failure: Failure) -> bool {
+    matches!(
+        failure,
+        Failure::ConnectRefused
+            | Failure::ConnectTimeout
+            | Failure::TlsFailed
+            | Failure::TlsCertificate
+            | Failure::ConnectionEnded
+            | Failure::Refused
+    )
+}

@@ -1,0 +1,35 @@
+//! Measures the distance to the targets of a rule that chooses by latency, while it has traffic.
+//!
+//! A connection is opened and closed again; it carries no request, and no request waits for it. A
+//! target in another region's network is as far as a relay of that region.
+
+use std::time::Duration;
+
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+use crate::proxy::exchange::worker::Worker;
+use crate::proxy::routes::active::Upstream;
+
+impl Worker {
+    /// Begins to measure the round trip to a target.
+    pub(crate) fn measure_distance(&self, upstream: &Upstream) {
+        let known = upstream.known.clone();
+        let mut endpoint = known.endpoint.clone();
+        if let Some(region) = self.relaying.elsewhere(&endpoint.address) {
+            let relays = self.relaying.relays.load().in_order(region, self.turn, self.clock.now());
+            let Some(relay) = relays.first() else { return };
+            endpoint = relay.endpoint.clone();
+        }
+        let (pool, clock) = (self.pool.clone(), self.clock);
+        spawn_local(async move {
+            // Without a connection the estimate stays as it is.
+            if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&endpoint, None)).await {
+                known.cell.observe_connect(rtt, clock.now());
+            }
+        });
+    }
+}
+
+/// How long connecting may take for a measurement.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,0 +1,14 @@
+//! Sends a request to the targets of its rule: selection, attempts, retries and the response.
+
+pub(super) mod attempt;
+pub(super) mod attempts;
+pub(super) mod by_relay;
+mod distances;
+pub(super) mod outgoing_head;
+pub(super) mod response;
+pub(super) mod retry;
+mod returned_urls;
+pub(super) mod send;
+mod take_in;
+pub(super) mod way;
+pub(super) mod witness;

@@ -1,0 +1,177 @@
+//! Whether a failed request is sent again: the policy of the rule, the request and the budget
+//! decide.
+//!
+//! A request may be retried when no target has processed it, or when it has no body and its method
+//! is idempotent (RFC 9110, section 9.2.2). Another target is tried at once, the same target only
+//! where there is no other, and after a pause. A request that goes to the same target again without
+//! a pause, because the target closed the connection, is the business of `send`.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use http_body::Body;
+use rand::{Rng, RngExt};
+
+use crate::model::moment::Moment;
+use crate::model::rule::RetryOn;
+use crate::proxy::forward::attempt::FailedAttempt;
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
+use crate::proxy::transport::body::{Progress, RequestBody};
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::replay::Replay;
+use crate::proxy::upstream::pool::Lease;
+
+/// The retries that a request has left.
+pub(crate) struct Retries<'r> {
+    pub(crate) route: &'r ActiveRoute,
+    /// Retries that the rule still allows.
+    left: u32,
+    /// Targets that failed, each once.
+    tried: Vec<usize>,
+    /// The body, if it can be sent again; none where it is empty.
+    body: Option<Option<Box<Replay>>>,
+    /// Sending the request twice has the effect of sending it once.
+    idempotent: bool,
+}
+
+impl<'r> Retries<'r> {
+    /// The first attempt, with this body, is about to be made.
+    pub(crate) fn begin(
+        route: &'r ActiveRoute,
+        method: &Method,
+        body: &RequestBody,
+        now: Moment,
+    ) -> Retries<'r> {
+        let ActiveRule { policy, stats, .. } = &route.payload;
+        let left = policy.retry.attempts.saturating_sub(1);
+        if left > 0 {
+            stats.budget.earn(&policy.retry.budget, now);
+        }
+        let idempotent = is_idempotent(method);
+        let body = if body.is_end_stream() {
+            Some(None)
+        } else if left > 0 {
+            body.copy().map(|copy| Some(Box::new(copy)))
+        } else {
+            None
+        };
+        Retries { route, left, tried: Vec::new(), body, idempotent }
+    }
+
+    /// No retries: another node decides on them.
+    pub(crate) fn none(route: &'r ActiveRoute) -> Retries<'r> {
+        Retries { route, left: 0, tried: Vec::new(), body: None, idempotent: false }
+    }
+
+    /// Whether a response with this status is discarded for another attempt.
+    pub(crate) fn allows_status(&self, status: StatusCode) -> bool {
+        self.may_repeat() && self.names(status)
+    }
+
+    /// Whether another target would be tried if the next one did not respond in time.
+    pub(crate) fn allows_timeout(&self, now: Moment) -> bool {
+        let ActiveRule { policy, stats, upstreams, .. } = &self.route.payload;
+        let left = || stats.budget.remaining(&policy.retry.budget, now) != Some(0.0);
+        self.allows_status(Failure::ResponseTimeout.status()) && upstreams.len() > 1 && left()
+    }
+
+    /// Whether another attempt follows this failure. A status that the rule names also stands for
+    /// the failures that this proxy would respond to with it.
+    pub(crate) fn allows(&self, failed: &FailedAttempt) -> bool {
+        let on = &self.route.payload.policy.retry.on;
+        let status = failed.failure.status();
+        let named = on.contains(&RetryOn::ConnectFailure)
+            || failed.refused && on.contains(&RetryOn::RefusedStream);
+        let again = self.may_repeat() && status.is_server_error();
+        self.left > 0 && failed.body.is_some() && named || again && self.names(status)
+    }
+
+    /// The body to send again after a kept connection broke. The target may have closed the
+    /// connection just before, but it may also have processed the request.
+    pub(crate) fn after_stale_connection(&self, progress: &Rc<Progress>) -> Option<RequestBody> {
+        if self.may_repeat() { self.body_again(progress) } else { None }
+    }
+
+    /// Whether the request may be sent again although a target may have processed it.
+    pub(crate) fn may_repeat(&self) -> bool {
+        self.left > 0 && self.idempotent && self.body.is_some()
+    }
+
+    /// The body to send again, if there is none or it was received completely before.
+    pub(crate) fn body_again(&self, progress: &Rc<Progress>) -> Option<RequestBody> {
+        Some(match self.body.as_ref()? {
+            None => RequestBody::empty(progress),
+            Some(copy) => RequestBody::again(Replay::clone(copy), progress),
+        })
+    }
+
+    /// Takes one retry, if the budget that the requests of a rule share has any left.
+    pub(crate) fn spend(&mut self, now: Moment) -> bool {
+        let policy = &self.route.payload.policy.retry.budget;
+        let granted = self.left > 0 && self.route.payload.stats.budget.spend(policy, now);
+        self.left = if granted { self.left - 1 } else { 0 };
+        granted
+    }
+
+    /// This target failed. Few requests get here, so that most allocate nothing.
+    pub(crate) fn failed_at(&mut self, target: usize) {
+        if !self.tried.contains(&target) {
+            self.tried.push(target);
+        }
+    }
+
+    /// The targets that failed.
+    pub(crate) fn tried(&self) -> &[usize] {
+        &self.tried
+    }
+
+    /// How long to wait before the next attempt. A target that has just failed is left alone for a
+    /// random time, of which the maximum doubles each time, so that requests which failed together
+    /// do not come back together. Another target is tried at once.
+    pub(crate) fn backoff(&self, target: usize, rng: &mut impl Rng) -> Duration {
+        if !self.tried.contains(&target) {
+            return Duration::ZERO;
+        }
+        let doublings = self.route.payload.policy.retry.attempts.saturating_sub(self.left + 1);
+        let longest = FIRST_PAUSE.saturating_mul(1 << doublings.min(8)).min(LONGEST_PAUSE);
+        longest.mul_f64(rng.random_range(0.0..1.0))
+    }
+
+    fn names(&self, status: StatusCode) -> bool {
+        self.route.payload.policy.retry.on.contains(&RetryOn::Status(status.as_u16()))
+    }
+}
+
+/// Reads the rest of a response that is not passed on, if it is short, so that its connection can
+/// be used again.
+pub(crate) fn discard(mut lease: Lease) {
+    tokio::task::spawn_local(async move {
+        let mut room = DISCARDED;
+        let end = async {
+            while let Some(frame) = poll_fn(|cx| lease.poll_frame(cx)).await {
+                let length = frame.ok()?.data_ref().map_or(0, bytes::Bytes::len);
+                room = room.checked_sub(length)?;
+            }
+            Some(())
+        };
+        if let Ok(Some(())) = tokio::time::timeout(DISCARDING, end).await {
+            lease.give_back();
+        }
+    });
+}
+
+/// RFC 9110, section 9.2.2.
+fn is_idempotent(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS | Method::PUT | Method::DELETE)
+}
+
+/// The maximum of the first pause, as in other proxies: a crashed target is not back sooner.
+const FIRST_PAUSE: Duration = Duration::from_millis(25);
+/// The maximum of any pause.
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+/// Bytes that are read of a discarded response; a new connection costs less than more of them.
+const DISCARDED: usize = 64 << 10;
+/// How long reading them may take.
+const DISCARDING: Duration = Duration::from_secs(1);

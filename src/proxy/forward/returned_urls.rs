@@ -1,0 +1,267 @@
+//! Maps what a target says about its own address back to what the client asked for.
+//!
+//! An application that builds URLs from its own address, or from the Host and the path that a rule
+//! rewrites, would send its clients to a place that they cannot reach.
+
+use std::borrow::Cow;
+
+use http::header::{CONTENT_LOCATION, HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE};
+
+use crate::model::rule::{PathRewrite, Rewrite, TargetAddress};
+use crate::proxy::exchange::context::RequestContext;
+use crate::proxy::exchange::forwarded;
+use crate::proxy::exchange::url;
+use crate::proxy::forward::attempt::TargetAttempt;
+use crate::proxy::transport::header_presence::HeaderPresence;
+
+/// What a response may call the target, and what the client calls it.
+struct Mapping<'r> {
+    target: &'r TargetAddress,
+    /// The Host that the target saw, if it is not the requested one.
+    rewritten: Option<&'r str>,
+    /// The scheme and the authority that the client asked for.
+    scheme: &'static str,
+    requested: &'r str,
+    /// The prefix of the target's paths, and the one of the client's paths in its place.
+    prefix: Option<(&'r str, &'r str)>,
+    /// Whether relative paths, and the paths of cookies, are mapped, too.
+    relative: bool,
+}
+
+/// Maps the fields of a response from this target.
+pub(crate) fn map(
+    headers: &mut HeaderMap,
+    presence: HeaderPresence,
+    attempt: &TargetAttempt<'_>,
+    context: &RequestContext<'_>,
+) {
+    if !presence.location && !presence.set_cookie {
+        return;
+    }
+    let rewrites = &attempt.route.payload.policy.filters.rewrite;
+    let rewrite = rewrites.applying(context.input).next();
+    let Some(mapping) = Mapping::of(attempt, context, rewrite) else { return };
+    if presence.location {
+        edit(headers, &LOCATION, |url| mapping.url(url));
+        edit(headers, &CONTENT_LOCATION, |url| mapping.url(url));
+    }
+    if presence.set_cookie && (mapping.rewritten.is_some() || mapping.relative) {
+        edit(headers, &SET_COOKIE, |cookie| mapping.cookie(cookie));
+    }
+}
+
+/// Replaces the values for which there is another one.
+fn edit(headers: &mut HeaderMap, name: &HeaderName, map: impl Fn(&str) -> Option<String>) {
+    let http::header::Entry::Occupied(mut values) = headers.entry(name) else { return };
+    for value in values.iter_mut() {
+        let mapped = value.to_str().ok().and_then(&map);
+        if let Some(Ok(mapped)) = mapped.map(HeaderValue::try_from) {
+            *value = mapped;
+        }
+    }
+}
+
+impl<'r> Mapping<'r> {
+    /// `None` where HTTP/1.0 named no host.
+    fn of(
+        attempt: &'r TargetAttempt<'_>,
+        context: &'r RequestContext<'_>,
+        rewrite: Option<&'r Rewrite>,
+    ) -> Option<Mapping<'r>> {
+        let stated = forwarded::of(context.parts).and_then(|trusted| trusted.host.as_ref());
+        let requested = stated.or(context.url.received_host.as_ref())?.to_str().ok()?;
+        let removed =
+            context.url.removed_prefix.as_ref().map_or(Some(""), |it| it.to_str().ok())?;
+        let prefix = match rewrite.and_then(|rewrite| rewrite.path.as_ref()) {
+            Some(PathRewrite::Prefix(new)) => Some((new.trim_end_matches('/'), removed)),
+            _ => None,
+        };
+        let changes_host = |rewrite: &Rewrite| {
+            let templates = rewrite.templates.as_ref();
+            rewrite.host.is_some() || templates.is_some_and(|templates| templates.host.is_some())
+        };
+        let rewritten = context.url.host.as_ref().filter(|_| rewrite.is_some_and(changes_host));
+        Some(Mapping {
+            target: &attempt.target().endpoint.address,
+            rewritten: rewritten.and_then(|host| host.to_str().ok()),
+            scheme: forwarded::scheme(context.parts, context.client),
+            requested,
+            prefix,
+            relative: rewrite.is_some_and(|rewrite| rewrite.map_paths),
+        })
+    }
+
+    /// The URL for the client, if it differs.
+    fn url(&self, url: &str) -> Option<String> {
+        if url.starts_with('/') && !url.starts_with("//") {
+            return self.relative.then(|| self.path(url).into_owned());
+        }
+        let (scheme, rest) = url.split_once("://")?;
+        let default = match scheme.to_ascii_lowercase().as_str() {
+            "http" => 80,
+            "https" => 443,
+            _ => return None,
+        };
+        let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
+        let (authority, path) = rest.split_at(end);
+        if !self.names_target(authority, default) {
+            return None;
+        }
+        let path = if path.starts_with('/') { self.path(path) } else { Cow::Borrowed(path) };
+        Some(format!("{}://{}{path}", self.scheme, self.requested))
+    }
+
+    /// Whether an authority is the target's: its address, the Host that it saw, or the requested host
+    /// with the port of the target.
+    fn names_target(&self, authority: &str, default: u16) -> bool {
+        let Ok(named) = url::parse(authority) else { return false };
+        let port = named.port().unwrap_or(default);
+        let is_own = port == self.target.port;
+        // The port of another authority, if the hosts are the same.
+        let same_host = |other: &str| {
+            let other = url::parse(other).ok();
+            other.filter(|other| other.host == named.host).map(|other| other.port())
+        };
+        is_own && same_host(&self.target.authority()).is_some()
+            || self
+                .rewritten
+                .and_then(same_host)
+                .is_some_and(|other| is_own || other.is_none_or(|other| port == other))
+            || is_own && same_host(self.requested).is_some_and(|other| other != named.port())
+    }
+
+    /// A path of the target as the client has to ask for it. Applications that read
+    /// X-Forwarded-Prefix have added the prefix already.
+    fn path<'p>(&self, path: &'p str) -> Cow<'p, str> {
+        let Some((own, clients)) = self.prefix else { return Cow::Borrowed(path) };
+        let below = |prefix: &str| {
+            let rest = path.strip_prefix(prefix)?;
+            (rest.is_empty() || rest.starts_with(['/', '?', '#'])).then_some(rest)
+        };
+        if !clients.is_empty() && below(clients).is_some() {
+            return Cow::Borrowed(path);
+        }
+        below(own).map_or(Cow::Borrowed(path), |rest| {
+            let slash = if clients.is_empty() && !rest.starts_with('/') { "/" } else { "" };
+            Cow::Owned(format!("{clients}{slash}{rest}"))
+        })
+    }
+
+    /// The cookie for the client, if it differs. A domain without a dot, or an address, is left out:
+    /// browsers refuse it.
+    fn cookie(&self, cookie: &str) -> Option<String> {
+        let mut changed = false;
+        let mut parts = Vec::new();
+        for part in cookie.split(';') {
+            let (name, value) = part.split_once('=').unwrap_or((part, ""));
+            let (name, value) = (name.trim(), value.trim());
+            // The first part is the cookie itself.
+            if !parts.is_empty() && name.eq_ignore_ascii_case("domain") && self.is_rewritten(value)
+            {
+                changed = true;
+                let (host, _) = url::split_port(self.requested);
+                let is_address = host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok();
+                if host.contains('.') && !is_address {
+                    parts.push(Cow::Owned(format!(" {name}={host}")));
+                }
+            } else if !parts.is_empty() && name.eq_ignore_ascii_case("path") && self.relative {
+                let mapped = self.path(value);
+                let mapped = if mapped.len() > 1 { mapped.trim_end_matches('/') } else { &mapped };
+                let mapped = if value.len() > 1 && value.ends_with('/') {
+                    format!(" {name}={mapped}/")
+                } else {
+                    format!(" {name}={mapped}")
+                };
+                changed |= mapped != part;
+                parts.push(Cow::Owned(mapped));
+            } else {
+                parts.push(Cow::Borrowed(part));
+            }
+        }
+        changed.then(|| parts.join(";"))
+    }
+
+    /// Whether the domain of a cookie is the Host that the target saw.
+    fn is_rewritten(&self, domain: &str) -> bool {
+        let domain = domain.strip_prefix('.').unwrap_or(domain);
+        self.rewritten.is_some_and(|host| url::split_port(host).0.eq_ignore_ascii_case(domain))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::rule::Scheme;
+
+    fn target() -> TargetAddress {
+        TargetAddress { scheme: Scheme::Http, host: "10.0.0.1".to_string(), port: 9000, via: None }
+    }
+
+    fn mapping<'r>(target: &'r TargetAddress, prefix: Option<(&'r str, &'r str)>) -> Mapping<'r> {
+        Mapping {
+            target,
+            rewritten: Some("shop.internal"),
+            scheme: "https",
+            requested: "shop.example:8443",
+            prefix,
+            relative: false,
+        }
+    }
+
+    #[test]
+    fn urls_that_name_the_target_are_mapped_and_no_others() {
+        let target = target();
+        let mapping = mapping(&target, None);
+        let cases = [
+            ("http://10.0.0.1:9000/a?b#c", Some("https://shop.example:8443/a?b#c")),
+            ("http://10.0.0.1:9000", Some("https://shop.example:8443")),
+            ("https://Shop.Internal/a", Some("https://shop.example:8443/a")),
+            ("http://shop.internal:9000?x", Some("https://shop.example:8443?x")),
+            ("http://shop.example:9000/a", Some("https://shop.example:8443/a")),
+            ("http://10.0.0.1/a", None),
+            ("http://10.0.0.2:9000/a", None),
+            ("http://shop.example/a", None),
+            ("https://login.example/?to=http://10.0.0.1:9000/a", None),
+            ("/a", None),
+            ("a", None),
+            ("//10.0.0.1:9000/a", None),
+            ("ftp://10.0.0.1:9000/a", None),
+        ];
+        for (url, expected) in cases {
+            assert_eq!(mapping.url(url).as_deref(), expected, "{url}");
+        }
+    }
+
+    #[test]
+    fn a_replaced_prefix_comes_back_once() {
+        let target = target();
+        for (own, clients, path, expected) in [
+            ("", "/docs", "/guide/", "/docs/guide/"),
+            ("", "/docs", "/docs/guide/", "/docs/guide/"),
+            ("", "/docs", "/docsets", "/docs/docsets"),
+            ("", "/docs", "/", "/docs/"),
+            ("/v2", "/v1", "/v2/a?b", "/v1/a?b"),
+            ("/v2", "/v1", "/v2", "/v1"),
+            ("/v2", "/v1", "/other", "/other"),
+            ("/v2", "", "/v2", "/"),
+            ("/v2", "", "/v2/a", "/a"),
+        ] {
+            let mapping = mapping(&target, Some((own, clients)));
+            assert_eq!(mapping.path(path), expected, "{own} {clients} {path}");
+        }
+    }
+
+    #[test]
+    fn cookies_get_the_requested_domain_and_on_request_its_paths() {
+        let target = target();
+        let domain = mapping(&target, Some(("", "/docs")));
+        let cookie = "s=1; Domain=.shop.internal; Path=/; Secure";
+        let mapped = domain.cookie(cookie);
+        assert_eq!(mapped.as_deref(), Some("s=1; Domain=shop.example; Path=/; Secure"));
+        assert_eq!(domain.cookie("domain=shop.internal; Path=/a"), None, "that is its name");
+        let paths = Mapping { requested: "127.0.0.1:80", relative: true, ..domain };
+        assert_eq!(paths.cookie(cookie).as_deref(), Some("s=1; Path=/docs; Secure"));
+        assert_eq!(paths.cookie("s=1; path=/a/").as_deref(), Some("s=1; path=/docs/a/"));
+        assert_eq!(paths.url("/guide").as_deref(), Some("/docs/guide"));
+    }
+}

@@ -1,0 +1,356 @@
+//! Sends a request to one target and waits for the head of the response.
+//!
+//! The request goes to the same target again where that has not processed it, or had closed the
+//! kept connection that it was sent over. Whether another target is tried is decided in `retry`.
+
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use http::{Method, Version};
+use tokio::time::{Instant, timeout_at};
+
+use crate::model::rule::Timeouts;
+use crate::proxy::exchange::context::RequestContext;
+use crate::proxy::exchange::grpc;
+use crate::proxy::exchange::recorder::RequestRecorder;
+use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
+use crate::proxy::forward::retry::Retries;
+use crate::proxy::forward::way::Way;
+use crate::proxy::transport::body::{Progress, RequestBody};
+use crate::proxy::transport::exchange_error::ExchangeError;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::read_ahead;
+use crate::proxy::transport::reused_timer::ReusedTimer;
+use crate::proxy::upstream::connection_auth;
+use crate::proxy::upstream::http1::request::BodyFraming;
+use crate::proxy::upstream::http2::connection::Exchange as Stream;
+use crate::proxy::upstream::pool::Lease;
+
+/// How the request was sent to the same target again so far.
+#[derive(Default)]
+struct Resent {
+    /// Over a new connection: the kept one was closed.
+    fresh: bool,
+    /// The target may have processed it: the next time is another attempt of the rule.
+    counts: bool,
+    /// How often the target refused it.
+    refusals: u32,
+}
+
+impl TargetAttempt<'_> {
+    /// Sends the request and waits for the head of the response. Adds the time spent waiting for
+    /// the target to `waited`.
+    pub(crate) async fn send(
+        &mut self,
+        context: &RequestContext<'_>,
+        recorder: &RequestRecorder,
+        retries: &mut Retries<'_>,
+        mut body: RequestBody,
+        waited: &mut Duration,
+    ) -> Result<TargetResponse, FailedAttempt> {
+        let progress = self.progress;
+        let Timeouts { connect, per_try, idle, .. } = self.route.payload.policy.timeouts;
+        let (connect, per_try) = (connect.min(self.longest), per_try.min(self.longest));
+        // The first attempt has all the time that there is.
+        let since = if waited.is_zero() { context.begun } else { Instant::now() };
+        let mut resent = Resent::default();
+        loop {
+            let (mut lease, begun) =
+                match self.connect(context, resent.fresh, retries.may_repeat(), waited).await {
+                    Ok(connected) => connected,
+                    Err(failure) => {
+                        self.cut_short = since.elapsed() < connect.min(self.allowed(context));
+                        return Err(FailedAttempt { failure, body: Some(body), refused: false });
+                    }
+                };
+            if std::mem::take(&mut resent.counts) && !self.retry_here(recorder, retries) {
+                lease.give_back();
+                let failure = Failure::ConnectionEnded;
+                return Err(FailedAttempt { failure, body: None, refused: false });
+            }
+            if lease.is_http2() && read_ahead::is_useful(&body, context.parts.version) {
+                // Boxed, as most requests have no body.
+                let read = Box::pin(read_ahead::read(body)).await;
+                body = read.ok_or_else(|| FailedAttempt {
+                    failure: classify(&ExchangeError::Ended, progress),
+                    body: None,
+                    refused: false,
+                })?;
+            }
+            let sent = self.worker.clock.at(begun.into_std());
+            self.reach(lease.address(), sent);
+            self.begin_exchange(&mut lease, context, body);
+            self.sent(sent);
+            let deadlines = Deadlines { per_try, idle, context, begun, progress };
+            let result = {
+                let elsewhere = lease.is_http2();
+                let response = poll_fn(|cx| {
+                    let polled = lease.poll_head(cx);
+                    if polled.is_pending() {
+                        self.expect_response(elsewhere, cx);
+                        if let Some(hints) = lease.take_hints() {
+                            context.pass_hints(*hints);
+                        }
+                    }
+                    polled
+                });
+                deadlines.hold(pin!(response), context.client.timer.take()).await
+            };
+            let ended = Instant::now();
+            *waited += ended - begun;
+            match result {
+                Some(Ok(head)) => {
+                    if head.body().www_authenticate && connection_auth::offers_login(head.headers())
+                    {
+                        self.keep_for_client(&mut lease, context);
+                    }
+                    let at = self.worker.clock.at(ended.into_std());
+                    return Ok(TargetResponse { head, lease, at });
+                }
+                Some(Err(broken)) => {
+                    body = resent.after(&broken, &mut lease, retries, progress)?;
+                }
+                None => {
+                    let had = ended.saturating_duration_since(since.max(progress.moved()));
+                    self.cut_short = had < per_try.min(self.allowed(context));
+                    return Err(self.time_out(&mut lease));
+                }
+            }
+        }
+    }
+
+    /// Makes another attempt of the rule at the same target, if the rule grants one.
+    fn retry_here(&mut self, recorder: &RequestRecorder, retries: &mut Retries<'_>) -> bool {
+        if matches!(self.way, Way::Relay(_)) {
+            // Only the connection to the relay was closed.
+            return true;
+        }
+        let now = self.worker.clock.now();
+        let granted = retries.spend(now);
+        if granted {
+            self.begin_again(now);
+            recorder.attempt(self.index);
+        }
+        granted
+    }
+
+    /// Keeps a connection for the client that may be logged in on it. All clients of another node share a
+    /// connection of HTTP/2 to this one: then nobody uses it again.
+    fn keep_for_client(&self, lease: &mut Lease, context: &RequestContext<'_>) {
+        if matches!(self.way, Way::Relayed) && context.parts.version == Version::HTTP_2 {
+            lease.spoil();
+        } else {
+            lease.belongs_to(context.client.logins());
+        }
+    }
+
+    /// How long the rule lets such a request wait for a response, whatever its caller asks for.
+    fn allowed(&self, context: &RequestContext<'_>) -> Duration {
+        let timeouts = &self.route.payload.policy.timeouts;
+        if grpc::is_call(context.parts) { timeouts.grpc } else { timeouts.request }
+    }
+
+    /// There was no response in time.
+    fn time_out(&self, lease: &mut Lease) -> FailedAttempt {
+        // While the client still sends, only the time of the whole request can be over.
+        let clients = self.progress.waits_for_client() && !self.progress.is_complete();
+        if !self.cut_short {
+            lease.record_timeout();
+        }
+        let failure = if clients { Failure::SlowRequest } else { Failure::ResponseTimeout };
+        FailedAttempt { failure, body: None, refused: false }
+    }
+
+    /// A connection to the target, and when it was there.
+    async fn connect(
+        &self,
+        context: &RequestContext<'_>,
+        fresh: bool,
+        repeatable: bool,
+        waited: &mut Duration,
+    ) -> Result<(Lease, Instant), Failure> {
+        let upstream = self.upstream();
+        let pool = &self.worker.pool;
+        let to = match &self.way {
+            Way::Relay(relay) => &relay.endpoint,
+            Way::Direct | Way::Relayed => &upstream.known.endpoint,
+        };
+        let tunnel = self.carries_tunnel(context);
+        let begun = Instant::now();
+        if let Some(own) = context.client.known_logins()
+            && !fresh
+            && let Some(lease) = pool.own(to, own, begun.into_std())
+        {
+            return Ok((lease, begun));
+        }
+        let logs_in =
+            context.presence.authorization && connection_auth::uses_login(&context.parts.headers);
+        let apart = tunnel || logs_in;
+        if !fresh && let Some(mut lease) = pool.kept(to, apart, repeatable, begun.into_std()) {
+            if logs_in {
+                self.keep_for_client(&mut lease, context);
+            }
+            return Ok((lease, begun));
+        }
+        let connect = self.route.payload.policy.timeouts.connect.min(self.longest);
+        // The time for the response does not run while the client still sends.
+        let received = context.begun.max(self.progress.moved());
+        let until = (begun + connect).min(received + context.head_timeout);
+        let until = context.deadline.map_or(until, |end| end.min(until));
+        // Boxed: most requests find a kept connection, and a large future is costly to move.
+        let opened = if logs_in {
+            timeout_at(until, Box::pin(pool.open_for_login(to, tunnel))).await
+        } else {
+            timeout_at(until, Box::pin(pool.open(to, tunnel))).await
+        };
+        let ended = Instant::now();
+        *waited += ended - begun;
+        let (mut lease, rtt) = opened.map_err(|_| Failure::ConnectTimeout)??;
+        if logs_in {
+            self.keep_for_client(&mut lease, context);
+        }
+        if let Some(rtt) = rtt {
+            upstream.known.cell.observe_connect(rtt, self.worker.clock.at(ended.into_std()));
+        }
+        Ok((lease, ended))
+    }
+
+    /// Begins to send the request over this connection.
+    fn begin_exchange(&self, lease: &mut Lease, context: &RequestContext<'_>, body: RequestBody) {
+        if lease.is_http2() {
+            lease.begin_http2(self.http2_request(context, body));
+            return;
+        }
+        let mut framing = BodyFraming::of(&body, &context.parts.headers, context.presence);
+        let method = &context.parts.method;
+        let has_content = matches!(*method, Method::POST | Method::PUT | Method::PATCH);
+        if framing == BodyFraming::Nothing && has_content {
+            // RFC 9110, section 8.6; over HTTP/2 the end of the head says as much.
+            framing = BodyFraming::Length(0);
+        }
+        let to_head = *method == Method::HEAD;
+        lease.begin_http1(|out| self.write_head(context, out), to_head, framing, body);
+    }
+}
+
+impl Resent {
+    /// The body to send again after an exchange broke, where sending again is right.
+    fn after(
+        &mut self,
+        broken: &ExchangeError,
+        lease: &mut Lease,
+        retries: &Retries<'_>,
+        progress: &Rc<Progress>,
+    ) -> Result<RequestBody, FailedAttempt> {
+        let refused = progress.failure().is_none()
+            && lease.http2().is_some_and(|exchange| exchange.is_refused(broken));
+        let mut body = lease.take_unsent();
+        if body.is_none() && refused {
+            let sent = lease.http2().and_then(Stream::take_refused);
+            body = sent.or_else(|| retries.body_again(progress));
+        }
+        if broken.ends_connection() {
+            lease.spoil();
+        }
+        let failure = classify(broken, progress);
+        if refused {
+            // A target that closes a connection in order refuses the requests that were on their
+            // way. That costs it nothing, so neither attempts nor budget of the rule are used.
+            return match body {
+                Some(body) if self.refusals < MOST_REFUSALS => {
+                    self.refusals += 1;
+                    Ok(body)
+                }
+                Some(body) => Err(FailedAttempt { failure, body: Some(body), refused }),
+                None => Err(FailedAttempt { failure: Failure::Refused, body, refused }),
+            };
+        }
+        // Neither a response nor the reset of one stream means that the connection was stale.
+        let stale = lease.reused && (body.is_some() || broken.ends_connection());
+        if stale && !self.fresh {
+            lease.closed_while_idle();
+            self.fresh = true;
+            if let Some(unsent) = body {
+                return Ok(unsent);
+            }
+            if let Some(empty) = retries.after_stale_connection(progress) {
+                self.counts = true;
+                return Ok(empty);
+            }
+        }
+        Err(FailedAttempt { failure, body, refused })
+    }
+}
+
+/// How long to wait for the head of a response.
+///
+/// The time of one attempt and of the whole request does not run while the client is still sending:
+/// a long upload is not a slow response. A target that stops reading gets the shortest time that it
+/// may be silent for.
+struct Deadlines<'a> {
+    per_try: Duration,
+    idle: Duration,
+    context: &'a RequestContext<'a>,
+    begun: Instant,
+    progress: &'a Progress,
+}
+
+impl Deadlines<'_> {
+    /// The output of the future, unless it comes too late.
+    async fn hold<F: Future>(
+        &self,
+        mut response: Pin<&mut F>,
+        mut timer: ReusedTimer<'_>,
+    ) -> Option<F::Output> {
+        poll_fn(|cx| {
+            if let Poll::Ready(output) = response.as_mut().poll(cx) {
+                return Poll::Ready(Some(output));
+            }
+            loop {
+                let end = self.next();
+                ready!(timer.poll(end, cx));
+                // The client may have sent more meanwhile, or be about to.
+                if self.next() <= end {
+                    return Poll::Ready(None);
+                }
+            }
+        })
+        .await
+    }
+
+    fn next(&self) -> Instant {
+        let Deadlines { per_try, idle, context, begun, progress } = *self;
+        let moved = begun.max(progress.moved());
+        let next = if progress.is_complete() {
+            (moved + per_try).min(context.begun.max(progress.moved()) + context.head_timeout)
+        } else if progress.waits_for_client() {
+            // The body has a deadline of its own for a client that stops.
+            Instant::now() + per_try
+        } else {
+            moved + per_try.min(context.head_timeout).min(idle)
+        };
+        context.deadline.map_or(next, |until| until.min(next))
+    }
+}
+
+/// How often a target may refuse a request before that is a failure of its own. A connection that
+/// closes costs one refusal, and the next connection may be as old as that one.
+const MOST_REFUSALS: u32 = 3;
+
+/// What went wrong between this proxy and a target, or between the client and this proxy.
+fn classify(broken: &ExchangeError, progress: &Progress) -> Failure {
+    if let Some(failure) = progress.failure() {
+        failure
+    } else if broken.is_requests() {
+        Failure::BadRequest("the request body broke off")
+    } else if matches!(broken, ExchangeError::HeadTooLarge) {
+        Failure::HeadTooLarge
+    } else if broken.is_malformed() {
+        Failure::BadResponse
+    } else {
+        Failure::ConnectionEnded
+    }
+}

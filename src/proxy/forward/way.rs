@@ -1,0 +1,14 @@
+//! How a request gets from this node to its target.
+
+use std::sync::Arc;
+
+use crate::proxy::upstream::relays::Relay;
+
+/// How a request gets from this node to its target.
+pub(crate) enum Way {
+    Direct,
+    /// Over this node of the target's region.
+    Relay(Arc<Relay>),
+    /// Another node has made it ready for the target, and this one connects to it.
+    Relayed,
+}

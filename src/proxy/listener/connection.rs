@@ -1,0 +1,179 @@
+//! One client's connection: the PROXY protocol, TLS, and the choice between HTTP/1.1 and HTTP/2.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use rustls::server::Acceptor;
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use crate::proxy::downstream::client_stream::ClientStream;
+use crate::proxy::downstream::drain::{DrainSignal, Phase};
+use crate::proxy::downstream::gauge::GaugeGuard;
+use crate::proxy::downstream::http1;
+use crate::proxy::downstream::http2;
+use crate::proxy::downstream::lingering::linger;
+use crate::proxy::downstream::service::ConnectionService;
+use crate::proxy::exchange::client::{Client, Gateway};
+use crate::proxy::exchange::worker::Worker;
+use crate::proxy::listener::proxy_protocol;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::node_identity::{
+    NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, server_config,
+};
+use crate::proxy::transport::stall::WriteTimeout;
+use crate::tls::store::{Certificates, Identity, refusal};
+
+/// What a listening socket serves: clear text, unless it has one of these.
+#[derive(Clone, Default)]
+pub(crate) struct Port {
+    /// For clients over TLS.
+    pub(crate) certificates: Option<Arc<Certificates>>,
+    /// Whether other nodes send requests here for targets of this region.
+    pub(crate) serves_nodes: bool,
+}
+
+/// Serves one connection until either side closes it; the permit is dropped last. Parts that are
+/// seldom needed are boxed: for an idle connection this future is most of the memory.
+pub(crate) async fn serve(
+    _permit: OwnedSemaphorePermit,
+    mut stream: TcpStream,
+    peer: SocketAddr,
+    port: Port,
+    worker: Rc<Worker>,
+    phase: watch::Receiver<Phase>,
+) {
+    let _gauge = GaugeGuard::new(&worker.metrics, |metrics| &metrics.connections);
+    let mut address = peer.ip();
+    let is_trusted =
+        |address| worker.trusted_proxies.iter().any(|network| network.contains(address));
+    let mut gateway = Gateway {
+        announces: worker.proxy_protocol_peers.iter().any(|network| network.contains(address)),
+        is_trusted: is_trusted(address),
+        ended_tls: false,
+    };
+    if gateway.announces {
+        let header = Box::pin(proxy_protocol::read(&mut stream));
+        match timeout(worker.bounds.handshake, header).await {
+            Ok(Ok(announced)) => {
+                address = announced.client.unwrap_or(address);
+                gateway.ended_tls = announced.uses_tls;
+                // The load balancer may pass on the connections of a trusted proxy.
+                gateway.is_trusted |= is_trusted(address);
+            }
+            _ => {
+                worker.metrics.unannounced.fetch_add(1, Relaxed);
+                return;
+            }
+        }
+    }
+    let stream = WriteTimeout::new(stream, worker.bounds.stalled);
+    let client = |identity| Rc::new(Client::new(address, identity, gateway));
+    if port.certificates.is_none() && !port.serves_nodes {
+        let client = client(None);
+        http1::serve(stream, ConnectionService { worker, client }, phase).await;
+    } else {
+        Box::pin(serve_tls(stream, client, &port, worker, phase)).await;
+    }
+}
+
+/// Serves a connection over TLS; closes it where the handshake fails or takes too long.
+async fn serve_tls(
+    stream: WriteTimeout<TcpStream>,
+    client: impl FnOnce(Option<Identity>) -> Rc<Client>,
+    port: &Port,
+    worker: Rc<Worker>,
+    phase: watch::Receiver<Phase>,
+) {
+    let nodes = worker.relaying.identity.clone().filter(|_| port.serves_nodes);
+    let handshake = handshake(stream, port.certificates.as_deref(), nodes.as_deref());
+    let (stream, identity) = match timeout(worker.bounds.handshake, handshake).await {
+        Ok(Ok(Handshake::Secured(stream, identity))) => (stream, identity),
+        Ok(Ok(Handshake::Node(stream, node))) => {
+            let address = client(None).address();
+            let client = Rc::new(Client::of_node(address, node));
+            return serve_http(stream, ConnectionService { worker, client }, phase).await;
+        }
+        Ok(Ok(Handshake::PlainHttp(mut stream))) => {
+            worker.metrics.unsecured.fetch_add(1, Relaxed);
+            let lingering = worker.bounds.lingering;
+            let service = ConnectionService { worker, client: client(None) };
+            service.refuse(&mut stream, PLAIN_HTTP).await;
+            return linger(stream, lingering).await;
+        }
+        _ => {
+            worker.metrics.unsecured.fetch_add(1, Relaxed);
+            return;
+        }
+    };
+    let service = ConnectionService { worker, client: client(Some(identity)) };
+    serve_http(stream, service, phase).await;
+}
+
+/// Serves requests in the protocol that was agreed on.
+async fn serve_http(
+    stream: Box<TlsStream<WriteTimeout<TcpStream>>>,
+    service: ConnectionService,
+    phase: watch::Receiver<Phase>,
+) {
+    if matches!(stream.get_ref().1.alpn_protocol(), Some(b"h2" | RELAY_ALPN)) {
+        let drain = pin!(DrainSignal::new(phase));
+        let stream = ClientStream::new(stream, service.client.activity.clone());
+        http2::serve(stream, service, drain).await;
+    } else {
+        http1::serve(stream, service, phase).await;
+    }
+}
+
+/// How a connection to a port for HTTPS has begun.
+enum Handshake {
+    /// The stream is boxed: it has a kilobyte, and the callers move it more than once.
+    Secured(Box<TlsStream<WriteTimeout<TcpStream>>>, Identity),
+    /// By another node.
+    Node(Box<TlsStream<WriteTimeout<TcpStream>>>, NodePeer),
+    /// With a request instead of a handshake.
+    PlainHttp(WriteTimeout<TcpStream>),
+}
+
+async fn handshake(
+    stream: WriteTimeout<TcpStream>,
+    certificates: Option<&Certificates>,
+    nodes: Option<&dyn NodeIdentity>,
+) -> io::Result<Handshake> {
+    let mut first = [0];
+    // A method begins with a letter, a handshake with the byte 22 (RFC 8446, section 5.1).
+    if stream.inner().peek(&mut first).await? == 1 && first[0].is_ascii_uppercase() {
+        return Ok(Handshake::PlainHttp(stream));
+    }
+    let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    let is_for_nodes = |alpn: &[u8]| alpn == RELAY_ALPN || alpn == RELAY_HTTP1_ALPN;
+    if let Some(nodes) = nodes
+        && hello.client_hello().alpn().is_some_and(|mut offered| offered.any(is_for_nodes))
+    {
+        let config = server_config(nodes).ok_or(io::ErrorKind::NotFound)?;
+        let stream = hello.into_stream(config).await?;
+        let node = nodes.peer(stream.get_ref().1.peer_certificates().unwrap_or_default());
+        let node = node.ok_or(io::ErrorKind::PermissionDenied)?;
+        return Ok(Handshake::Node(Box::new(stream), node));
+    }
+    let name = hello.client_hello().server_name().map(str::to_owned);
+    if let Some(certificates) = certificates {
+        certificates.wait_for(name.as_deref()).await;
+    }
+    let Some(identity) = certificates.and_then(|all| all.choose(name.as_deref())) else {
+        hello.into_stream(refusal().map_err(io::Error::other)?).await?;
+        return Err(io::ErrorKind::NotFound.into());
+    };
+    let stream = hello.into_stream(identity.config()).await?;
+    Ok(Handshake::Secured(Box::new(stream), identity))
+}
+
+const PLAIN_HTTP: Failure =
+    Failure::BadRequest("this port expects HTTPS; begin the URL with https://");

@@ -1,0 +1,8 @@
+//! Listening sockets, the traffic threads, and what precedes HTTP on a connection: the PROXY
+//! protocol and TLS.
+
+mod connection;
+mod proxy_protocol;
+pub(crate) mod quic;
+pub(crate) mod sockets;
+pub(crate) mod threads;

@@ -1,0 +1,196 @@
+//! The PROXY protocol: a load balancer in front of this node announces the client's address, and in
+//! version 2 whether the client has used TLS.
+//!
+//! Versions 1 and 2, as specified in HAProxy's `proxy-protocol.txt`. Only configured networks are
+//! trusted, and every connection from them must begin with a header: a receiver must not guess.
+//! Reads nothing behind the header.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+
+/// What a header says.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Announced {
+    /// The client's address; `None` where the load balancer uses the connection itself, does not
+    /// know the client, or announces an address of another protocol than TCP.
+    pub(crate) client: Option<IpAddr>,
+    /// Whether the client connected to the load balancer over TLS.
+    pub(crate) uses_tls: bool,
+}
+
+/// Reads the header.
+pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Announced> {
+    let mut start = [0u8; SIGNATURE.len()];
+    stream.read_exact(&mut start).await?;
+    if start == SIGNATURE {
+        let mut fixed = [0u8; 4];
+        stream.read_exact(&mut fixed).await?;
+        let length = usize::from(u16::from_be_bytes([fixed[2], fixed[3]]));
+        if length > V2_BYTES_MAX {
+            return Err(malformed());
+        }
+        let mut rest = vec![0u8; length];
+        stream.read_exact(&mut rest).await?;
+        return version_2(fixed[0], fixed[1], &rest).ok_or_else(malformed);
+    }
+    let mut line = start.to_vec();
+    while !line.ends_with(b"\n") {
+        let room = V1_BYTES_MAX - line.len();
+        let mut ahead = [0u8; V1_BYTES_MAX];
+        if room == 0 || !line.starts_with(b"PROXY ") {
+            return Err(malformed());
+        }
+        // Peeks first: bytes behind the line belong to the client.
+        let peeked = stream.peek(&mut ahead[..room]).await?;
+        let end = ahead[..peeked].iter().position(|byte| *byte == b'\n');
+        let length = end.map_or(peeked, |end| end + 1);
+        if length == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        stream.read_exact(&mut ahead[..length]).await?;
+        line.extend_from_slice(&ahead[..length]);
+    }
+    let client = std::str::from_utf8(&line).ok().and_then(version_1).ok_or_else(malformed)?;
+    Ok(Announced { client, uses_tls: false })
+}
+
+/// Parses `PROXY TCP4 192.0.2.1 198.51.100.1 56324 443` and a line end; `None` where the line is
+/// malformed.
+fn version_1(line: &str) -> Option<Option<IpAddr>> {
+    let words: Vec<&str> = line.strip_suffix("\r\n")?.split(' ').collect();
+    if words.get(..2) == Some(&["PROXY", "UNKNOWN"]) {
+        return Some(None);
+    }
+    let ["PROXY", family, source, destination, from, to] = words[..] else { return None };
+    from.parse::<u16>().ok()?;
+    to.parse::<u16>().ok()?;
+    let (source, destination): (IpAddr, IpAddr) = (source.parse().ok()?, destination.parse().ok()?);
+    let matches_family = match family {
+        "TCP4" => source.is_ipv4() && destination.is_ipv4(),
+        "TCP6" => source.is_ipv6() && destination.is_ipv6(),
+        _ => false,
+    };
+    matches_family.then_some(Some(source))
+}
+
+/// Parses the binary header; `None` where it is malformed. Of the extensions behind the addresses
+/// only the one about TLS is read.
+fn version_2(command: u8, family: u8, rest: &[u8]) -> Option<Announced> {
+    let tcp = |client, length| {
+        Some(Announced { client: Some(client), uses_tls: uses_tls(rest.get(length..)?) })
+    };
+    match (command, family) {
+        // LOCAL: the load balancer's own connection; or a client with an unspecified address.
+        (0x20, _) | (0x21, 0x00) => Some(Announced::default()),
+        // UDP and UNIX sockets count as unspecified.
+        (0x21, 0x12 | 0x22 | 0x31 | 0x32) => Some(Announced::default()),
+        (0x21, 0x11) => {
+            let octets: [u8; 4] = rest.first_chunk().copied()?;
+            tcp(IpAddr::V4(Ipv4Addr::from(octets)), 12)
+        }
+        (0x21, 0x21) => {
+            let octets: [u8; 16] = rest.first_chunk().copied()?;
+            tcp(IpAddr::V6(Ipv6Addr::from(octets)), 36)
+        }
+        _ => None,
+    }
+}
+
+/// Whether the extensions say that the client used TLS: `PP2_TYPE_SSL` with the flag
+/// `PP2_CLIENT_SSL`.
+fn uses_tls(mut extensions: &[u8]) -> bool {
+    while let [kind, high, low, rest @ ..] = extensions {
+        let Some((value, next)) = rest.split_at_checked(u16::from_be_bytes([*high, *low]).into())
+        else {
+            return false;
+        };
+        if *kind == 0x20 {
+            return value.first().is_some_and(|flags| flags & 1 == 1);
+        }
+        extensions = next;
+    }
+    false
+}
+
+fn malformed() -> io::Error {
+    ErrorKind::InvalidData.into()
+}
+
+/// The first bytes of version 2.
+const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
+/// The longest line of version 1, including its end.
+const V1_BYTES_MAX: usize = 107;
+/// Addresses and extensions of version 2; common load balancers send far fewer bytes.
+const V2_BYTES_MAX: usize = 2_048;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_read_strictly() {
+        let good = |line: &str| version_1(line).unwrap_or_else(|| panic!("{line:?} is refused"));
+        assert_eq!(good("PROXY TCP4 192.0.2.1 198.51.100.1 5 443\r\n"), "192.0.2.1".parse().ok());
+        assert_eq!(
+            good("PROXY TCP6 2001:db8::1 2001:db8::2 65535 1\r\n"),
+            "2001:db8::1".parse().ok()
+        );
+        assert_eq!(good("PROXY UNKNOWN\r\n"), None);
+        assert_eq!(good("PROXY UNKNOWN ffff::1 ffff::2 1 2\r\n"), None);
+        for odd in [
+            "PROXY TCP4 192.0.2.1 198.51.100.1 5 443\n",
+            "PROXY TCP4 192.0.2.1 198.51.100.1 5\r\n",
+            "PROXY TCP4 192.0.2.1 198.51.100.1 5 443 6\r\n",
+            "PROXY TCP4  192.0.2.1 198.51.100.1 5 443\r\n",
+            "PROXY TCP4 2001:db8::1 198.51.100.1 5 443\r\n",
+            "PROXY TCP6 192.0.2.1 192.0.2.2 5 443\r\n",
+            "PROXY TCP4 192.0.2.1 198.51.100.1 5 65536\r\n",
+            "PROXY TCP4 192.0.2.1 198.51.100.1 -5 443\r\n",
+            "PROXY UDP4 192.0.2.1 198.51.100.1 5 443\r\n",
+            "PROXY TCP4 192.0.2.256 198.51.100.1 5 443\r\n",
+            "PROXY \r\n",
+        ] {
+            assert_eq!(version_1(odd), None, "{odd:?}");
+        }
+    }
+
+    #[test]
+    fn binary_headers_are_read_strictly() {
+        let v4 = [192, 0, 2, 1, 198, 51, 100, 1, 0, 5, 1, 187];
+        let client = "192.0.2.1".parse().ok();
+        for (extensions, uses_tls) in [
+            (&[][..], false),
+            (&[4, 0, 1, 9], false),
+            (&[0x20, 0, 5, 1, 0, 0, 0, 0], true),
+            (&[4, 0, 1, 9, 0x20, 0, 5, 7, 0, 0, 0, 0], true),
+            (&[0x20, 0, 5, 0, 0, 0, 0, 0], false),
+            (&[0x20, 0, 5, 1], false),
+            (&[0x20, 0], false),
+        ] {
+            let header = version_2(0x21, 0x11, &[&v4[..], extensions].concat());
+            assert_eq!(header, Some(Announced { client, uses_tls }), "{extensions:?}");
+        }
+        assert_eq!(version_2(0x21, 0x11, &v4[..11]), None, "cut short");
+        let nothing = Some(Announced::default());
+        assert_eq!(version_2(0x20, 0x00, &[]), nothing, "the balancer itself");
+        assert_eq!(version_2(0x21, 0x00, &[]), nothing);
+        assert_eq!(version_2(0x21, 0x21, &[0; 35]), None);
+        for family in [0x12, 0x22, 0x31, 0x32] {
+            assert_eq!(version_2(0x21, family, &[7; 216]), nothing, "{family:x}: not TCP");
+        }
+        for (command, family) in [
+            (0x21, 0x01),
+            (0x21, 0x10),
+            (0x21, 0x13),
+            (0x21, 0x33),
+            (0x21, 0x41),
+            (0x22, 0x11),
+            (0x11, 0x11),
+        ] {
+            assert_eq!(version_2(command, family, &[0; 216]), None, "{command:x} {family:x}");
+        }
+    }
+}

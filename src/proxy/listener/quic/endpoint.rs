@@ -1,0 +1,226 @@
+//! One endpoint of QUIC: its settings, and the connections that it accepts.
+
+use std::cell::Cell;
+use std::io;
+use std::net::UdpSocket;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use quinn::crypto::rustls::QuicServerConfig;
+use quinn::{
+    Endpoint, EndpointConfig, Incoming, Runtime, ServerConfig, TokioRuntime, TransportConfig,
+};
+use ring::{hkdf, hmac};
+use rustls::crypto::ring as provider;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::timeout;
+
+use super::steering::{Ids, SteeredSocket, Steering};
+use crate::proxy::downstream::drain::{AcceptGrace, Phase};
+use crate::proxy::downstream::http3::connection;
+use crate::proxy::downstream::http3::response_stream::WINDOW;
+use crate::proxy::exchange::bounds::Bounds;
+use crate::proxy::exchange::worker::Worker;
+use crate::proxy::transport::http3::codes;
+use crate::tls::store::Certificates;
+
+/// What the endpoints of all threads have in common.
+pub(crate) struct EndpointSettings {
+    steering: Arc<Steering>,
+    server: ServerConfig,
+    certificates: Arc<Certificates>,
+}
+
+/// The sockets of one thread, with the numbers of their endpoints.
+pub(crate) struct ThreadSockets {
+    settings: Arc<EndpointSettings>,
+    sockets: Vec<(u16, UdpSocket)>,
+}
+
+impl ThreadSockets {
+    pub(crate) fn new(
+        (settings, sockets): (Arc<EndpointSettings>, Vec<(u16, UdpSocket)>),
+    ) -> ThreadSockets {
+        ThreadSockets { settings, sockets }
+    }
+
+    /// Opens the endpoints in the runtime of the current thread.
+    pub(crate) fn open(
+        self,
+    ) -> impl Iterator<Item = (Arc<EndpointSettings>, io::Result<Endpoint>)> {
+        let ThreadSockets { settings, sockets } = self;
+        sockets
+            .into_iter()
+            .map(move |(number, socket)| (settings.clone(), settings.open(number, socket)))
+    }
+}
+
+impl EndpointSettings {
+    pub(crate) fn new(
+        steering: Arc<Steering>,
+        certificates: Arc<Certificates>,
+        bounds: &Bounds,
+    ) -> io::Result<EndpointSettings> {
+        let crypto = tls(certificates.clone()).map_err(io::Error::other)?;
+        let key = steering.secret.key("tradewind 2026 address tokens");
+        let key = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(&key);
+        let mut server = ServerConfig::new(Arc::new(crypto), Arc::new(key));
+        server
+            .transport_config(Arc::new(transport(bounds)))
+            .max_incoming(INCOMING_MAX)
+            .incoming_buffer_size(INCOMING_BYTES)
+            .incoming_buffer_size_total(INCOMING_BYTES_TOTAL);
+        Ok(EndpointSettings { steering, server, certificates })
+    }
+
+    fn open(&self, number: u16, socket: UdpSocket) -> io::Result<Endpoint> {
+        let runtime = Arc::new(TokioRuntime);
+        let inner = runtime.wrap_udp_socket(socket)?;
+        // The same key for all: a datagram of an unknown connection is answered with a reset, by which
+        // the client knows at once that the connection has ended, whichever endpoint gets it.
+        let key = self.steering.secret.key("tradewind 2026 stateless resets");
+        let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &key)));
+        let steering = self.steering.clone();
+        config
+            .cid_generator(move || Box::new(Ids { steering: steering.clone(), endpoint: number }));
+        let steering = self.steering.clone();
+        let socket = Arc::new(SteeredSocket { inner, steering, endpoint: number });
+        Endpoint::new_with_abstract_socket(config, Some(self.server.clone()), socket, runtime)
+    }
+
+    /// Accepts connections until the thread drains; refuses them from then on, so that their clients try
+    /// another way at once.
+    pub(crate) async fn accept(
+        self: Arc<Self>,
+        (endpoint, worker): (Endpoint, Rc<Worker>),
+        connections: Arc<Semaphore>,
+        phase: watch::Receiver<Phase>,
+    ) {
+        let mut grace = AcceptGrace::new(phase.clone(), || worker.draining.set(true));
+        let handshakes = Rc::new(Cell::new(0));
+        while let Some(Some(incoming)) = grace.next(endpoint.accept()).await {
+            if handshakes.get() >= HANDSHAKES && !incoming.remote_address_validated() {
+                // Costs the client a round trip, and shows that it is where it says.
+                let _ = incoming.retry();
+                continue;
+            }
+            let Ok(permit) = connections.clone().try_acquire_owned() else {
+                worker.metrics.turned_away.fetch_add(1, Relaxed);
+                incoming.refuse();
+                continue;
+            };
+            let handshake = Handshake::new(&handshakes);
+            let (worker, phase) = (worker.clone(), phase.clone());
+            tokio::task::spawn_local(
+                self.clone().serve(permit, incoming, handshake, worker, phase),
+            );
+        }
+        tokio::task::spawn_local(async move {
+            while let Some(incoming) = endpoint.accept().await {
+                incoming.refuse();
+            }
+        });
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        _permit: OwnedSemaphorePermit,
+        incoming: Incoming,
+        handshake: Handshake,
+        worker: Rc<Worker>,
+        phase: watch::Receiver<Phase>,
+    ) {
+        let connecting = async { incoming.accept()?.await };
+        let Ok(Ok(connection)) = timeout(worker.bounds.handshake, connecting).await else {
+            worker.metrics.unsecured.fetch_add(1, Relaxed);
+            return;
+        };
+        drop(handshake);
+        // Boxed: for an idle connection this future is most of the memory.
+        let certificates = self.certificates.clone();
+        Box::pin(connection::serve(connection, certificates, worker, phase)).await;
+    }
+}
+
+/// Closes all connections of an endpoint that are left, and gives their clients the chance to hear of it.
+pub(crate) async fn close(endpoint: &Endpoint) {
+    endpoint.close(codes::NO_ERROR, b"");
+    let _ = timeout(LAST_PACKETS, endpoint.wait_idle()).await;
+}
+
+/// Counts a handshake until it is dropped.
+struct Handshake(Rc<Cell<usize>>);
+
+impl Handshake {
+    fn new(all: &Rc<Cell<usize>>) -> Handshake {
+        all.set(all.get() + 1);
+        Handshake(all.clone())
+    }
+}
+
+impl Drop for Handshake {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}
+
+/// The certificates of the moment, for each handshake. Early data is not accepted: others could send it
+/// again.
+fn tls(certificates: Arc<Certificates>) -> Result<QuicServerConfig, rustls::Error> {
+    let builder =
+        rustls::ServerConfig::builder_with_provider(Arc::new(provider::default_provider()))
+            .with_protocol_versions(&[&rustls::version::TLS13])?;
+    let mut config =
+        builder.with_no_client_auth().with_cert_resolver(Arc::new(Current(certificates)));
+    config.alpn_protocols = vec![b"h3".to_vec()];
+    config.max_early_data_size = 0;
+    // Tickets can be resumed on every traffic thread, without a session cache.
+    config.ticketer = provider::Ticketer::new()?;
+    QuicServerConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()))
+}
+
+#[derive(Debug)]
+struct Current(Arc<Certificates>);
+
+impl ResolvesServerCert for Current {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.0.choose(hello.server_name())?.config().cert_resolver.resolve(hello)
+    }
+}
+
+fn transport(bounds: &Bounds) -> TransportConfig {
+    let mut transport = TransportConfig::default();
+    // Idle connections are closed in order before; most clients ask for less.
+    let silence = bounds.head.max(bounds.asked.0) + bounds.asked.1;
+    transport
+        .max_concurrent_bidi_streams(STREAMS.into())
+        .max_concurrent_uni_streams(CLIENT_STREAMS.into())
+        .stream_receive_window(STREAM_WINDOW.into())
+        .receive_window(CONNECTION_WINDOW.into())
+        .send_window(WINDOW)
+        .max_idle_timeout(silence.try_into().ok())
+        .datagram_receive_buffer_size(None);
+    transport
+}
+
+/// Concurrent requests of one connection, as in HTTP/2.
+const STREAMS: u32 = 128;
+/// Streams of a client in one direction: three are needed, and some clients open others to see whether
+/// they are ignored.
+const CLIENT_STREAMS: u32 = 8;
+/// What a client may send of one body before the target reads it: 80 Mbit/s at 100 ms.
+const STREAM_WINDOW: u32 = 1 << 20;
+/// The same for all bodies of a connection, as in HTTP/2.
+const CONNECTION_WINDOW: u32 = 32 << 20;
+/// Handshakes of one endpoint at once before clients have to prove their address.
+const HANDSHAKES: usize = 256;
+/// Connections whose handshake has not begun, and their bytes: each, and together.
+const INCOMING_MAX: usize = 1_024;
+const INCOMING_BYTES: u64 = 64 << 10;
+const INCOMING_BYTES_TOTAL: u64 = 4 << 20;
+/// For what closes the connections at the end of a thread.
+const LAST_PACKETS: Duration = Duration::from_millis(100);

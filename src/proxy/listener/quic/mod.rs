@@ -1,0 +1,9 @@
+//! The UDP side of HTTP/3. quinn implements QUIC; `downstream/http3/` serves the connections.
+//!
+//! `endpoint` accepts connections at one socket. `steering` brings each datagram to the thread that
+//! has its connection, and `hand_over` to the old process during an upgrade.
+
+pub(crate) mod endpoint;
+mod hand_over;
+pub(crate) mod sockets;
+pub(crate) mod steering;

@@ -1,0 +1,152 @@
+//! The UDP sockets of HTTP/3: opened, or inherited from another process with all that its connections need.
+//! Each endpoint has a socket of its own, and the kernel distributes new connections over them.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, PoisonError};
+
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
+
+use super::hand_over::{self, Relay};
+use super::steering::{Secret, Steering};
+use crate::proxy::listener::sockets::{Datagrams, ListenError, RELAY_STATE};
+
+/// The sockets of all traffic threads.
+pub(crate) struct Http3Sockets {
+    /// The sockets of each thread, with the number of their endpoint.
+    pub(crate) rows: Vec<Vec<(u16, UdpSocket)>>,
+    pub(crate) steering: Arc<Steering>,
+}
+
+/// The sockets of a running process, which can be passed on.
+pub(crate) struct RunningSockets {
+    sockets: Vec<UdpSocket>,
+    pub(crate) steering: Arc<Steering>,
+}
+
+impl Http3Sockets {
+    /// Opens a socket for each address and thread, beside those that another process has passed on.
+    pub(crate) fn open(
+        addresses: &[SocketAddr],
+        threads: usize,
+        inherited: Datagrams,
+    ) -> Result<Http3Sockets, ListenError> {
+        let mut rows: Vec<Vec<UdpSocket>> = (0..threads.max(1)).map(|_| Vec::new()).collect();
+        let Datagrams { mut sockets, relay } = inherited;
+        for (at, address) in addresses.iter().enumerate() {
+            // `0.0.0.0:443` and `[::]:443` overlap.
+            let is_new = !addresses[..at].iter().any(|other| other.port() == address.port());
+            let fail = |reason| ListenError { address: *address, reason };
+            let has_address = |socket: &UdpSocket| socket.local_addr().ok() == Some(*address);
+            let (mut taken, left) = sockets.into_iter().partition::<Vec<_>, _>(has_address);
+            sockets = left;
+            while taken.len() < rows.len() {
+                match open(*address, taken.is_empty() && is_new) {
+                    Ok(socket) => taken.push(socket),
+                    // Sockets of another user are not shared: threads without one have no endpoint.
+                    Err(_) if !taken.is_empty() => break,
+                    Err(error) => return Err(fail(error)),
+                }
+            }
+            // A thread has several where there were more threads before.
+            for (at, socket) in taken.into_iter().enumerate() {
+                socket.set_nonblocking(true).map_err(fail)?;
+                let threads = rows.len();
+                rows[at % threads].push(socket);
+            }
+        }
+        let address = addresses.first().copied();
+        let address = address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
+        let steering = steering(rows.iter().map(Vec::len).sum(), relay);
+        let steering = steering.map_err(|reason| ListenError { address, reason })?;
+        let mut numbers = 0_u16..;
+        // The sockets come first: at the end of a row no number is taken.
+        let number = |row: Vec<UdpSocket>| {
+            let row = row.into_iter().zip(numbers.by_ref());
+            row.map(|(socket, number)| (number, socket)).collect()
+        };
+        Ok(Http3Sockets { rows: rows.into_iter().map(number).collect(), steering })
+    }
+
+    /// Other handles of the sockets, for a process that takes over.
+    pub(crate) fn running(&self) -> io::Result<RunningSockets> {
+        let sockets = self.rows.iter().flatten().map(|(_, socket)| socket.try_clone());
+        Ok(RunningSockets {
+            sockets: sockets.collect::<Result<_, _>>()?,
+            steering: self.steering.clone(),
+        })
+    }
+}
+
+impl RunningSockets {
+    /// Everything that the next process needs. Both pass on to each other the datagrams of the other's
+    /// connections from now on.
+    pub(crate) fn pass_on(&self) -> io::Result<Datagrams> {
+        let (own, relay) = hand_over::pair()?;
+        let next = Relay::start(own, &self.steering)?;
+        *self.steering.next.lock().unwrap_or_else(PoisonError::into_inner) = Some(next);
+        let mut state = [self.steering.generation; RELAY_STATE];
+        state[..SECRET].copy_from_slice(&self.steering.secret.0);
+        let sockets = self.sockets.iter().map(UdpSocket::try_clone).collect::<Result<_, _>>()?;
+        Ok(Datagrams { sockets, relay: Some((relay, state)) })
+    }
+}
+
+/// With the keys of the process that passed its sockets on, or new ones.
+fn steering(
+    endpoints: usize,
+    relay: Option<(OwnedFd, [u8; RELAY_STATE])>,
+) -> io::Result<Arc<Steering>> {
+    let Some((relay, state)) = relay else {
+        return Ok(Arc::new(Steering::new(Secret::random(), 0, endpoints)));
+    };
+    let mut secret = [0; SECRET];
+    secret.copy_from_slice(&state[..SECRET]);
+    let generation = state[SECRET].wrapping_add(1);
+    let steering = Arc::new(Steering::new(Secret(secret), generation, endpoints));
+    let before = Relay::start(relay, &steering)?;
+    *steering.before.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
+    Ok(steering)
+}
+
+/// Opens a socket that others of this process may share the address with; an `exclusive` one fails where
+/// the address is in use.
+fn open(address: SocketAddr, exclusive: bool) -> io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    socket.set_reuse_port(!exclusive)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.set_reuse_port(true)?;
+    let socket = UdpSocket::from(socket);
+    // The kernel allows less on most systems, which costs throughput and nothing else.
+    let _ = SockRef::from(&socket).set_recv_buffer_size(BUFFER);
+    let _ = SockRef::from(&socket).set_send_buffer_size(BUFFER);
+    Ok(socket)
+}
+
+/// Bytes of the secret in what is passed on.
+const SECRET: usize = RELAY_STATE - 1;
+/// Bytes that the kernel may hold for a socket in each direction.
+const BUFFER: usize = 2 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn opened(addresses: &[SocketAddr]) -> Result<Http3Sockets, ListenError> {
+        Http3Sockets::open(addresses, 3, Datagrams::default())
+    }
+
+    #[test]
+    fn each_thread_has_an_endpoint_at_each_address() {
+        let free = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let everywhere = SocketAddr::from(([0, 0, 0, 0], free.port()));
+        let sockets = opened(&[free, everywhere]).unwrap();
+        let numbers: Vec<u16> = sockets.rows.iter().flatten().map(|(number, _)| *number).collect();
+        assert_eq!(numbers, [0, 1, 2, 3, 4, 5]);
+        assert!(sockets.rows.iter().all(|row| row.len() == 2));
+        let error = opened(&[free]).err().expect("another process would get half of them");
+        assert_eq!(error.reason.kind(), io::ErrorKind::AddrInUse);
+    }
+}

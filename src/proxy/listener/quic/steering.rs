@@ -1,0 +1,410 @@
+//! Brings datagrams to the endpoint that has their connection.
+//!
+//! The kernel distributes datagrams over the sockets of an address by the addresses of both sides, so those
+//! of a client that has moved arrive at any of them. The connection ids that this proxy gives out name the
+//! endpoint and its process. The names are masked with a key: nobody else can tell which ids belong together
+//! (RFC 9000, section 5.1). Only datagrams of clients that have moved are passed on, over a queue of limited
+//! length; what does not fit is lost, as in any network.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::io::{self, IoSliceMut};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, UdpPoller};
+use ring::aead::quic::{AES_128, HeaderProtectionKey};
+
+use super::hand_over::Relay;
+
+/// What all endpoints of a process share.
+pub(crate) struct Steering {
+    pub(crate) secret: Secret,
+    mask: Option<HeaderProtectionKey>,
+    pub(crate) generation: u8,
+    mailboxes: Vec<Mailbox>,
+    /// The process that had the sockets before, and the one that has them next.
+    pub(crate) before: Mutex<Option<Arc<Relay>>>,
+    pub(crate) next: Mutex<Option<Arc<Relay>>>,
+    /// Whether the next process reads the sockets.
+    has_left: AtomicBool,
+    /// Datagrams that were passed on.
+    pub(crate) passed_on: AtomicU64,
+}
+
+/// From which the keys of all endpoints are made. The next process gets it, too.
+#[derive(Clone, Copy)]
+pub(crate) struct Secret(pub(crate) [u8; 32]);
+
+/// Where a connection is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Place {
+    generation: u8,
+    endpoint: u16,
+}
+
+/// Datagrams that other endpoints have received.
+#[derive(Default)]
+struct Mailbox(Mutex<Waiting>);
+
+#[derive(Default)]
+struct Waiting {
+    datagrams: VecDeque<(RecvMeta, Vec<u8>)>,
+    waker: Option<Waker>,
+}
+
+impl Secret {
+    pub(crate) fn random() -> Secret {
+        Secret(rand::random())
+    }
+
+    /// A key for one purpose.
+    pub(crate) fn key(&self, purpose: &str) -> [u8; 32] {
+        blake3::derive_key(purpose, &self.0)
+    }
+}
+
+impl Steering {
+    /// For so many endpoints.
+    pub(crate) fn new(secret: Secret, generation: u8, endpoints: usize) -> Steering {
+        let key = secret.key("tradewind 2026 connection ids");
+        Steering {
+            // Fails for no key of this length.
+            mask: HeaderProtectionKey::new(&AES_128, &key[..16]).ok(),
+            secret,
+            generation,
+            mailboxes: (0..endpoints).map(|_| Mailbox::default()).collect(),
+            before: Mutex::default(),
+            next: Mutex::default(),
+            has_left: AtomicBool::new(false),
+            passed_on: AtomicU64::new(0),
+        }
+    }
+
+    /// From now on the next process reads the sockets, if there is one.
+    pub(crate) fn leave(&self) {
+        let has_next = self.next.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        self.has_left.store(has_next, Relaxed);
+    }
+
+    /// The process at the other end has ended.
+    pub(crate) fn forget(&self, relay: &Arc<Relay>) {
+        for process in [&self.before, &self.next] {
+            let mut process = process.lock().unwrap_or_else(PoisonError::into_inner);
+            process.take_if(|process| Arc::ptr_eq(process, relay));
+        }
+    }
+
+    fn mask(&self, nonce: &[u8]) -> [u8; MASKED] {
+        let mut sample = [0; 16];
+        sample[..NONCE].copy_from_slice(nonce);
+        self.mask.as_ref().and_then(|key| key.new_mask(&sample).ok()).unwrap_or_default()
+    }
+
+    fn id(&self, place: Place) -> [u8; LENGTH] {
+        let nonce: [u8; NONCE] = rand::random();
+        let [high, low] = place.endpoint.to_be_bytes();
+        let (mask, mut id) = (self.mask(&nonce), [0; LENGTH]);
+        id[..NONCE].copy_from_slice(&nonce);
+        for (at, plain) in [place.generation, high, low, 0, 0].into_iter().enumerate() {
+            id[NONCE + at] = plain ^ mask[at];
+        }
+        id
+    }
+
+    /// The place that an id names; none for ids that others have made up.
+    fn place(&self, id: &[u8]) -> Option<Place> {
+        let (nonce, masked) = id.split_at_checked(NONCE)?;
+        let (mask, masked) = (self.mask(nonce), <[u8; MASKED]>::try_from(masked).ok()?);
+        let [generation, high, low, 0, 0] = std::array::from_fn(|at| masked[at] ^ mask[at]) else {
+            return None;
+        };
+        Some(Place { generation, endpoint: u16::from_be_bytes([high, low]) })
+    }
+
+    /// The place of the connection that a datagram belongs to; none where the client chose the id, as in
+    /// its first ones.
+    fn owner(&self, datagram: &[u8]) -> Option<Place> {
+        let id = if datagram.first()? & 0x80 == 0 {
+            datagram.get(1..=LENGTH)?
+        } else if usize::from(*datagram.get(5)?) == LENGTH {
+            datagram.get(6..6 + LENGTH)?
+        } else {
+            return None;
+        };
+        self.place(id)
+    }
+
+    /// Passes a datagram on to its connection; false where that cannot be reached.
+    pub(crate) fn pass_on(&self, about: RecvMeta, datagram: &[u8]) -> bool {
+        let Some(place) = self.owner(datagram) else { return false };
+        if place.generation == self.generation {
+            let Some(mailbox) = self.mailboxes.get(usize::from(place.endpoint)) else {
+                return false;
+            };
+            mailbox.put(about, datagram);
+        } else {
+            let is_later = place.generation.wrapping_sub(self.generation) < 128;
+            let process = if is_later { &self.next } else { &self.before };
+            let process = process.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let Some(process) = process else { return false };
+            process.send(&about, datagram);
+        }
+        self.passed_on.fetch_add(1, Relaxed);
+        true
+    }
+}
+
+impl fmt::Debug for Steering {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Steering(generation {})", self.generation)
+    }
+}
+
+impl Mailbox {
+    fn put(&self, about: RecvMeta, datagram: &[u8]) {
+        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if waiting.datagrams.len() < WAITING_MAX {
+            waiting.datagrams.push_back((about, datagram.to_vec()));
+        }
+        if let Some(waker) = waiting.waker.take() {
+            drop(waiting);
+            waker.wake();
+        }
+    }
+
+    /// Takes as many as there is room for; registers the task where there is none.
+    fn take(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        about: &mut [RecvMeta],
+    ) -> usize {
+        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = 0;
+        for (buffer, about) in buffers.iter_mut().zip(about) {
+            let Some((of, datagram)) = waiting.datagrams.pop_front() else { break };
+            let length = datagram.len().min(buffer.len());
+            buffer[..length].copy_from_slice(&datagram[..length]);
+            *about = RecvMeta { len: length, stride: length, ..of };
+            count += 1;
+        }
+        if count == 0 && waiting.waker.as_ref().is_none_or(|waker| !waker.will_wake(cx.waker())) {
+            waiting.waker = Some(cx.waker().clone());
+        }
+        count
+    }
+}
+
+/// Makes the connection ids of one endpoint.
+pub(crate) struct Ids {
+    pub(crate) steering: Arc<Steering>,
+    pub(crate) endpoint: u16,
+}
+
+impl ConnectionIdGenerator for Ids {
+    fn generate_cid(&mut self) -> ConnectionId {
+        let place = Place { generation: self.steering.generation, endpoint: self.endpoint };
+        ConnectionId::new(&self.steering.id(place))
+    }
+
+    fn cid_len(&self) -> usize {
+        LENGTH
+    }
+
+    fn cid_lifetime(&self) -> Option<Duration> {
+        None
+    }
+}
+
+/// The socket of one endpoint, with the datagrams that others have received for it.
+#[derive(Debug)]
+pub(crate) struct SteeredSocket {
+    pub(crate) inner: Arc<dyn AsyncUdpSocket>,
+    pub(crate) steering: Arc<Steering>,
+    pub(crate) endpoint: u16,
+}
+
+impl SteeredSocket {
+    /// Passes on what is not for this endpoint; returns how many buffers are left. One buffer can hold
+    /// several datagrams, of one size up to the last (generic receive offload).
+    fn keep_own(
+        &self,
+        buffers: &mut [IoSliceMut<'_>],
+        about: &mut [RecvMeta],
+        received: usize,
+    ) -> usize {
+        let own = Place { generation: self.steering.generation, endpoint: self.endpoint };
+        let mut kept = 0;
+        for at in 0..received {
+            let of = about[at];
+            let (before, from) = buffers.split_at_mut(at);
+            let from = &mut from[0][..of.len];
+            let stride = of.stride.max(1);
+            let mut length = 0;
+            for begin in (0..of.len).step_by(stride) {
+                let end = of.len.min(begin + stride);
+                let datagram = &from[begin..end];
+                let is_others = self.steering.owner(datagram).is_some_and(|owner| owner != own);
+                let single = RecvMeta { len: datagram.len(), stride: datagram.len(), ..of };
+                if !is_others || !self.steering.pass_on(single, datagram) {
+                    if length != begin {
+                        from.copy_within(begin..end, length);
+                    }
+                    length += end - begin;
+                }
+            }
+            if length == 0 {
+                continue;
+            }
+            if kept != at {
+                before[kept][..length].copy_from_slice(&from[..length]);
+            }
+            about[kept] = RecvMeta { len: length, ..of };
+            kept += 1;
+        }
+        kept
+    }
+}
+
+impl AsyncUdpSocket for SteeredSocket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        self.inner.clone().create_io_poller()
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        self.inner.try_send(transmit)
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        about: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        let mailbox = &self.steering.mailboxes[usize::from(self.endpoint)];
+        let count = mailbox.take(cx, buffers, about);
+        if count > 0 {
+            return Poll::Ready(Ok(count));
+        }
+        if self.steering.has_left.load(Relaxed) {
+            return Poll::Pending;
+        }
+        loop {
+            let received = match ready!(self.inner.poll_recv(cx, buffers, about)) {
+                Ok(received) => received,
+                Err(error) => {
+                    // quinn would end the endpoint, while clients are still told to use it.
+                    tracing::warn!(%error, "receiving datagrams failed; the node tries again");
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+            };
+            let kept = self.keep_own(buffers, about, received);
+            if kept > 0 {
+                return Poll::Ready(Ok(kept));
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.inner.local_addr()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.inner.max_transmit_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.inner.max_receive_segments()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.inner.may_fragment()
+    }
+}
+
+/// Bytes of a connection id: 4 random ones, then process, endpoint and two zeros, masked. Browsers begin
+/// with ids of 8 bytes, which are so never taken for one of these.
+const LENGTH: usize = NONCE + MASKED;
+const NONCE: usize = 4;
+const MASKED: usize = 5;
+/// Datagrams that wait for one endpoint: about a megabyte and a half.
+const WAITING_MAX: usize = 1_024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn datagram(id: &[u8]) -> Vec<u8> {
+        [&[0x40], id, b"rest"].concat()
+    }
+
+    #[test]
+    fn an_id_names_its_endpoint_to_those_who_have_the_key() {
+        let steering = Steering::new(Secret([1; 32]), 3, 2);
+        let place = Place { generation: 3, endpoint: 700 };
+        let (one, other) = (steering.id(place), steering.id(place));
+        assert_eq!(steering.owner(&datagram(&one)), Some(place));
+        let long = [&[0xc0, 0, 0, 0, 1, LENGTH as u8], &other[..]].concat();
+        assert_eq!(steering.owner(&long), Some(place));
+        assert_ne!(one, other);
+        let stranger = Steering::new(Secret([2; 32]), 3, 2);
+        let strange = (0..64).filter(|_| stranger.place(&steering.id(place)).is_some()).count();
+        assert!(strange < 2, "{strange}");
+        assert_eq!(steering.owner(b"\x40short"), None);
+    }
+
+    /// A socket that only has an address.
+    #[derive(Debug)]
+    struct Unused;
+
+    impl AsyncUdpSocket for Unused {
+        fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+            unreachable!()
+        }
+
+        fn try_send(&self, _: &Transmit<'_>) -> io::Result<()> {
+            unreachable!()
+        }
+
+        fn poll_recv(
+            &self,
+            _: &mut Context<'_>,
+            _: &mut [IoSliceMut<'_>],
+            _: &mut [RecvMeta],
+        ) -> Poll<io::Result<usize>> {
+            unreachable!()
+        }
+
+        fn local_addr(&self) -> io::Result<SocketAddr> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn datagrams_of_one_buffer_go_to_their_endpoints() {
+        let steering = Arc::new(Steering::new(Secret([1; 32]), 0, 2));
+        let [own, other] =
+            [0, 1].map(|endpoint| datagram(&steering.id(Place { generation: 0, endpoint })));
+        let socket = SteeredSocket { inner: Arc::new(Unused), steering, endpoint: 0 };
+        let received = [other.clone(), [&own[..], &other, &own, b"\x40"].concat()];
+        let mut about = received.each_ref().map(|all| RecvMeta {
+            len: all.len(),
+            stride: own.len(),
+            ..RecvMeta::default()
+        });
+        // The buffers of an endpoint are larger than what arrives.
+        let [mut first, mut second] = received.map(|all| [all, vec![0; 100]].concat());
+        let mut buffers = [IoSliceMut::new(&mut first), IoSliceMut::new(&mut second)];
+        assert_eq!(socket.keep_own(&mut buffers, &mut about, 2), 1);
+        let kept = [&own[..], &own, b"\x40"].concat();
+        assert_eq!(buffers[0][..about[0].len], kept);
+        assert_eq!(socket.steering.passed_on.load(Relaxed), 2);
+    }
+}

@@ -1,0 +1,60 @@
+//! What this node answers to a certificate authority that wants proof that a name leads to the fleet
+//! (HTTP-01, RFC 8555, section 8.3).
+//!
+//! The answer consists of the token in the request and a hash of the account's public key, which stays the
+//! same. So a node answers for all orders, also while it is cut off from the orchestrator.
+
+use std::collections::HashSet;
+
+/// The names whose certificates the fleet orders.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Challenges {
+    /// Of the account's public key; empty without an account.
+    pub(crate) thumbprint: String,
+    /// In lower case.
+    pub(crate) names: HashSet<String>,
+}
+
+impl Challenges {
+    /// The answer for a token; none where the name's target may have an ACME client of its own.
+    pub(crate) fn answer(&self, host: &str, token: &str) -> Option<String> {
+        let is_own = self.names.contains(host) || token.starts_with(REHEARSAL);
+        let answers = is_own && !self.thumbprint.is_empty() && is_token(token);
+        answers.then(|| format!("{token}.{}", self.thumbprint))
+    }
+}
+
+/// Whether this is a token of the protocol: base64url without padding.
+fn is_token(text: &str) -> bool {
+    let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    !text.is_empty() && text.len() <= TOKEN_BYTES && text.bytes().all(is_digit)
+}
+
+/// Where challenges are.
+pub(crate) const PATH: &str = "/.well-known/acme-challenge/";
+/// What tokens of orchestrators begin with. They find out whether a name leads to the fleet before they
+/// order a certificate for it, so nodes answer them for every name.
+pub(crate) const REHEARSAL: &str = "tradewind-rehearsal-";
+/// Authorities use 43 characters.
+const TOKEN_BYTES: usize = 512;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_challenges_of_own_names_are_answered() {
+        let names = HashSet::from(["shop.example".to_owned()]);
+        let challenges = Challenges { thumbprint: "thumb".to_owned(), names };
+        let answer = |host: &str, token: &str| challenges.answer(host, token);
+        assert_eq!(answer("shop.example", "a-Z_9").as_deref(), Some("a-Z_9.thumb"));
+        assert_eq!(answer("blog.example", "a-Z_9"), None, "its target answers");
+        let rehearsal = format!("{REHEARSAL}1");
+        assert_eq!(answer("blog.example", &rehearsal), Some(format!("{rehearsal}.thumb")));
+        for bad in ["", "a/b", "a%2F", "<script>", &"a".repeat(513)] {
+            assert_eq!(answer("shop.example", bad), None, "{bad}");
+        }
+        let before = Challenges { thumbprint: String::new(), ..challenges };
+        assert_eq!(before.answer("shop.example", "a"), None);
+    }
+}

@@ -1,0 +1,4 @@
+//! Rate limits.
+
+pub(in crate::proxy) mod check;
+pub(crate) mod limiter;

@@ -1,0 +1,216 @@
+//! Redirects, as `requestRedirect` of HTTPRoute has them (Gateway API); only the port of the
+//! request is not kept for another host.
+//!
+//! A redirect to the requested URL would be a loop, so such a rule is passed over if another one takes
+//! the request.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+use http::header::{HeaderValue, LOCATION};
+use http::{Method, Response, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+use crate::filters::FilterInput;
+use crate::model::rule::{Action, PathRewrite, Redirect};
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::url::{self, RequestUrl};
+use crate::proxy::phases::url_template::Filler;
+use crate::proxy::routes::active::ActiveRule;
+use crate::routing::matcher::{self, MatchInput};
+use crate::routing::path_prefix;
+use crate::routing::table::Matched;
+
+/// Characters that a path or a query must not contain (RFC 3986, section 3.3). Brackets are left,
+/// as in practice; what is not ASCII is always encoded.
+const NOT_IN_URIS: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'<')
+    .add(b'>')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
+
+/// The URL that a redirect leads to.
+struct Location<'r> {
+    scheme: &'r str,
+    /// Empty where HTTP/1.0 named none.
+    host: &'r str,
+    /// None where it is the scheme's own.
+    port: Option<u16>,
+    path: Cow<'r, str>,
+    /// None where it is empty.
+    query: Option<&'r str>,
+}
+
+/// Whether a rule that matches takes the request: all do but a redirect to the requested URL.
+pub(crate) fn may_match(
+    matched: &Matched<'_, ActiveRule>,
+    url: &RequestUrl<'_>,
+    method: &Method,
+    asked: &MatchInput<'_>,
+) -> bool {
+    !matched.route.payload.upstreams.is_empty() || leads_elsewhere(matched, url, method, asked)
+}
+
+/// The same for a rule that is not active here.
+pub(crate) fn leads_elsewhere<T>(
+    matched: &Matched<'_, T>,
+    url: &RequestUrl<'_>,
+    method: &Method,
+    asked: &MatchInput<'_>,
+) -> bool {
+    match &matched.route.rule.action {
+        Action::Redirect(rule) => {
+            let captured = matched.route.captured(matched.alternative, asked);
+            let input = FilterInput::of_captured(captured);
+            // One that can't be made of this request is refused once the rule is chosen.
+            let rule = Filler { url, asked, input: &input }.redirect(rule);
+            rule.map_or(true, |rule| is_elsewhere(&rule, matched.prefix, url, method))
+        }
+        _ => true,
+    }
+}
+
+/// The response of a redirect, unless it leads to the request itself.
+pub(crate) fn respond_elsewhere(
+    rule: &Redirect,
+    prefix: Option<usize>,
+    url: &RequestUrl<'_>,
+    method: &Method,
+) -> Option<Response<ProxyBody>> {
+    is_elsewhere(rule, prefix, url, method).then(|| respond(rule, prefix, url))
+}
+
+/// The redirect of a request over plain HTTP to the same URL with HTTPS at this port. A request of
+/// HTTP/1.0 without a host has no such URL.
+pub(crate) fn to_https(port: u16, url: &RequestUrl<'_>) -> Option<Response<ProxyBody>> {
+    if url.scheme == "https" || url.authority.host.is_empty() {
+        return None;
+    }
+    let redirect = Redirect {
+        scheme: Some("https".to_owned()),
+        host: None,
+        port: Some(port),
+        path: None,
+        status: StatusCode::PERMANENT_REDIRECT.as_u16(),
+        templates: None,
+    };
+    Some(respond(&redirect, None, url))
+}
+
+fn is_elsewhere(
+    rule: &Redirect,
+    prefix: Option<usize>,
+    url: &RequestUrl<'_>,
+    method: &Method,
+) -> bool {
+    becomes_get(rule.status, method) || !Location::of(rule, prefix, url).is(url)
+}
+
+/// Whether the client follows with a GET, which is another request than the one it has sent (RFC
+/// 9110, sections 15.4.2 to 15.4.4).
+fn becomes_get(status: u16, method: &Method) -> bool {
+    match status {
+        303 => !matches!(*method, Method::GET | Method::HEAD),
+        301 | 302 => *method == Method::POST,
+        _ => false,
+    }
+}
+
+/// The response of a redirect.
+pub(crate) fn respond(
+    rule: &Redirect,
+    prefix: Option<usize>,
+    url: &RequestUrl<'_>,
+) -> Response<ProxyBody> {
+    let mut response = Response::new(ProxyBody::empty());
+    *response.status_mut() = StatusCode::from_u16(rule.status).unwrap_or(StatusCode::FOUND);
+    if let Ok(location) = HeaderValue::try_from(Location::of(rule, prefix, url).text()) {
+        response.headers_mut().insert(LOCATION, location);
+    }
+    response
+}
+
+impl<'r> Location<'r> {
+    fn of(rule: &'r Redirect, prefix: Option<usize>, url: &'r RequestUrl<'_>) -> Location<'r> {
+        let scheme = rule.scheme.as_deref().unwrap_or(url.scheme);
+        let (host, named) = match &rule.host {
+            Some(host) => url::split_port(host),
+            None => (&*url.authority.host, None),
+        };
+        // The port of the request belongs to its scheme and host.
+        let received = || {
+            let same = rule.host.is_none() && scheme == url.scheme;
+            url.authority.port().filter(|_| same)
+        };
+        let port = rule.port.or(named).or_else(received);
+        // `*` asks about the host itself (RFC 9112, section 3.2.4), and is no path.
+        let sent = if url.uri.path() == "*" { "/" } else { url.uri.path() };
+        let received = url.uri.query();
+        let (path, query) = match &rule.path {
+            None => (Cow::Borrowed(sent), received),
+            Some(PathRewrite::Whole(path)) => match path.split_once('?') {
+                Some((path, own)) => (Cow::Borrowed(path), Some(own)),
+                None => (Cow::Borrowed(&**path), received),
+            },
+            Some(PathRewrite::Prefix(new)) => {
+                let taken = &url.path[..prefix.unwrap_or(0)];
+                (Cow::Owned(path_prefix::replace(sent, taken, new)), received)
+            }
+        };
+        let query = query.filter(|query| !query.is_empty());
+        Location { scheme, host, port: unless_default(port, scheme), path, query }
+    }
+
+    /// Whether it is the requested URL.
+    fn is(&self, url: &RequestUrl<'_>) -> bool {
+        let query = url.uri.query().filter(|query| !query.is_empty());
+        self.scheme == url.scheme
+            && self.host == url.authority.host
+            && self.port == unless_default(url.authority.port(), url.scheme)
+            && same(&self.path, url.uri.path(), |path| url::normal_path(path).ok())
+            && same(self.query.unwrap_or(""), query.unwrap_or(""), |it| Some(matcher::normal(it)))
+    }
+
+    fn text(&self) -> String {
+        let Location { scheme, host, port, path, query } = self;
+        let mut text = String::new();
+        if !host.is_empty() {
+            let _ = write!(text, "{scheme}://{host}");
+            if let Some(port) = port {
+                let _ = write!(text, ":{port}");
+            }
+        } else if path.starts_with("//") {
+            // A relative reference, in which two slashes would begin a host (RFC 3986, section
+            // 4.2).
+            text.push_str("/.");
+        }
+        // The parser accepts characters that a URI must not contain.
+        text.extend(utf8_percent_encode(path, NOT_IN_URIS));
+        if let Some(query) = query {
+            text.push('?');
+            text.extend(utf8_percent_encode(query, NOT_IN_URIS));
+        }
+        text
+    }
+}
+
+/// The port, where a URL of this scheme has to name it.
+fn unless_default(port: Option<u16>, scheme: &str) -> Option<u16> {
+    let default = if scheme == "https" { 443 } else { 80 };
+    port.filter(|port| *port != default)
+}
+
+/// Whether two parts of URLs are equal once they are encoded as `Location` is.
+fn same(one: &str, other: &str, normal: impl Fn(&str) -> Option<Cow<'_, str>>) -> bool {
+    let form = |part: &str| {
+        let encoded = Cow::from(utf8_percent_encode(part, NOT_IN_URIS));
+        normal(&encoded).map(Cow::into_owned)
+    };
+    one == other || form(one).is_some_and(|one| Some(one) == form(other))
+}

@@ -1,0 +1,149 @@
+//! Fills in the host and the path that a rule makes for each request.
+//!
+//! Invariant: a captured part changes nothing but its own place. In a host it is letters, digits,
+//! hyphens and dots; in a path it adds no query and no `..` segment; in a query it is part of one value.
+
+use std::borrow::Cow;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::filters::FilterInput;
+use crate::model::rule::{
+    PathRewrite, Redirect, RequestValue, Rewrite, TemplatePart, UrlTemplates,
+};
+use crate::proxy::exchange::url::{self, RequestUrl};
+use crate::proxy::transport::failure::Failure;
+use crate::routing::matcher::MatchInput;
+
+/// What templates are filled in with.
+#[derive(Clone, Copy)]
+pub(crate) struct Filler<'r> {
+    pub(crate) url: &'r RequestUrl<'r>,
+    pub(crate) asked: &'r MatchInput<'r>,
+    pub(crate) input: &'r FilterInput,
+}
+
+impl Filler<'_> {
+    /// A redirect with its host and path for this request.
+    pub(crate) fn redirect<'f>(&self, rule: &'f Redirect) -> Result<Cow<'f, Redirect>, Failure> {
+        let Some(templates) = &rule.templates else { return Ok(Cow::Borrowed(rule)) };
+        let (host, path) = self.url_parts(templates)?;
+        let mut rule = rule.clone();
+        rule.host = host.or(rule.host);
+        rule.path = path.map(PathRewrite::Whole).or(rule.path);
+        Ok(Cow::Owned(rule))
+    }
+
+    /// The same for a rewrite.
+    pub(crate) fn rewrite<'f>(&self, rule: &'f Rewrite) -> Result<Cow<'f, Rewrite>, Failure> {
+        let Some(templates) = &rule.templates else { return Ok(Cow::Borrowed(rule)) };
+        let (host, path) = self.url_parts(templates)?;
+        let mut rule = rule.clone();
+        rule.host = host.or(rule.host);
+        rule.path = path.map(PathRewrite::Whole).or(rule.path);
+        Ok(Cow::Owned(rule))
+    }
+
+    fn url_parts(
+        &self,
+        templates: &UrlTemplates,
+    ) -> Result<(Option<String>, Option<String>), Failure> {
+        let host = templates.host.as_ref().map(|parts| self.host(parts)).transpose()?;
+        let path = templates.path.as_ref().map(|parts| self.path(parts)).transpose()?;
+        Ok((host, path))
+    }
+
+    fn host(&self, parts: &[TemplatePart]) -> Result<String, Failure> {
+        let mut host = String::new();
+        for part in parts {
+            let value = match part {
+                TemplatePart::Text(text) => {
+                    host.push_str(text);
+                    continue;
+                }
+                TemplatePart::Value(_) => &*self.url.authority.host,
+                TemplatePart::Captured(name) => self.input.captured(name),
+            };
+            let is_of_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.[]:".contains(&byte);
+            let is_own = matches!(part, TemplatePart::Value(_));
+            let is_label = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+            if !value.bytes().all(|byte| is_label(byte) || is_own && is_of_host(byte)) {
+                return Err(INVALID);
+            }
+            host.push_str(value);
+        }
+        host.make_ascii_lowercase();
+        match url::parse(&host) {
+            Ok(parsed) if !parsed.host.is_empty() => Ok(host),
+            _ => Err(INVALID),
+        }
+    }
+
+    fn path(&self, parts: &[TemplatePart]) -> Result<String, Failure> {
+        let mut path = String::new();
+        for part in parts {
+            let in_query = path.contains('?');
+            match part {
+                TemplatePart::Text(text) => path.push_str(text),
+                // As they were sent: encoded already.
+                TemplatePart::Value(RequestValue::Path) if !in_query => {
+                    path.push_str(self.url.uri.path());
+                }
+                TemplatePart::Value(RequestValue::Query) if in_query => {
+                    path.push_str(self.url.uri.query().unwrap_or_default());
+                }
+                TemplatePart::Value(value) => {
+                    path.extend(utf8_percent_encode(&self.value(*value), IN_VALUES));
+                }
+                TemplatePart::Captured(name) => {
+                    let kept = if in_query { IN_QUERIES } else { IN_PATHS };
+                    path.extend(utf8_percent_encode(self.input.captured(name), kept));
+                }
+            }
+        }
+        let (alone, _) = path.split_once('?').unwrap_or((&path, ""));
+        // Two parts may make a `..` together.
+        if url::normal_path(alone).is_err() || alone.starts_with("//") {
+            return Err(INVALID);
+        }
+        Ok(path)
+    }
+
+    fn value(&self, value: RequestValue) -> Cow<'_, str> {
+        match value {
+            RequestValue::ClientAddress => self
+                .asked
+                .client
+                .map_or(Cow::Borrowed(""), |it| it.to_canonical().to_string().into()),
+            RequestValue::Host => Cow::Borrowed(&self.url.authority.host),
+            RequestValue::Scheme => Cow::Borrowed(self.url.scheme),
+            RequestValue::Method => Cow::Borrowed(self.asked.method),
+            RequestValue::Path => Cow::Borrowed(self.url.uri.path()),
+            RequestValue::Query => Cow::Borrowed(self.url.uri.query().unwrap_or_default()),
+        }
+    }
+}
+
+const INVALID: Failure = Failure::BadRequest("the rule makes no valid URL of this request");
+
+/// What is encoded in a value of the request that is text.
+const IN_VALUES: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+/// The same in a part of a path, which is encoded as far as a path has to be.
+const IN_PATHS: &AsciiSet = &IN_VALUES
+    .remove(b'%')
+    .remove(b'!')
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'\'')
+    .remove(b'(')
+    .remove(b')')
+    .remove(b'*')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b':')
+    .remove(b'@');
+/// The same where it becomes a part of a query, in which some of these characters have a meaning.
+const IN_QUERIES: &AsciiSet = &IN_VALUES.remove(b'%');

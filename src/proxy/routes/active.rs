@@ -1,0 +1,172 @@
+//! An active rule, as its requests read it.
+//!
+//! With very many rules none of them is in the processor's cache, so a request reads few cache
+//! lines: one or two for the route with its `ActiveRule`, two for `RuleStats`, and those that rules
+//! share (`RulePolicy`, `TargetState`). It reads the rule itself only for settings that most rules
+//! do not have.
+
+use std::mem::offset_of;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+
+use crate::model::ids::Version;
+use crate::model::traffic::Figures;
+use crate::proxy::routes::checks::Check;
+use crate::proxy::routes::policy::RulePolicy;
+use crate::proxy::upstream::endpoint::Endpoint;
+use crate::routing::budget::Budget;
+use crate::routing::cell::TargetCell;
+use crate::routing::pick::Candidate;
+use crate::routing::selector::Selector;
+use crate::routing::sets::SetNumber;
+use crate::routing::table::Route;
+use crate::telemetry::prefetch::prefetch;
+use crate::telemetry::request_metrics::{Counted, CountedAt, RuleCounters};
+
+/// An active rule with its match conditions.
+pub(crate) type ActiveRoute = Route<ActiveRule>;
+
+/// The run-time state of a rule. The order of the fields puts all but the last in one cache line.
+#[repr(C)]
+pub(crate) struct ActiveRule {
+    /// Empty where the rule responds or redirects.
+    pub(crate) upstreams: Upstreams,
+    pub(crate) stats: Arc<RuleStats>,
+    pub(crate) policy: Arc<RulePolicy>,
+    /// The active version; `None` for an overlay without an underlying rule.
+    pub(crate) version: Option<Version>,
+}
+
+/// The targets of a rule, in the rule's order.
+#[derive(Clone)]
+pub(crate) enum Upstreams {
+    /// By far the most frequent case.
+    One(Upstream),
+    Many(Box<[Upstream]>),
+}
+
+/// One target of one rule.
+#[derive(Clone)]
+pub(crate) struct Upstream {
+    pub(crate) known: Arc<TargetState>,
+    pub(crate) counted_at: CountedAt,
+    /// The active health check, if the rule has one.
+    pub(crate) check: Option<Arc<Check>>,
+    pub(crate) weight: u32,
+    pub(crate) set: Option<SetNumber>,
+}
+
+/// The state of a target, which all rules with this target share.
+#[derive(Debug)]
+pub(crate) struct TargetState {
+    /// The address, and what else distinguishes connections to it.
+    pub(crate) endpoint: Endpoint,
+    /// The address as the access log shows it.
+    pub(crate) text: Box<str>,
+    pub(crate) identity: u64,
+    pub(crate) cell: TargetCell,
+}
+
+/// Counters and learned state of a rule, kept when the rule changes. The order of the fields puts
+/// all that a request writes of the first three in two adjacent cache lines.
+#[derive(Debug, Default)]
+#[repr(C)]
+pub(crate) struct RuleStats {
+    pub(crate) counters: RuleCounters,
+    pub(crate) selector: Selector,
+    pub(crate) budget: Budget,
+    /// Requests in progress, if the rule limits them.
+    pub(crate) in_flight: AtomicU32,
+    /// Whether targets may have errors that do not count yet.
+    pub(crate) doubts: AtomicBool,
+}
+
+impl Counted for RuleStats {
+    fn counters(&self) -> &RuleCounters {
+        &self.counters
+    }
+}
+
+impl Deref for Upstreams {
+    type Target = [Upstream];
+
+    fn deref(&self) -> &[Upstream] {
+        match self {
+            Upstreams::One(upstream) => std::slice::from_ref(upstream),
+            Upstreams::Many(upstreams) => upstreams,
+        }
+    }
+}
+
+impl FromIterator<Upstream> for Upstreams {
+    fn from_iter<I: IntoIterator<Item = Upstream>>(upstreams: I) -> Upstreams {
+        let upstreams: Vec<Upstream> = upstreams.into_iter().collect();
+        match <[Upstream; 1]>::try_from(upstreams) {
+            Ok([only]) => Upstreams::One(only),
+            Err(upstreams) => Upstreams::Many(upstreams.into()),
+        }
+    }
+}
+
+impl ActiveRule {
+    /// What its requests were like so far: the latencies are those of its present targets.
+    pub(crate) fn figures(&self) -> Figures {
+        let counters = &self.stats.counters;
+        let mut figures = Figures { requests: counters.answered(), ..Figures::default() };
+        if self.upstreams.is_empty() {
+            // The rule itself responds so.
+            figures.requests.failed = 0;
+        }
+        for upstream in self.upstreams.iter() {
+            figures.latencies += &counters.readings(&upstream.counted_at).1;
+            figures.responses += &counters.responses(&upstream.counted_at);
+        }
+        figures
+    }
+
+    /// The limits of requests at once that apply, with how many there are: its own and those of its
+    /// sites.
+    pub(crate) fn limits(&self) -> impl Iterator<Item = (u32, &AtomicU32)> {
+        let own = self.policy.limits.max_in_flight.map(|most| (most, &self.stats.in_flight));
+        let of_sites = self.policy.site_limits.iter();
+        own.into_iter().chain(of_sites.map(|limit| (limit.most, &limit.stats.in_flight)))
+    }
+
+    /// Prefetches the memory that a request writes: with many rules it is in no cache.
+    pub(crate) fn prefetch(&self) {
+        let RuleStats { counters, budget, .. } = &*self.stats;
+        prefetch(counters.usually_written());
+        prefetch(budget);
+    }
+}
+
+impl Upstream {
+    /// The target as a candidate for load balancing.
+    pub(crate) fn candidate(&self) -> Candidate<'_> {
+        let TargetState { cell, identity, .. } = &*self.known;
+        let Upstream { weight, set, .. } = *self;
+        Candidate { cell, weight, set, identity: *identity, down: self.is_down() }
+    }
+
+    /// Whether its health check fails.
+    pub(crate) fn is_down(&self) -> bool {
+        self.check.as_ref().is_some_and(|check| check.is_down())
+    }
+}
+
+impl std::fmt::Debug for ActiveRule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ActiveRule({:?}, {} targets)", self.version, self.upstreams.len())
+    }
+}
+
+const ARC_COUNTS: usize = 2 * size_of::<usize>();
+const CACHE_LINE: usize = 64;
+
+// A route and the counts of its `Arc` fill two cache lines.
+const _: () = assert!(ARC_COUNTS + size_of::<ActiveRoute>() <= 2 * CACHE_LINE);
+// In `RuleStats` the counters end and the selector begins in one cache line; the budget begins in
+// the next one.
+const _: () = assert!((ARC_COUNTS + offset_of!(RuleStats, selector)) % CACHE_LINE == 32);
+const _: () = assert!((ARC_COUNTS + offset_of!(RuleStats, budget)) % CACHE_LINE == 16);

@@ -1,0 +1,170 @@
+//! The settings of a rule that are not specific to it, shared by rules with equal settings.
+//!
+//! Most rules have the defaults or the settings of other rules. Sharing keeps them in the
+//! processor's cache when requests are distributed over very many rules.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::filters::{self, ActiveFilters};
+use crate::model::given::Given;
+use crate::model::ids::RuleId;
+use crate::model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
+use crate::proxy::routes::active::{ActiveRoute, RuleStats};
+
+/// How the requests of a rule are handled.
+#[derive(Debug)]
+pub(crate) struct RulePolicy {
+    pub(crate) balance: Balance,
+    pub(crate) timeouts: Timeouts,
+    pub(crate) retry: Retry,
+    pub(crate) outlier: Outlier,
+    pub(crate) limits: Limits,
+    pub(crate) buffering: Buffering,
+    pub(crate) filters: ActiveFilters,
+    /// What the sites of the host allow all of their rules together, with the requests in progress.
+    pub(crate) site_limits: Vec<SiteLimit>,
+    /// What the rule says itself.
+    given: Option<Box<Given>>,
+    /// What the filters were made of.
+    filter_settings: Vec<Filter>,
+}
+
+/// Requests of all rules of a site at once.
+#[derive(Clone, Debug)]
+pub(crate) struct SiteLimit {
+    pub(crate) most: u32,
+    pub(crate) stats: Arc<RuleStats>,
+}
+
+/// The policies that were used last.
+#[derive(Debug, Default)]
+pub(crate) struct RecentPolicies(VecDeque<Arc<RulePolicy>>);
+
+impl RulePolicy {
+    /// The policy of a rule.
+    pub(crate) fn of(id: &RuleId, rule: &Rule) -> RulePolicy {
+        RulePolicy {
+            balance: rule.balance.clone(),
+            timeouts: rule.timeouts.clone(),
+            retry: rule.retry.clone(),
+            outlier: rule.health.outlier.clone(),
+            limits: rule.limits.clone(),
+            buffering: rule.buffering.clone(),
+            filters: filters::activate(id, &rule.filters),
+            site_limits: Vec::new(),
+            given: rule.given.clone(),
+            filter_settings: rule.filters.clone(),
+        }
+    }
+
+    /// Whether the policy of this rule is the same.
+    fn is_of(&self, rule: &Rule) -> bool {
+        self.balance == rule.balance
+            && self.timeouts == rule.timeouts
+            && self.retry == rule.retry
+            && self.outlier == rule.health.outlier
+            && self.limits == rule.limits
+            && self.buffering == rule.buffering
+            && self.given == rule.given
+            && self.filter_settings == rule.filters
+    }
+
+    /// The policy of a rule within these sites, the most specific first; or of the sites alone. What the
+    /// more specific level says counts, but for limits of requests at once: each level has its own.
+    pub(crate) fn within(sites: &[&Arc<ActiveRoute>], rule: Option<&ActiveRoute>) -> RulePolicy {
+        let own = rule.map(|route| &*route.payload.policy);
+        let of_sites = sites.iter().map(|site| &*site.payload.policy);
+        let levels: Vec<&RulePolicy> = own.into_iter().chain(of_sites).collect();
+        let first = levels[0];
+        let nothing = Given::default();
+        let given = levels.iter().fold(nothing, |given, level| match &level.given {
+            Some(more) => given.or(more),
+            None => given,
+        });
+        let filters: Vec<&ActiveFilters> = levels.iter().map(|level| &level.filters).collect();
+        let (of_rule, of_sites) = filters.split_at(usize::from(own.is_some()));
+        let is_maintenance = rule.is_some_and(ActiveRoute::is_maintenance);
+        let site_limits = sites.iter().filter_map(|site| {
+            let most = site.payload.policy.limits.max_in_flight?;
+            Some(SiteLimit { most, stats: site.payload.stats.clone() })
+        });
+        RulePolicy {
+            balance: first.balance.clone(),
+            timeouts: given.timeouts.complete(),
+            retry: given.retry.complete(),
+            outlier: first.outlier.clone(),
+            limits: Limits {
+                max_in_flight: own.and_then(|own| own.limits.max_in_flight),
+                max_request_body: levels.iter().find_map(|level| level.limits.max_request_body),
+            },
+            buffering: first.buffering.clone(),
+            filters: ActiveFilters::combined(of_rule.first().copied(), of_sites, is_maintenance),
+            site_limits: site_limits.collect(),
+            given: None,
+            filter_settings: Vec::new(),
+        }
+    }
+
+    /// The size limit of request bodies, where `node_limit` is that of the node.
+    pub(crate) fn room(&self, node_limit: u64) -> u64 {
+        self.limits.max_request_body.map_or(node_limit, |limit| limit.min(node_limit))
+    }
+}
+
+impl RecentPolicies {
+    /// The policy of a rule; shared if an equal one was used recently.
+    pub(crate) fn of(&mut self, id: &RuleId, rule: &Rule) -> Arc<RulePolicy> {
+        if rule.filters.iter().any(Filter::remembers) {
+            return Arc::new(RulePolicy::of(id, rule));
+        }
+        if let Some(known) = self.0.iter().find(|known| known.is_of(rule)) {
+            return known.clone();
+        }
+        let policy = Arc::new(RulePolicy::of(id, rule));
+        self.0.truncate(RECENT_MAX - 1);
+        self.0.push_front(policy.clone());
+        policy
+    }
+}
+
+/// Policies to compare with. Rules of one operator follow few patterns.
+const RECENT_MAX: usize = 16;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::rule::{Action, Alternative, Health, NodeSelector, Respond};
+
+    fn rule(attempts: u32) -> Rule {
+        let respond = Respond { status: 200, headers: Vec::new(), body: String::new() };
+        Rule {
+            hosts: Vec::new(),
+            alternatives: vec![Alternative::default()],
+            filters: Vec::new(),
+            action: Action::Respond(respond),
+            balance: Balance::default(),
+            timeouts: Timeouts::default(),
+            retry: Retry { attempts, ..Retry::default() },
+            health: Health::default(),
+            limits: Limits::default(),
+            buffering: Buffering::default(),
+            nodes: NodeSelector::default(),
+            given: None,
+        }
+    }
+
+    #[test]
+    fn equal_policies_are_shared_and_few_are_kept() {
+        let (mut recent, id) = (RecentPolicies::default(), RuleId::parse("a").unwrap());
+        let first = recent.of(&id, &rule(1));
+        let other = recent.of(&id, &rule(2));
+        assert!(!Arc::ptr_eq(&first, &other));
+        assert!(Arc::ptr_eq(&first, &recent.of(&id, &rule(1))));
+        for attempts in 3..1_000 {
+            assert_eq!(recent.of(&id, &rule(attempts)).retry.attempts, attempts);
+        }
+        assert_eq!(recent.0.len(), RECENT_MAX);
+        assert!(!Arc::ptr_eq(&first, &recent.of(&id, &rule(1))), "forgotten");
+    }
+}

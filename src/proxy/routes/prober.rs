@@ -1,0 +1,260 @@
+//! Sends the probes of active health checks, and measures the round trip to targets without
+//! traffic. Has a thread of its own, so that no request waits for a probe.
+//!
+//! A probe is a GET, a request of grpc.health.v1, or a TCP connection, always over a new
+//! connection. A probe that takes longer than its timeout has failed. The address policy applies as
+//! for requests. Probes are no latency samples, and connections that measure the round trip carry
+//! no request.
+
+use std::future::poll_fn;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::RawFd;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use http::header::{ACCEPT, CONTENT_TYPE, HOST, TE, USER_AGENT};
+use http::{HeaderMap, Method, Request, StatusCode};
+use rand::RngExt;
+use tokio::sync::watch;
+use tokio::task::{JoinSet, LocalSet};
+use tokio::time::timeout;
+
+use crate::model::moment::Moment;
+use crate::model::rule::Probe;
+use crate::proxy::routes::checks::Check;
+use crate::proxy::routes::table::RoutesState;
+use crate::proxy::transport::body::{Progress, RequestBody};
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::header_presence::HeaderPresence;
+use crate::proxy::upstream::dial::{Dialer, Distance};
+use crate::proxy::upstream::endpoint::Endpoint;
+use crate::proxy::upstream::http1::request::{self, BodyFraming};
+use crate::proxy::upstream::http2;
+use crate::proxy::upstream::pool::{Lease, Pool};
+use crate::proxy::upstream::relays::Relaying;
+use crate::proxy::upstream::resolve::{AddressPolicy, Resolver};
+use crate::proxy::upstream::tls::TargetTls;
+use crate::telemetry::clock::Clock;
+use crate::wire::grpc_health;
+
+/// The prober's configuration.
+pub(crate) struct Prober {
+    pub(crate) routes: Arc<Mutex<RoutesState>>,
+    pub(crate) policy: Arc<AddressPolicy>,
+    pub(crate) distance: Option<Distance>,
+    pub(crate) target_tls: Arc<TargetTls>,
+    pub(crate) clock: Clock,
+    pub(crate) relaying: Relaying,
+}
+
+impl Prober {
+    /// Starts the thread, which ends when `last_served` closes: after the last request.
+    pub(crate) fn start(self, last_served: watch::Receiver<()>) -> std::io::Result<()> {
+        let thread = std::thread::Builder::new().name("prober".to_string());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        thread.spawn(move || {
+            let local = LocalSet::new();
+            local.block_on(&runtime, self.run(last_served));
+            drop(local);
+            // Does not wait for DNS look-ups, whose results are not needed any more.
+            runtime.shutdown_background();
+        })?;
+        Ok(())
+    }
+
+    async fn run(self, mut last_served: watch::Receiver<()>) {
+        let pool = Pool::new(Dialer {
+            resolver: Resolver::new(self.policy),
+            distance: self.distance,
+            tls: self.target_tls,
+            // The prober may use the descriptors that are reserved for the control side.
+            descriptors: RawFd::MAX,
+            room: Arc::default(),
+            clock: self.clock,
+            relaying: self.relaying,
+        });
+        tokio::task::spawn_local(pool.clone().keep());
+        tokio::task::spawn_local(measure_unvisited(self.routes.clone(), pool.clone(), self.clock));
+        let routes = || self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let added = routes().checks_added();
+        loop {
+            let new = routes().new_checks();
+            for check in new {
+                tokio::task::spawn_local(run_check(check, pool.clone(), self.clock));
+            }
+            tokio::select! {
+                () = added.notified() => {}
+                _ = last_served.changed() => return,
+            }
+        }
+    }
+}
+
+/// Measures targets without recent traffic, periodically.
+async fn measure_unvisited(routes: Arc<Mutex<RoutesState>>, pool: Rc<Pool>, clock: Clock) {
+    loop {
+        tokio::time::sleep(MEASURE_INTERVAL).await;
+        visit(&routes, &pool, clock.now()).await;
+    }
+}
+
+/// Measures the round trip to targets without recent traffic. The network's part of a latency
+/// estimate does not decay, so a target that has become nearer would not be used again. A
+/// connection shows it without risk for a request.
+pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<Pool>, now: Moment) {
+    let unvisited =
+        routes.lock().unwrap_or_else(PoisonError::into_inner).unvisited(MEASURED_MAX, now);
+    let mut visiting = JoinSet::new();
+    for known in unvisited {
+        let pool = pool.clone();
+        visiting.spawn_local(async move {
+            // Without a connection the estimate stays as it is.
+            if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&known.endpoint, None)).await {
+                known.cell.observe_connect(rtt, now);
+            }
+        });
+    }
+    visiting.join_all().await;
+}
+
+/// Sends the probes of a check for as long as an active rule uses it.
+async fn run_check(check: Weak<Check>, pool: Rc<Pool>, clock: Clock) {
+    while let Some(held) = check.upgrade() {
+        let probed = probe(&held, &pool, clock).await;
+        // A probe that this node could not send is no result.
+        let changed = probed.filter(|healthy| held.record(*healthy));
+        if let Some(healthy) = changed {
+            let (target, check) = (&held.endpoint.address, &held.health.probe);
+            if healthy {
+                tracing::info!(%target, %check, "the target passes its health check");
+            } else {
+                tracing::warn!(%target, %check, "the target fails its health check");
+            }
+        }
+        // Jitter, so that probes that began together are spread over time.
+        let next = held.health.interval.mul_f64(rand::rng().random_range(0.9..1.1));
+        drop(held);
+        tokio::time::sleep(next).await;
+    }
+}
+
+/// Probes each address of the target. The target is healthy if one of them is; `None` where this node
+/// lacks the resources for a probe.
+async fn probe(check: &Arc<Check>, pool: &Rc<Pool>, clock: Clock) -> Option<bool> {
+    let longest = check.health.timeout;
+    let found = match timeout(longest, pool.addresses(&check.endpoint)).await {
+        Ok(Ok(found)) => found,
+        Ok(Err(_)) | Err(_) => return Some(false),
+    };
+    let mut probes = JoinSet::new();
+    for &address in &found {
+        let (check, pool) = (check.clone(), pool.clone());
+        probes.spawn_local(async move {
+            let healthy = timeout(longest, probe_address(&check, address, &pool, clock)).await;
+            Some((address.ip(), healthy.unwrap_or(Some(false))?))
+        });
+    }
+    let results: Vec<(IpAddr, bool)> = probes.join_all().await.into_iter().flatten().collect();
+    let of_several = if found.len() > 1 { &results[..] } else { &[] };
+    for (ip, healthy) in check.record_addresses(of_several) {
+        let (target, check) = (&check.endpoint.address, &check.health.probe);
+        if healthy {
+            tracing::info!(%target, %ip, %check, "an address of the target passes its health check");
+        } else {
+            tracing::warn!(%target, %ip, %check, "an address of the target fails its health check");
+        }
+    }
+    let healthy = results.iter().any(|(_, healthy)| *healthy);
+    (healthy || results.len() == found.len()).then_some(healthy)
+}
+
+/// The same for one address.
+async fn probe_address(
+    check: &Check,
+    address: SocketAddr,
+    pool: &Rc<Pool>,
+    clock: Clock,
+) -> Option<bool> {
+    let endpoint = &check.endpoint;
+    let progress = Progress::new(clock, Instant::now().into());
+    let healthy = match &check.health.probe {
+        Probe::Tcp => pool.reach(endpoint, Some(address)).await.map(|_| true),
+        Probe::Http(path) => {
+            let request = request(check, Method::GET, path).header(ACCEPT, "*/*");
+            let request = request.body(RequestBody::empty(&progress));
+            let response = send(endpoint, address, request, pool).await;
+            response.map(|(status, _)| (200..400).contains(&status.as_u16()))
+        }
+        Probe::Grpc(service) => {
+            let body = grpc_health::question(service);
+            let request = request(check, Method::POST, grpc_health::METHOD)
+                .header(CONTENT_TYPE, "application/grpc")
+                .header(TE, "trailers")
+                .body(RequestBody::own(body, &progress));
+            match send(endpoint, address, request, pool).await {
+                Ok((StatusCode::OK, lease)) => Ok(is_serving(lease).await.unwrap_or(false)),
+                other => other.map(|_| false),
+            }
+        }
+    };
+    match healthy {
+        Err(Failure::Overloaded) => None,
+        healthy => Some(healthy.unwrap_or(false)),
+    }
+}
+
+fn request(check: &Check, method: Method, path: &str) -> http::request::Builder {
+    let agent = concat!("tradewind/", env!("CARGO_PKG_VERSION"), " (health check)");
+    let authority = check.health.host.clone().unwrap_or_else(|| check.endpoint.authority());
+    Request::builder().method(method).uri(path).header(HOST, authority).header(USER_AGENT, agent)
+}
+
+/// Sends a request; returns the response's status, and its body with the lease. An invalid request
+/// is an internal error, since rules are validated.
+async fn send(
+    endpoint: &Endpoint,
+    address: SocketAddr,
+    request: http::Result<Request<RequestBody>>,
+    pool: &Rc<Pool>,
+) -> Result<(StatusCode, Lease), Failure> {
+    let mut request = request.map_err(|_| Failure::Internal)?;
+    let mut lease = pool.open_apart(endpoint, address).await?;
+    if lease.is_http2() {
+        // The request sets TE itself.
+        http2::rewrite(&mut request, &HeaderMap::new(), endpoint.address.scheme);
+        lease.begin_http2(request);
+    } else {
+        let (parts, body) = request.into_parts();
+        let announced = BodyFraming::of(&body, &parts.headers, HeaderPresence::of(&parts.headers));
+        let head = |out: &mut Vec<u8>| {
+            request::line(&parts.method, &parts.uri, out);
+            request::fields(&parts.headers, out);
+        };
+        lease.begin_http1(head, false, announced, body);
+    }
+    let response = poll_fn(|cx| lease.poll_head(cx)).await;
+    let response = response.map_err(|_| Failure::ConnectionEnded)?;
+    Ok((response.status(), lease))
+}
+
+/// Whether a gRPC response is successful and reports SERVING; `None` where it is incomplete.
+async fn is_serving(mut lease: Lease) -> Option<bool> {
+    let (mut message, mut trailers) = (Vec::new(), HeaderMap::new());
+    while let Some(frame) = poll_fn(|cx| lease.poll_frame(cx)).await {
+        match frame.ok()?.into_data() {
+            Ok(data) if message.len() + data.len() > grpc_health::MOST_BYTES => return None,
+            Ok(data) => message.extend_from_slice(&data),
+            Err(frame) => trailers = frame.into_trailers().unwrap_or_default(),
+        }
+    }
+    let ok = trailers.get("grpc-status").is_some_and(|status| status == "0");
+    Some(ok && grpc_health::is_serving(&message))
+}
+
+/// Time between measurements of targets without traffic.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(30);
+/// Targets per measurement.
+const MEASURED_MAX: usize = 256;
+/// How long connecting may take for a measurement.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

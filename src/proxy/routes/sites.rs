@@ -1,0 +1,92 @@
+//! Rules as they are in force within the sites of a host.
+//!
+//! A site has settings for all rules of its hosts. A request of such a host uses a copy of its rule, made
+//! when the first one comes: with the same targets and counters, and the settings of both. The copies
+//! belong to one snapshot of the routing table, and go with it.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use imbl::OrdMap;
+
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
+use crate::proxy::routes::policy::RulePolicy;
+use crate::routing::table::{Matched, Table};
+
+/// The routing table of one moment, with the copies of its rules within sites.
+pub(crate) struct Routes {
+    table: Table<ActiveRule>,
+    within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
+}
+
+/// The places in memory of the sites and of the rule, which this snapshot keeps alive.
+type Key = Vec<usize>;
+
+impl Routes {
+    pub(crate) fn new(table: Table<ActiveRule>) -> Routes {
+        Routes { table, within_sites: ArcSwap::default() }
+    }
+
+    /// What takes a request whose host has these sites: the rule that matches, with what they say, or they
+    /// alone. Copies are kept in `held`.
+    pub(crate) fn with_sites<'r>(
+        &self,
+        sites: &[&Arc<ActiveRoute>],
+        matched: Option<Matched<'r, ActiveRule>>,
+        held: &'r mut Option<Arc<ActiveRoute>>,
+    ) -> Option<Matched<'r, ActiveRule>> {
+        if sites.is_empty() {
+            return matched;
+        }
+        let (alternative, prefix) =
+            matched.as_ref().map_or((0, None), |matched| (matched.alternative, matched.prefix));
+        let route = held.insert(self.within(sites, matched.map(|matched| matched.route)));
+        Some(Matched { route, alternative, prefix })
+    }
+
+    /// A rule with what these sites of a host say; without a rule what they say alone, as the most
+    /// specific of them. Invariant of the caller: there is a site.
+    fn within(
+        &self,
+        sites: &[&Arc<ActiveRoute>],
+        rule: Option<&Arc<ActiveRoute>>,
+    ) -> Arc<ActiveRoute> {
+        let place = |route: &&Arc<ActiveRoute>| Arc::as_ptr(route) as usize;
+        let key: Key = sites.iter().chain(rule.as_ref()).map(place).collect();
+        if let Some(known) = self.within_sites.load().get(&key) {
+            return known.clone();
+        }
+        let made = Arc::new(combined(sites, rule));
+        self.within_sites.rcu(|known| {
+            // A host may have any number of rules, and a rule any number of sites.
+            let mut more = if known.len() < COPIES { (**known).clone() } else { OrdMap::new() };
+            more.insert(key.clone(), made.clone());
+            more
+        });
+        made
+    }
+}
+
+impl Deref for Routes {
+    type Target = Table<ActiveRule>;
+
+    fn deref(&self) -> &Table<ActiveRule> {
+        &self.table
+    }
+}
+
+fn combined(sites: &[&Arc<ActiveRoute>], rule: Option<&Arc<ActiveRoute>>) -> ActiveRoute {
+    let route = rule.unwrap_or(sites[0]);
+    let ActiveRule { upstreams, stats, version, .. } = &route.payload;
+    let policy = RulePolicy::within(sites, rule.map(|route| &**route));
+    route.with_payload(ActiveRule {
+        upstreams: upstreams.clone(),
+        stats: stats.clone(),
+        policy: Arc::new(policy),
+        version: *version,
+    })
+}
+
+/// Copies that are kept: at about a kilobyte each.
+const COPIES: usize = 100_000;

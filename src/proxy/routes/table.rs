@@ -1,0 +1,321 @@
+//! The routing table: an immutable snapshot for the traffic threads, and the state from which the
+//! control side builds the next one.
+//!
+//! A change costs O(changed rules). The state of a target is kept by its address and TLS server
+//! name: results for one name say nothing about another. It is kept when rules change, and dropped
+//! with the last rule that has the target.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwap;
+use tokio::sync::Notify;
+
+use crate::model::ids::{RuleId, Version};
+use crate::model::latency::{AddressLatency, LatencyInfoRow};
+use crate::model::moment::{Moment, WallTime};
+use crate::model::rule::{Rule, Target, TargetAddress};
+use crate::model::traffic::Figures;
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule, RuleStats, TargetState, Upstream};
+use crate::proxy::routes::checks::{Check, Checks, Pending};
+use crate::proxy::routes::policy::RecentPolicies;
+use crate::proxy::routes::sites::Routes;
+use crate::proxy::upstream::endpoint::Endpoint;
+use crate::routing::cell::{Standing, TargetCell};
+use crate::routing::handicap::Handicap;
+use crate::routing::hash;
+use crate::routing::prior::Prior;
+use crate::routing::sets::{self};
+use crate::routing::table::{Route, Table};
+use crate::telemetry::request_metrics::RequestMetrics;
+
+/// A rule to be activated, replaced or removed.
+pub(crate) struct RouteChange {
+    pub(crate) id: RuleId,
+    pub(crate) version: Option<Version>,
+    /// `None` removes the rule.
+    pub(crate) rule: Option<Arc<Rule>>,
+    pub(crate) created: WallTime,
+}
+
+/// The control side's state of the routing table.
+pub(crate) struct RoutesState {
+    table: Table<ActiveRule>,
+    targets: BTreeMap<TargetKey, Weak<TargetState>>,
+    policies: RecentPolicies,
+    checks: Checks,
+    /// Targets at which unused ones are removed: amortised O(1) per change.
+    sweep_at: usize,
+    published: Arc<ArcSwap<Routes>>,
+    metrics: Arc<RequestMetrics>,
+    /// Of this node, which checks no targets that only other regions reach.
+    region: Arc<str>,
+}
+
+/// An address, the TLS server name, and whether the target is limited to HTTP/1.1.
+type TargetKey = (Arc<TargetAddress>, Option<Arc<str>>, bool);
+
+impl RoutesState {
+    pub(crate) fn new(metrics: Arc<RequestMetrics>) -> RoutesState {
+        let table = Table::new(rand::random());
+        RoutesState {
+            targets: BTreeMap::new(),
+            policies: RecentPolicies::default(),
+            checks: Checks::default(),
+            sweep_at: SWEEP_MIN,
+            published: Arc::new(ArcSwap::from_pointee(Routes::new(table.clone()))),
+            table,
+            metrics,
+            region: Arc::default(),
+        }
+    }
+
+    /// Says in which region the node is. Set it before the first rule.
+    pub(crate) fn set_region(&mut self, region: &str) {
+        self.region = region.into();
+    }
+
+    /// Limits the memory of all compiled path expressions. Set it before the first rule.
+    pub(crate) fn limit_expressions(&mut self, bytes: usize) {
+        self.table.limit_expressions(bytes);
+    }
+
+    /// The snapshot that the traffic threads read.
+    pub(crate) fn published(&self) -> Arc<ArcSwap<Routes>> {
+        self.published.clone()
+    }
+
+    /// Changes the next snapshot; returns the rules that could not be activated, with the reasons.
+    /// Their last versions stay active.
+    pub(crate) fn apply(&mut self, changes: Vec<RouteChange>) -> Vec<(RuleId, String)> {
+        let mut rejected = Vec::new();
+        for change in changes {
+            match change.rule {
+                None => {
+                    if self.table.remove(&change.id).is_some() {
+                        self.metrics.forget(&change.id);
+                    }
+                }
+                Some(rule) => {
+                    let activate = |rule: &Rule| self.activate(&change.id, change.version, rule);
+                    let (id, created) = (change.id.clone(), change.created);
+                    let compile = || Route::compile(id, rule, created, activate);
+                    match catch_unwind(AssertUnwindSafe(compile)) {
+                        Ok(Ok(route)) => {
+                            if let Err(refused) = self.table.try_insert(Arc::new(route)) {
+                                rejected.push((change.id, refused.reason));
+                            }
+                        }
+                        Ok(Err(refused)) => rejected.push((change.id, refused.reason)),
+                        Err(_) => {
+                            let reason = "an internal error occurred while the rule was compiled";
+                            rejected.push((change.id, reason.to_string()));
+                        }
+                    }
+                }
+            }
+        }
+        if self.targets.len() >= self.sweep_at {
+            self.targets.retain(|_, known| known.strong_count() > 0);
+            self.sweep_at = SWEEP_MIN.max(self.targets.len() * 2);
+        }
+        rejected
+    }
+
+    /// What the requests of a rule were like so far; nothing where there is no such rule.
+    pub(crate) fn figures(&self, id: &RuleId) -> Figures {
+        self.table.route(id).map_or_else(Figures::default, |route| route.payload.figures())
+    }
+
+    /// Publishes the snapshot to the traffic threads: one swap.
+    pub(crate) fn publish(&self) {
+        self.published.store(Arc::new(Routes::new(self.table.clone())));
+    }
+
+    fn activate(&mut self, id: &RuleId, version: Option<Version>, rule: &Rule) -> ActiveRule {
+        let held = self.table.route(id).map(|route| route.payload.stats.clone());
+        let stats = held.unwrap_or_else(|| {
+            let stats: Arc<RuleStats> = Arc::default();
+            self.metrics.count(id.clone(), stats.clone());
+            stats
+        });
+        let known: Vec<Arc<TargetState>> = rule.targets().iter().map(|it| self.known(it)).collect();
+        let addresses = known.iter().map(|known| known.endpoint.address.clone());
+        let counted_at = stats.counters.targets(addresses.collect());
+        let sets = sets::number(rule.targets());
+        if sets.iter().any(Option::is_some) {
+            stats.selector.start_at(rand::random());
+        }
+        let targets = rule.targets().iter().zip(sets);
+        let upstream =
+            |(((target, set), known), counted_at): (((&Target, _), Arc<TargetState>), _)| {
+                let is_here = target.address.is_reached_from(&self.region);
+                let check =
+                    is_here.then(|| self.checks.of_rule(rule, target, &known.endpoint)).flatten();
+                Upstream { known, counted_at, check, weight: target.weight, set }
+            };
+        let upstreams = targets.zip(known).zip(counted_at).map(upstream).collect();
+        let policy = self.policies.of(id, rule);
+        ActiveRule { upstreams, stats, policy, version }
+    }
+
+    fn known(&mut self, target: &Target) -> Arc<TargetState> {
+        let address = Arc::new(target.address.clone());
+        let key = (address, target.server_name.clone(), target.http1_only);
+        if let Some(known) = self.targets.get(&key).and_then(Weak::upgrade) {
+            known.endpoint.learned.idle_limit.state(target.idle_timeout);
+            if let Some(hint) = target.latency_hint {
+                known.cell.hint(hint);
+            }
+            return known;
+        }
+        let text = target.address.to_string();
+        let known = Arc::new(TargetState {
+            endpoint: Endpoint::new(key.0.clone(), key.1.clone(), key.2),
+            identity: hash::identity(text.as_bytes()),
+            text: text.into_boxed_str(),
+            cell: TargetCell::new(target.latency_hint),
+        });
+        known.endpoint.learned.idle_limit.state(target.idle_timeout);
+        self.targets.insert(key, Arc::downgrade(&known));
+        known
+    }
+
+    /// The latency estimates of all targets, one row per address.
+    pub(crate) fn latency_rows(&self, now: Moment) -> Vec<LatencyInfoRow> {
+        let mut rows: Vec<LatencyInfoRow> = self
+            .targets
+            .iter()
+            .filter_map(|((address, ..), known)| Some((address, known.upgrade()?)))
+            .filter_map(|(address, known)| Some((address, known.cell.readings(now)?)))
+            .map(|(address, readings)| readings.row(address.to_string()))
+            .collect();
+        // For an address with several server names the one with the most samples is reported.
+        rows.dedup_by(|next, kept| {
+            let same = next.target == kept.target;
+            if same && next.samples > kept.samples {
+                std::mem::swap(next, kept);
+            }
+            same
+        });
+        rows
+    }
+
+    /// The addresses of targets, where they differ, by the target.
+    pub(crate) fn address_rows(&self, now: Moment) -> BTreeMap<String, Vec<AddressLatency>> {
+        let targets = self.targets.values().filter_map(Weak::upgrade);
+        let rows = targets.map(|known| {
+            (known.endpoint.address.to_string(), known.endpoint.learned.addresses.differences(now))
+        });
+        rows.filter(|(_, addresses)| !addresses.is_empty()).collect()
+    }
+
+    /// What speaks against targets, in plain words, by the target.
+    pub(crate) fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
+        let described = |known: Arc<TargetState>| {
+            let handicap = Handicap::of_target(&known.cell, now)?;
+            Some((known.endpoint.address.to_string(), handicap.to_string()))
+        };
+        self.targets.values().filter_map(Weak::upgrade).filter_map(described).collect()
+    }
+
+    /// The targets that are ejected or on trial after that; in order, once per address.
+    pub(crate) fn ejected(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
+        let is_ejected = |known: Arc<TargetState>| {
+            matches!(known.cell.standing(now), Standing::Ejected | Standing::HalfOpen)
+        };
+        let mut ejected: Vec<Arc<TargetAddress>> = self
+            .targets
+            .iter()
+            .filter(|(_, known)| known.upgrade().is_some_and(is_ejected))
+            .map(|((address, ..), _)| address.clone())
+            .collect();
+        ejected.dedup();
+        ejected
+    }
+
+    /// Notified of each new health check.
+    pub(crate) fn checks_added(&self) -> Arc<Notify> {
+        self.checks.added()
+    }
+
+    /// Removes and returns the new health checks, which the caller probes from now on.
+    pub(crate) fn new_checks(&mut self) -> Vec<Weak<Check>> {
+        self.checks.take_new()
+    }
+
+    /// The health checks without a result.
+    pub(crate) fn unseen_checks(&self) -> Pending {
+        self.checks.pending()
+    }
+
+    /// The results of active checks: the target, the probe, and whether the target is healthy.
+    pub(crate) fn verdicts(&self) -> Vec<(String, String, bool)> {
+        self.checks.verdicts()
+    }
+
+    /// The remaining retry budget of each rule that has used some of it recently; `limit` rules at
+    /// the most.
+    pub(crate) fn retry_budgets(&self, limit: usize, now: Moment) -> Vec<(RuleId, f64)> {
+        let left = |route: &Arc<ActiveRoute>| {
+            let policy = &route.rule.retry.budget;
+            Some((route.id.clone(), route.payload.stats.budget.remaining(policy, now)?))
+        };
+        self.table.routes().filter_map(left).take(limit).collect()
+    }
+
+    /// The number of kept targets, including those that no rule has any more.
+    #[cfg(test)]
+    pub(crate) fn known_targets(&self) -> usize {
+        self.targets.len()
+    }
+
+    /// Targets without a recent sample of this node; in order, once per server name.
+    pub(crate) fn unknown_targets(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
+        let unknown = |known: Arc<TargetState>| !known.cell.is_sampled(now);
+        self.targets
+            .iter()
+            .filter(|(_, known)| known.upgrade().is_some_and(unknown))
+            .map(|((address, ..), _)| address.clone())
+            .collect()
+    }
+
+    /// Targets without recent traffic; `limit` at the most.
+    pub(crate) fn unvisited(&self, limit: usize, now: Moment) -> Vec<Arc<TargetState>> {
+        let known = self.targets.values().filter_map(Weak::upgrade);
+        let is_here =
+            |known: &Arc<TargetState>| known.endpoint.address.is_reached_from(&self.region);
+        known.filter(is_here).filter(|known| known.cell.is_unvisited(now)).take(limit).collect()
+    }
+
+    /// Uses the estimates of peers for targets without samples here; returns for how many.
+    pub(crate) fn import(
+        &self,
+        priors: &BTreeMap<Arc<TargetAddress>, Prior>,
+        now: Moment,
+    ) -> usize {
+        let mut taken = 0;
+        if priors.is_empty() {
+            // The usual case, in which the loop over all rules is skipped.
+            return taken;
+        }
+        for route in self.table.routes() {
+            let ActiveRule { upstreams, stats, .. } = &route.payload;
+            let (mut told, mut sum) = (0u32, 0.0);
+            for Upstream { known, .. } in upstreams.iter() {
+                if let Some(prior) = priors.get(&known.endpoint.address) {
+                    taken += usize::from(known.cell.import(prior, now));
+                    (told, sum) = (told + 1, sum + prior.svc_ms);
+                }
+            }
+            if told > 0 {
+                stats.selector.import(sum / f64::from(told));
+            }
+        }
+        taken
+    }
+}
+
+/// Targets below which unused ones are never removed.
+const SWEEP_MIN: usize = 64;

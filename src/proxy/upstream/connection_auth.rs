@@ -1,0 +1,93 @@
+//! Connections to targets that belong to one client's connection: it may be logged in on them.
+//!
+//! NTLM and Negotiate authenticate a connection, not a request (RFC 4559, section 6): the target
+//! takes all that follows on it for the same user. Invariant: a connection on which either side has
+//! used such a scheme is never in the pool, and ends with the connection of its client at the
+//! latest.
+
+use std::cell::RefCell;
+use std::time::Instant;
+
+use http::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
+
+use crate::proxy::transport::headers;
+use crate::proxy::upstream::endpoint::Endpoint;
+use crate::proxy::upstream::http1::connection::Connection;
+
+/// The connections that belong to one client's connection and carry no exchange now.
+#[derive(Default)]
+pub(crate) struct Logins(RefCell<Vec<(Endpoint, Box<Connection>)>>);
+
+impl Logins {
+    /// Whether there is a connection to this target.
+    pub(crate) fn include(&self, target: &Endpoint) -> bool {
+        self.0.borrow().iter().any(|(to, _)| to == target)
+    }
+
+    /// The newest connection to this target that can be used.
+    pub(super) fn take(&self, target: &Endpoint, now: Instant) -> Option<Box<Connection>> {
+        let mut kept = self.0.borrow_mut();
+        while let Some(newest) = kept.iter().rposition(|(to, _)| to == target) {
+            let (_, mut connection) = kept.remove(newest);
+            if connection.may_be_reused(now) && connection.is_ready() {
+                return Some(connection);
+            }
+        }
+        None
+    }
+
+    pub(super) fn put(&self, target: &Endpoint, connection: Box<Connection>) {
+        let mut kept = self.0.borrow_mut();
+        if kept.len() == KEPT_MAX {
+            kept.remove(0);
+        }
+        kept.push((target.clone(), connection));
+    }
+}
+
+/// Whether a request authenticates the connection that it is sent over.
+pub(crate) fn uses_login(request: &HeaderMap) -> bool {
+    request.get_all(AUTHORIZATION).iter().map(HeaderValue::as_bytes).any(is_of_connections)
+}
+
+/// Whether a response offers or continues a login of the connection that it came over.
+pub(crate) fn offers_login(response: &HeaderMap) -> bool {
+    headers::members(response, &WWW_AUTHENTICATE).any(is_of_connections)
+}
+
+/// Whether credentials or a challenge begin with a scheme that authenticates connections.
+fn is_of_connections(text: &[u8]) -> bool {
+    [&b"ntlm"[..], b"negotiate"].into_iter().any(|scheme| {
+        let (begins, rest) = text.split_at(scheme.len().min(text.len()));
+        begins.eq_ignore_ascii_case(scheme) && matches!(rest.first(), None | Some(b' ' | b'\t'))
+    })
+}
+
+/// Connections that a client's connection keeps. Over HTTP/1.1 it needs one for each target; a
+/// client of HTTP/2 could have one for each of its streams.
+const KEPT_MAX: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn schemes_that_authenticate_connections_are_recognised() {
+        let cases = [
+            ("NTLM", true),
+            ("ntlm TlRMTVNTUAAB", true),
+            ("Negotiate YIIG", true),
+            ("Basic realm=\"a\", Negotiate", true),
+            ("Bearer negotiate", false),
+            ("Basic bnRsbQ==", false),
+            ("NTLMv3 x", false),
+            ("", false),
+        ];
+        for (value, expected) in cases {
+            let fields = [(WWW_AUTHENTICATE, HeaderValue::from_static(value))];
+            assert_eq!(offers_login(&fields.into_iter().collect()), expected, "{value:?}");
+        }
+        let request = [(AUTHORIZATION, HeaderValue::from_static("negotiate YIIG"))];
+        assert!(uses_login(&request.into_iter().collect()));
+    }
+}

@@ -1,0 +1,455 @@
+//! The server certificates of a node, selected by the server name that a client requests (SNI).
+//!
+//! Of several certificates for a name the valid one that lasts longest is used. An expired one is
+//! used only where no other covers the name.
+//!
+//! They are read from PEM files, and again when these change. Where a file is not valid its last
+//! valid certificate stays in use, and other files are not affected. The fleet may have ordered further
+//! ones: those of files come first. Open connections keep their certificate. Each certificate has a TLS
+//! configuration of its own, so that a session is never resumed with another certificate.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use arc_swap::ArcSwap;
+use rustls::ServerConfig;
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+use crate::tls::certified_key::{CertificateError, CertificateFiles};
+use crate::tls::files::certificate_files;
+use crate::tls::on_demand::Demand;
+use crate::tls::short_wildcards::short_wildcards;
+
+/// The certificates of a node, which can be reloaded.
+pub(crate) struct Certificates {
+    /// None where all are those of the fleet.
+    paths: Vec<PathBuf>,
+    current: ArcSwap<CertificateSet>,
+    /// Held while `current` is replaced: files and the fleet change on their own.
+    replacing: Mutex<()>,
+    /// How clients can get further ones.
+    demand: OnceLock<Arc<Demand>>,
+}
+
+/// The certificates of one moment.
+pub(crate) struct CertificateSet {
+    /// Those of files, then those of the fleet. Clients that request no name, or an unknown one, get the
+    /// certificate for the name of the first that is valid.
+    all: Vec<Arc<Certificate>>,
+    /// How many are of files.
+    of_files: usize,
+    /// The certificates with a name, those that last longest first.
+    exact: HashMap<String, Vec<usize>>,
+    /// The same for wildcards: `example.com` for `*.example.com`.
+    wildcard: HashMap<String, Vec<usize>>,
+}
+
+/// One certificate, with its key.
+pub(crate) struct Certificate {
+    /// The file, or the name that the fleet ordered it for.
+    path: PathBuf,
+    /// The digest of the file's content.
+    content: blake3::Hash,
+    /// DNS names in lower case; wildcards include their `*.`.
+    names: Vec<String>,
+    /// From when on it is valid, in seconds since 1970.
+    begins: u64,
+    /// When it expires, in seconds since 1970.
+    expires: Option<u64>,
+    config: Arc<ServerConfig>,
+}
+
+/// The certificate of one connection.
+pub(crate) struct Identity {
+    set: Arc<CertificateSet>,
+    certificate: Arc<Certificate>,
+    /// Whether the certificate covers the name that the client requested.
+    matched: bool,
+}
+
+/// Files that are not valid. Their last valid certificates stay in use.
+#[derive(Debug)]
+pub(crate) struct Unusable(Vec<(PathBuf, CertificateError)>);
+
+impl Certificates {
+    /// Reads files with a certificate chain and its key each (or the key in a file beside it), and
+    /// directories of such files.
+    pub(crate) fn read(paths: Vec<PathBuf>) -> Result<Certificates, Unusable> {
+        let (all, flaws) = read_all(&paths, &[]);
+        if !flaws.is_empty() {
+            return Err(Unusable(flaws));
+        }
+        Ok(Certificates::new(paths, all))
+    }
+
+    /// Without files: there are none until the fleet has some.
+    pub(crate) fn of_fleet() -> Certificates {
+        Certificates::new(Vec::new(), Vec::new())
+    }
+
+    fn new(paths: Vec<PathBuf>, of_files: Vec<Arc<Certificate>>) -> Certificates {
+        let current = ArcSwap::from_pointee(CertificateSet::new(of_files, &[]));
+        Certificates { paths, current, replacing: Mutex::default(), demand: OnceLock::new() }
+    }
+
+    /// Whether there are no files.
+    pub(crate) fn are_of_fleet(&self) -> bool {
+        self.paths.is_empty()
+    }
+
+    /// Replaces the certificates of the fleet.
+    pub(crate) fn set_fleet(&self, fleet: &[Arc<Certificate>]) {
+        let _alone = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.current.load();
+        let of_files = before.all[..before.of_files].to_vec();
+        self.current.store(Arc::new(CertificateSet::new(of_files, fleet)));
+        if let Some(demand) = self.demand.get() {
+            demand.certificates_changed();
+        }
+    }
+
+    /// From now on certificates may be ordered on demand.
+    pub(crate) fn offer(&self, demand: Arc<Demand>) {
+        // It is offered once, at the start.
+        let _ = self.demand.set(demand);
+    }
+
+    /// Waits for the certificate of a name that has none, where one is ordered on demand.
+    pub(crate) async fn wait_for(&self, name: Option<&str>) {
+        let (Some(demand), Some(name)) = (self.demand.get(), name) else { return };
+        let name = name.to_ascii_lowercase();
+        let name = name.trim_end_matches('.');
+        let has = || self.current.load().with_name(name).next().is_some();
+        if !has() {
+            Box::pin(demand.wait(name, has)).await;
+        }
+    }
+
+    /// Reads the files again; true if they have changed. Valid files are used even if others are
+    /// not valid.
+    pub(crate) fn reload(&self) -> Result<bool, Unusable> {
+        if self.are_of_fleet() {
+            return Ok(false);
+        }
+        let _alone = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.current.load();
+        let (of_files, fleet) = before.all.split_at(before.of_files);
+        let (all, flaws) = read_all(&self.paths, of_files);
+        let same = |(new, old): (&Arc<Certificate>, &Arc<Certificate>)| Arc::ptr_eq(new, old);
+        let changed = all.len() != of_files.len() || !all.iter().zip(of_files).all(same);
+        if changed && !all.is_empty() {
+            self.current.store(Arc::new(CertificateSet::new(all, fleet)));
+        }
+        if flaws.is_empty() { Ok(changed) } else { Err(Unusable(flaws)) }
+    }
+
+    /// Selects the certificate for a client that requests this name, or no name. There may be none yet.
+    pub(crate) fn choose(&self, name: Option<&str>) -> Option<Identity> {
+        let set = self.current.load_full();
+        let name = name.map(str::to_ascii_lowercase);
+        let now = seconds(SystemTime::now());
+        let found = name.and_then(|name| set.find(name.trim_end_matches('.'), now));
+        let certificate = set.all.get(found.unwrap_or_else(|| set.default(now)))?.clone();
+        Some(Identity { set, certificate, matched: found.is_some() })
+    }
+
+    /// When the certificate of each file expires, in seconds since 1970, and the first one of the fleet.
+    pub(crate) fn expiries(&self) -> BTreeMap<PathBuf, u64> {
+        let set = self.current.load();
+        let (of_files, fleet) = set.all.split_at(set.of_files);
+        let expiry = |it: &Arc<Certificate>| Some((it.path.clone(), it.expires?));
+        let first = fleet.iter().filter_map(|certificate| certificate.expires).min();
+        let first = first.map(|expires| (PathBuf::from(FLEET), expires));
+        of_files.iter().filter_map(expiry).chain(first).collect()
+    }
+
+    /// The certificates of files that clients get now, with when each begins and expires, in seconds since
+    /// 1970.
+    pub(crate) fn used(&self) -> Vec<(PathBuf, u64, u64)> {
+        let (set, now) = (self.current.load(), seconds(SystemTime::now()));
+        let used = (0..set.of_files).filter(|index| set.is_used(*index, now));
+        let used = used.map(|index| &set.all[index]);
+        used.filter_map(|it| Some((it.path.clone(), it.begins, it.expires?))).collect()
+    }
+
+    /// A line for each certificate of a file that is not valid at this time, or that no client gets.
+    pub(crate) fn warnings(&self, at: SystemTime) -> Vec<String> {
+        self.current.load().warnings(seconds(at))
+    }
+}
+
+impl Identity {
+    /// The TLS configuration of this connection.
+    pub(crate) fn config(&self) -> Arc<ServerConfig> {
+        self.certificate.config.clone()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn file(&self) -> &Path {
+        &self.certificate.path
+    }
+
+    /// Whether the connection may carry requests for this host (lower case, no port): its
+    /// certificate covers the name, or the client got the default one and no other covers the name
+    /// either (RFC 9110, section 15.5.20).
+    pub(crate) fn serves(&self, host: &str) -> bool {
+        let covers = self.certificate.names.iter().any(|name| match name.strip_prefix("*.") {
+            Some(suffix) => host.split_once('.').is_some_and(|(_, rest)| rest == suffix),
+            None => name == host,
+        });
+        covers || !self.matched && self.set.with_name(host).next().is_none()
+    }
+}
+
+impl CertificateSet {
+    fn new(mut all: Vec<Arc<Certificate>>, fleet: &[Arc<Certificate>]) -> CertificateSet {
+        let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
+        let of_files = all.len();
+        all.extend_from_slice(fleet);
+        let mut longest_first: Vec<usize> = (0..all.len()).collect();
+        longest_first.sort_by_key(|index| Reverse(all[*index].expires));
+        for index in longest_first {
+            for name in &all[index].names {
+                let with_name: &mut Vec<usize> = match name.strip_prefix("*.") {
+                    Some(suffix) => wildcard.entry(suffix.to_string()).or_default(),
+                    None => exact.entry(name.clone()).or_default(),
+                };
+                with_name.push(index);
+            }
+        }
+        CertificateSet { all, of_files, exact, wildcard }
+    }
+
+    /// The certificates for a name, the preferred one first: those of files, then those of the fleet. A
+    /// wildcard matches one label (RFC 9525, section 6.3).
+    fn with_name(&self, name: &str) -> impl Iterator<Item = usize> {
+        let wildcard = name.split_once('.').and_then(|(_, rest)| self.wildcard.get(rest));
+        let all = self.exact.get(name).into_iter().chain(wildcard).flatten().copied();
+        let of_files = all.clone().filter(|index| *index < self.of_files);
+        of_files.chain(all.filter(|index| *index >= self.of_files))
+    }
+
+    /// The certificate for a name: the first that is valid, or else the first.
+    fn find(&self, name: &str, now: u64) -> Option<usize> {
+        let valid = self.with_name(name).find(|index| self.all[*index].is_valid(now));
+        valid.or_else(|| self.with_name(name).next())
+    }
+
+    /// The certificate for clients that request no name, or an unknown one.
+    fn default(&self, now: u64) -> usize {
+        let valid = self.all.iter().position(|certificate| certificate.is_valid(now)).unwrap_or(0);
+        let name = self.all.get(valid).and_then(|certificate| certificate.names.first());
+        name.and_then(|name| self.find(name, now)).unwrap_or(valid)
+    }
+
+    fn is_used(&self, index: usize, now: u64) -> bool {
+        let mut names = self.all[index].names.iter();
+        index == self.default(now) || names.any(|name| self.find(name, now) == Some(index))
+    }
+
+    fn warnings(&self, now: u64) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (index, certificate) in self.all[..self.of_files].iter().enumerate() {
+            // `*.example.com` finds the certificates with this wildcard, like any other label.
+            let mut chosen = certificate.names.iter().filter_map(|name| self.find(name, now));
+            let is_used = self.is_used(index, now);
+            let instead = chosen.next().filter(|_| !is_used).map(|other| &self.all[other].path);
+            let why = match certificate.expires {
+                Some(end) if end < now => format!("expired on {}", date(end)),
+                _ if certificate.begins > now => {
+                    format!("is not valid before {}", date(certificate.begins))
+                }
+                _ if is_used => continue,
+                _ => "is not used".to_string(),
+            };
+            let path = certificate.path.display();
+            lines.push(match instead {
+                Some(other) => format!("{path} {why}; clients get {}", other.display()),
+                None if is_used => format!("{path} {why}, and clients still get it"),
+                None => format!("{path} {why}; it has no DNS name"),
+            });
+        }
+        lines
+    }
+}
+
+impl Certificate {
+    fn is_valid(&self, now: u64) -> bool {
+        self.begins <= now && self.expires.is_none_or(|end| now <= end)
+    }
+
+    /// Reads a file. Returns `before` if its content is the same, so that its sessions can still be
+    /// resumed.
+    fn read(
+        path: &Path,
+        before: Option<&Arc<Certificate>>,
+    ) -> Result<Arc<Certificate>, CertificateError> {
+        let files = CertificateFiles::read(path)?;
+        let content = files.digest();
+        match before.filter(|before| before.content == content) {
+            Some(same) => Ok(same.clone()),
+            None => parse(path, content, files.certified_key()?).map(Arc::new),
+        }
+    }
+
+    /// One that the fleet has ordered for a name.
+    pub(crate) fn of_fleet(
+        name: &str,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Arc<Certificate>, Unusable> {
+        let name = Path::new(name);
+        let certified = || {
+            let certified = CertifiedKey::new(
+                chain,
+                ring::default_provider().key_provider.load_private_key(key)?,
+            );
+            certified.keys_match().map(|()| certified)
+        };
+        // Files are compared by their content; these have versions.
+        let content = blake3::Hash::from_bytes([0; 32]);
+        let parsed = certified().map_err(CertificateError::Tls);
+        let parsed = parsed.and_then(|certified| parse(name, content, certified));
+        parsed.map(Arc::new).map_err(|why| Unusable(vec![(name.to_path_buf(), why)]))
+    }
+}
+
+fn parse(
+    path: &Path,
+    content: blake3::Hash,
+    certified: CertifiedKey,
+) -> Result<Certificate, CertificateError> {
+    let first = certified.end_entity_cert().map_err(CertificateError::Tls)?;
+    let certificate =
+        webpki::EndEntityCert::try_from(first).map_err(|_| CertificateError::Version)?;
+    let names = certificate.valid_dns_names().map(str::to_ascii_lowercase);
+    let names = names.chain(short_wildcards(first)).collect();
+    let (begins, expires) = validity(&certificate);
+    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(CertificateError::Tls)?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+    // Tickets can be resumed on every traffic thread, without a session cache.
+    config.ticketer = ring::Ticketer::new().map_err(CertificateError::Tls)?;
+    let (path, config) = (path.to_path_buf(), Arc::new(config));
+    Ok(Certificate { path, content, names, begins, expires, config })
+}
+
+/// Refuses every handshake, with an alert: there is no certificate yet.
+pub(crate) fn refusal() -> Result<Arc<ServerConfig>, rustls::Error> {
+    let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()?;
+    Ok(Arc::new(builder.with_no_client_auth().with_cert_resolver(Arc::new(NoCertificate))))
+}
+
+#[derive(Debug)]
+struct NoCertificate;
+
+impl ResolvesServerCert for NoCertificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+}
+
+/// When a certificate begins to be valid and when it expires, in seconds since 1970. The library
+/// tells this only of a certificate that is not valid, so it is verified for a time before and a
+/// time after all others; nothing is trusted.
+pub(crate) fn validity(certificate: &webpki::EndEntityCert<'_>) -> (u64, Option<u64>) {
+    let error_at = |seconds| {
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        let usage = webpki::KeyUsage::server_auth();
+        certificate.verify_for_usage(&[], &[], &[], time, usage, None, None).err()
+    };
+    let begins = match error_at(0) {
+        Some(webpki::Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),
+        _ => 0,
+    };
+    let expires = match error_at(u64::MAX) {
+        Some(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+        _ => None,
+    };
+    (begins, expires)
+}
+
+/// Seconds since 1970.
+fn seconds(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+/// A time in seconds since 1970, as people read it.
+fn date(seconds: u64) -> String {
+    // Later times cannot be written.
+    let time = UNIX_EPOCH + Duration::from_secs(seconds.min(LAST_DATE));
+    httpdate::fmt_http_date(time)
+}
+
+/// How metrics name the certificates of the fleet.
+const FLEET: &str = "fleet";
+/// The end of the year 9999, the last that certificates and dates of HTTP have.
+const LAST_DATE: u64 = 253_402_300_799;
+
+/// Reads all certificates, and returns the errors. Where a path is not valid its certificates from
+/// `before` are returned.
+fn read_all(
+    paths: &[PathBuf],
+    before: &[Arc<Certificate>],
+) -> (Vec<Arc<Certificate>>, Vec<(PathBuf, CertificateError)>) {
+    let previous: BTreeMap<&Path, &Arc<Certificate>> =
+        before.iter().map(|certificate| (certificate.path.as_path(), certificate)).collect();
+    // `path` may be a directory.
+    let below = |path: &Path| -> Vec<Arc<Certificate>> {
+        previous
+            .iter()
+            .filter(|(at, _)| at.starts_with(path))
+            .map(|(_, it)| (*it).clone())
+            .collect()
+    };
+    let (mut all, mut flaws) = (Vec::new(), Vec::new());
+    for path in paths {
+        let files = certificate_files(path).unwrap_or_else(|why| {
+            all.extend(below(path));
+            flaws.push((path.clone(), CertificateError::Read(why)));
+            Vec::new()
+        });
+        for file in files {
+            match Certificate::read(&file, previous.get(file.as_path()).copied()) {
+                Ok(certificate) => all.push(certificate),
+                Err(why) => {
+                    all.extend(below(&file));
+                    flaws.push((file, why));
+                }
+            }
+        }
+    }
+    if all.is_empty() && flaws.is_empty() {
+        let why = CertificateError::NoCertificate(Vec::new());
+        flaws.push((paths.first().cloned().unwrap_or_default(), why));
+    }
+    (all, flaws)
+}
+
+impl std::fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Certificates({:?})", self.paths)
+    }
+}
+
+impl std::fmt::Display for Unusable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for (index, (path, why)) in self.0.iter().enumerate() {
+            let between = if index > 0 { "; " } else { "" };
+            write!(f, "{between}{} {why}", path.display())?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for Unusable {}

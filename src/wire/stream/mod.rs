@@ -1,0 +1,8 @@
+//! The messages of the stream between a node and an orchestrator.
+
+pub(crate) mod follow_proto;
+pub(crate) mod follow_words;
+pub(crate) mod orchestrator_url;
+pub(crate) mod relay_nodes;
+pub(crate) mod traffic_proto;
+pub(crate) mod usage_proto;

@@ -1,0 +1,349 @@
+//! Traffic summaries as protobuf messages of at most 2 KiB.
+//!
+//! What does not fit is left out from the end: the rules are in the order of their importance. Rules
+//! that are being rolled out come first, in at most three quarters of the room.
+
+use std::time::Duration;
+
+use prost::Message;
+
+use crate::model::ids::Version;
+use crate::model::latencies::{BUCKETS, Latencies};
+use crate::model::moment::WallTime;
+use crate::model::responses::{PLACES, Responses};
+use crate::model::traffic::{
+    Attempts, Figures, RefusedClient, Requests, RolloutFigures, RuleTraffic, TargetCondition,
+    TargetTraffic, TrafficSummary,
+};
+use crate::wire::error::WireError;
+use crate::wire::field;
+use crate::wire::message::{Field, fields, message};
+use crate::wire::proto;
+
+/// A summary as a message, without the rules that don't fit.
+pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
+    let micros = |rtt: Duration| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX);
+    let distances = summary.distances.iter().take(DISTANCES).map(|(region, rtt)| {
+        proto::RegionDistance { region: region.clone(), rtt_us: micros(*rtt) }
+    });
+    let mut message = proto::TrafficSummary {
+        window_ms: u32::try_from(summary.window.as_millis()).unwrap_or(u32::MAX),
+        total: Some((&summary.total).into()),
+        latencies: latencies_message(&summary.latencies),
+        rules: Vec::new(),
+        distances: distances.collect(),
+        rollouts: Vec::new(),
+        takes_rollouts: summary.takes_rollouts,
+        made_ms: summary.made.0,
+        expiring: summary.expiring.iter().take(EXPIRING).map(expiry_message).collect(),
+        refused: summary.refused.iter().take(REFUSED).map(refused_message).collect(),
+    };
+    let mut left = SUMMARY_BYTES.saturating_sub(message.encoded_len());
+    for figures in &summary.rollouts {
+        let figures = rollout_message(figures);
+        let Some(rest) = left.checked_sub(figures.encoded_len() + ENTRY_BYTES) else { break };
+        if rest < SUMMARY_BYTES / 4 {
+            break;
+        }
+        left = rest;
+        message.rollouts.push(figures);
+    }
+    for rule in &summary.rules {
+        let rule = proto::RuleTraffic::from(rule);
+        let Some(rest) = left.checked_sub(rule.encoded_len() + ENTRY_BYTES) else { break };
+        left = rest;
+        message.rules.push(rule);
+    }
+    message
+}
+
+/// A summary as bytes.
+pub(crate) fn encode(summary: &TrafficSummary) -> Vec<u8> {
+    message(summary).encode_to_vec()
+}
+
+/// A summary from its bytes.
+pub(crate) fn decode(bytes: &[u8]) -> Result<TrafficSummary, WireError> {
+    field::at_most(bytes.len(), SUMMARY_BYTES, "traffic")?;
+    let message = proto::TrafficSummary::decode(bytes);
+    read(&message.map_err(|_| WireError::Undecodable("traffic"))?)
+}
+
+/// A summary from its message.
+pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, WireError> {
+    field::at_most(message.encoded_len(), SUMMARY_BYTES, "traffic")?;
+    let distances = message.distances.iter().map(|one| {
+        let region = field::word(one.region.clone(), "region")?;
+        Ok((region, Duration::from_micros(one.rtt_us.into())))
+    });
+    Ok(TrafficSummary {
+        window: Duration::from_millis(message.window_ms.into()),
+        total: Field::from_wire(&message.total, "total")?,
+        latencies: read_latencies(message.latencies.as_ref())?,
+        rules: message.rules.iter().map(RuleTraffic::try_from).collect::<Result<_, _>>()?,
+        distances: distances.collect::<Result<_, WireError>>()?,
+        rollouts: message.rollouts.iter().map(read_rollout).collect::<Result<_, _>>()?,
+        takes_rollouts: message.takes_rollouts,
+        made: WallTime(message.made_ms),
+        expiring: message.expiring.iter().map(read_expiry).collect::<Result<_, _>>()?,
+        refused: message.refused.iter().map(read_refused).collect::<Result<_, _>>()?,
+    })
+}
+
+fn expiry_message((what, at): &(String, WallTime)) -> proto::Expiry {
+    proto::Expiry { what: beginning(what), expires_ms: at.0 }
+}
+
+fn refused_message(refused: &RefusedClient) -> proto::RefusedClient {
+    proto::RefusedClient {
+        rule: refused.rule.as_str().to_owned(),
+        limit: refused.limit.clone(),
+        client: beginning(&refused.client),
+        requests: refused.requests,
+        dry_run: refused.is_dry_run,
+    }
+}
+
+fn read_refused(message: &proto::RefusedClient) -> Result<RefusedClient, WireError> {
+    Ok(RefusedClient {
+        rule: field::rule_id(&message.rule)?,
+        limit: field::word(message.limit.clone(), "limit")?,
+        client: field::word(message.client.clone(), "client")?,
+        requests: field::number(message.requests, "refused")?,
+        is_dry_run: message.dry_run,
+    })
+}
+
+/// As much of a text as there is room for.
+fn beginning(text: &str) -> String {
+    let end = text.char_indices().map(|(at, char)| at + char.len_utf8());
+    let end = end.take_while(|end| *end <= TEXT_BYTES).last().unwrap_or(0);
+    text[..end].to_owned()
+}
+
+fn read_expiry(message: &proto::Expiry) -> Result<(String, WallTime), WireError> {
+    Ok((field::word(message.what.clone(), "expiring")?, WallTime(message.expires_ms)))
+}
+
+fn rollout_message(figures: &RolloutFigures) -> proto::RolloutFigures {
+    proto::RolloutFigures {
+        rule: figures.rule.as_str().to_owned(),
+        version: figures.version.get(),
+        uses_new: figures.uses_new,
+        requests: Some((&figures.now.requests).into()),
+        latencies: latencies_message(&figures.now.latencies),
+        requests_before: Some((&figures.before.requests).into()),
+        latencies_before: latencies_message(&figures.before.latencies),
+        waiting: figures.waiting,
+        responses: responses_message(&figures.now.responses),
+        responses_before: responses_message(&figures.before.responses),
+    }
+}
+
+fn read_rollout(message: &proto::RolloutFigures) -> Result<RolloutFigures, WireError> {
+    let figures = |requests, latencies, responses| {
+        let requests = Field::from_wire(requests, "requests")?;
+        let (latencies, responses) = (read_latencies(latencies)?, read_responses(responses)?);
+        Ok(Figures { requests, latencies, responses })
+    };
+    Ok(RolloutFigures {
+        rule: field::rule_id(&message.rule)?,
+        version: field::version(message.version)?,
+        uses_new: message.uses_new,
+        now: figures(&message.requests, message.latencies.as_ref(), &message.responses)?,
+        before: figures(
+            &message.requests_before,
+            message.latencies_before.as_ref(),
+            &message.responses_before,
+        )?,
+        waiting: message.waiting,
+    })
+}
+
+fn target_message(traffic: &TargetTraffic) -> proto::TargetTraffic {
+    let Attempts { succeeded, failed, unconnected, timed_out } = traffic.attempts;
+    proto::TargetTraffic {
+        place: traffic.place,
+        succeeded,
+        failed,
+        unconnected,
+        timed_out,
+        latencies: latencies_message(&traffic.latencies),
+        state: traffic.state.as_str().to_owned(),
+    }
+}
+
+fn read_target(message: &proto::TargetTraffic) -> Result<TargetTraffic, WireError> {
+    let count = |count| field::number(count, "attempts");
+    Ok(TargetTraffic {
+        place: message.place,
+        attempts: Attempts {
+            succeeded: count(message.succeeded)?,
+            failed: count(message.failed)?,
+            unconnected: count(message.unconnected)?,
+            timed_out: count(message.timed_out)?,
+        },
+        latencies: read_latencies(message.latencies.as_ref())?,
+        state: TargetCondition::parse(&message.state).ok_or(WireError::Invalid("state"))?,
+    })
+}
+
+message!(Requests as proto::RequestCounts { answered, failed });
+
+message!(RuleTraffic { rule, version, requests, failed_with, targets });
+
+fields! {
+    Requests as Option<proto::RequestCounts>: |it| Some(it.into()),
+        |wire, _name| wire.as_ref().map_or(Ok(Requests::default()), Requests::try_from);
+    // 0 where a rule has no version.
+    Option<Version> as u64: |it| it.map_or(0, Version::get), |wire, _name| match wire {
+        0 => Ok(None),
+        version => field::version(*version).map(Some),
+    };
+    u16 as u32: |it| (*it).into(), |wire, _name| Ok(u16::try_from(*wire).unwrap_or(0));
+    Vec<TargetTraffic> as Vec<proto::TargetTraffic>:
+        |it| it.iter().take(TARGETS).map(target_message).collect(),
+        |wire, _name| wire.iter().map(read_target).collect();
+}
+
+fn latencies_message(latencies: &Latencies) -> Option<proto::LatencyCounts> {
+    let first = latencies.0.iter().position(|count| *count > 0)?;
+    let last = latencies.0.iter().rposition(|count| *count > 0)?;
+    // Below the number of buckets.
+    let number = u32::try_from(first).unwrap_or(0);
+    Some(proto::LatencyCounts { first: number, counts: latencies.0[first..=last].to_vec() })
+}
+
+fn read_latencies(message: Option<&proto::LatencyCounts>) -> Result<Latencies, WireError> {
+    let mut latencies = Latencies::default();
+    let Some(message) = message else { return Ok(latencies) };
+    let first = usize::try_from(message.first).unwrap_or(usize::MAX);
+    field::at_most(first.saturating_add(message.counts.len()), BUCKETS, "latencies")?;
+    for (bucket, count) in message.counts.iter().enumerate() {
+        latencies.add(first + bucket, field::number(*count, "latencies")?);
+    }
+    Ok(latencies)
+}
+
+fn responses_message(responses: &Responses) -> Vec<u64> {
+    let used = responses.0.iter().rposition(|count| *count > 0).map_or(0, |last| last + 1);
+    responses.0[..used].to_vec()
+}
+
+fn read_responses(message: &[u64]) -> Result<Responses, WireError> {
+    field::at_most(message.len(), PLACES, "responses")?;
+    let mut responses = Responses::default();
+    for (place, count) in message.iter().enumerate() {
+        responses.add(place, field::number(*count, "responses")?);
+    }
+    Ok(responses)
+}
+
+/// Of a whole summary.
+const SUMMARY_BYTES: usize = 2 << 10;
+/// The tag and the length of one rule.
+const ENTRY_BYTES: usize = 4;
+/// Certificates that are named.
+const EXPIRING: usize = 4;
+/// Clients beyond a limit that are named.
+const REFUSED: usize = 4;
+/// Of a path or a client.
+const TEXT_BYTES: usize = 100;
+/// Regions whose distance is told.
+const DISTANCES: usize = 24;
+/// Targets of one rule; those in trouble come first.
+const TARGETS: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::samples;
+
+    fn target(place: u32) -> TargetTraffic {
+        let mut latencies = Latencies::default();
+        latencies.add(3, 17);
+        latencies.add(9, 2);
+        let attempts = Attempts { succeeded: 19, failed: 1, unconnected: 2, timed_out: 3 };
+        TargetTraffic { place, attempts, latencies, state: TargetCondition::Ejected }
+    }
+
+    fn refused() -> RefusedClient {
+        RefusedClient {
+            rule: samples::id("login"),
+            limit: "5/min".to_owned(),
+            client: "198.51.100.7".to_owned(),
+            requests: 80,
+            is_dry_run: false,
+        }
+    }
+
+    fn summary(rules: usize) -> TrafficSummary {
+        let rule = |number| RuleTraffic {
+            rule: samples::id(&format!("shop-{number}")),
+            version: Some(samples::version(8)),
+            requests: Requests { answered: 20, failed: 4 },
+            failed_with: 502,
+            targets: vec![target(0), target(2)],
+        };
+        TrafficSummary {
+            window: Duration::from_secs(1),
+            total: Requests { answered: 400, failed: 4 },
+            latencies: target(0).latencies,
+            rules: (0..rules).map(rule).collect(),
+            distances: vec![("iad".to_owned(), Duration::from_millis(88))],
+            rollouts: Vec::new(),
+            takes_rollouts: true,
+            made: WallTime(1_800_000_000_000),
+            expiring: vec![("/etc/shop.pem".to_owned(), WallTime(1_800_000_100_000))],
+            refused: vec![refused()],
+        }
+    }
+
+    fn rollout(number: usize) -> RolloutFigures {
+        let (requests, latencies) =
+            (Requests { answered: 1 << 20, failed: 7 }, target(0).latencies);
+        let mut responses = Responses::default();
+        responses.add(0, 3);
+        responses.add(8, (1 << 20) - 3);
+        let figures = Figures { requests, latencies, responses };
+        RolloutFigures {
+            rule: samples::id(&format!("shop-{number}")),
+            version: samples::version(9),
+            uses_new: number == 0,
+            now: figures,
+            before: figures,
+            waiting: 3,
+        }
+    }
+
+    #[test]
+    fn a_summary_is_read_as_it_was_written() {
+        let mut summary = summary(3);
+        summary.rollouts = vec![rollout(0), rollout(1)];
+        assert_eq!(read(&message(&summary)).unwrap(), summary);
+        let empty = TrafficSummary::default();
+        assert_eq!(read(&message(&empty)).unwrap(), empty);
+    }
+
+    #[test]
+    fn a_summary_of_many_rules_has_the_first_of_them_in_2_kib() {
+        let mut all = summary(1_000);
+        for rollouts in [0, 1_000] {
+            all.rollouts = (0..rollouts).map(rollout).collect();
+            let sent = message(&all);
+            assert!((1_900..=2_048).contains(&sent.encoded_len()), "{}", sent.encoded_len());
+            let received = read(&sent).unwrap();
+            assert!(!received.rules.is_empty());
+            assert_eq!(received.rules[..], all.rules[..received.rules.len()]);
+            assert_eq!(received.rollouts[..], all.rollouts[..received.rollouts.len()]);
+            assert_eq!(received.total, all.total);
+        }
+    }
+
+    #[test]
+    fn counts_beyond_the_histogram_are_refused() {
+        let counts = vec![1; BUCKETS];
+        let latencies = Some(proto::LatencyCounts { first: 1, counts });
+        assert!(read(&proto::TrafficSummary { latencies, ..Default::default() }).is_err());
+    }
+}

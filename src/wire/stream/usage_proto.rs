@@ -1,0 +1,104 @@
+//! What nodes and orchestrators tell each other about shared rate limits, as protobuf.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::model::limits::USAGE_BUCKETS;
+use crate::model::rate_limit::{BucketId, OthersUsage, RateLimit, Usage, UsageReport};
+use crate::wire::error::WireError;
+use crate::wire::field;
+use crate::wire::proto;
+
+/// Reports of nodes as one message.
+pub(crate) fn reports_message(reports: &[UsageReport]) -> proto::UsageReports {
+    let message = |report: &UsageReport| proto::UsageReport {
+        node: report.node.as_str().to_owned(),
+        started_ms: report.started,
+        number: report.number,
+        usage: report.usage.iter().map(usage_message).collect(),
+    };
+    proto::UsageReports { reports: reports.iter().map(message).collect() }
+}
+
+/// The same from a message.
+pub(crate) fn read_reports(message: &proto::UsageReports) -> Result<Vec<UsageReport>, WireError> {
+    let all = message.reports.iter().map(|report| report.usage.len()).sum();
+    field::at_most(all, BUCKETS, "usage")?;
+    let read = |report: &proto::UsageReport| {
+        Ok(UsageReport {
+            node: field::node_id(&report.node)?,
+            started: report.started_ms,
+            number: report.number,
+            usage: report.usage.iter().map(read_usage).collect::<Result<_, WireError>>()?,
+        })
+    };
+    message.reports.iter().map(read).collect()
+}
+
+/// Reports as bytes, for a peer.
+pub(crate) fn encode(reports: &[UsageReport]) -> Bytes {
+    reports_message(reports).encode_to_vec().into()
+}
+
+/// Reports from the bytes of a peer.
+pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<UsageReport>, WireError> {
+    let message = proto::UsageReports::decode(bytes);
+    read_reports(&message.map_err(|_| WireError::Undecodable("usage"))?)
+}
+
+/// What an orchestrator says of all other nodes.
+pub(crate) fn others_message(others: &OthersUsage) -> proto::OthersUsage {
+    let usage = others.usage.iter().map(usage_message).collect();
+    proto::OthersUsage { nodes: others.nodes, usage }
+}
+
+/// The same from a message.
+pub(crate) fn read_others(message: &proto::OthersUsage) -> Result<OthersUsage, WireError> {
+    field::at_most(message.usage.len(), USAGE_BUCKETS, "usage")?;
+    let usage = message.usage.iter().map(read_usage).collect::<Result<_, _>>()?;
+    Ok(OthersUsage { nodes: message.nodes, usage })
+}
+
+fn usage_message(usage: &Usage) -> proto::BucketUsage {
+    proto::BucketUsage {
+        bucket: Bytes::copy_from_slice(&usage.bucket.0),
+        count: usage.limit.count,
+        window_s: u32::try_from(usage.limit.window.as_secs()).unwrap_or(u32::MAX),
+        burst: usage.limit.burst,
+        passed: usage.passed,
+        tried: usage.tried,
+    }
+}
+
+fn read_usage(message: &proto::BucketUsage) -> Result<Usage, WireError> {
+    let proto::BucketUsage { count, window_s, burst, passed, tried, .. } = *message;
+    if count == 0 || window_s == 0 || burst == 0 {
+        return Err(WireError::Invalid("limit"));
+    }
+    let limit = RateLimit { count, window: Duration::from_secs(window_s.into()), burst };
+    Ok(Usage { bucket: BucketId(field::exact(&message.bucket, "bucket")?), limit, passed, tried })
+}
+
+/// Buckets in a message: about 30 bytes each.
+const BUCKETS: usize = 16_384;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::samples;
+
+    #[test]
+    fn reports_are_read_as_they_were_written() {
+        let limit = RateLimit { count: 5, window: Duration::from_secs(60), burst: 10 };
+        let usage = vec![Usage { bucket: BucketId([3; 16]), limit, passed: 2, tried: 9 }];
+        let report = UsageReport { node: samples::node(), started: 7, number: 8, usage };
+        let reports = [report];
+        assert_eq!(decode(&encode(&reports)).unwrap(), reports);
+        let [UsageReport { usage, .. }] = reports;
+        let others = OthersUsage { nodes: 9, usage };
+        assert_eq!(read_others(&others_message(&others)).unwrap(), others);
+        assert!(decode(b"{}").is_err());
+    }
+}
