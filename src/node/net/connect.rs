@@ -5,18 +5,17 @@ use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tokio_util::io::InspectReader;
 use tower::Service;
 
 use super::any_address;
+use super::observed::{Observed, Seen};
 use crate::control_port::line::Stream;
 use crate::identity::stream;
 use crate::identity::tls::ControlTls;
@@ -35,15 +34,6 @@ pub(crate) struct Connector {
     /// Whether the server was named by another one, and may be on the loopback then.
     named: Option<bool>,
     seen: Option<Seen>,
-}
-
-/// What a connection shows.
-#[derive(Clone, Default)]
-pub(crate) struct Seen {
-    /// Bytes received.
-    pub(crate) received: Arc<AtomicU64>,
-    /// The own end.
-    pub(crate) local: Arc<OnceLock<IpAddr>>,
 }
 
 /// A control connection.
@@ -73,11 +63,7 @@ impl Connector {
     async fn open(self, uri: Uri) -> io::Result<TokioIo<Line>> {
         let line = self.open_line(&uri).await?;
         Ok(TokioIo::new(match self.seen {
-            Some(Seen { received, .. }) => {
-                Box::new(InspectReader::new(line, move |bytes: &[u8]| {
-                    received.fetch_add(bytes.len() as u64, Relaxed);
-                }))
-            }
+            Some(seen) => Box::new(Observed { line, seen }),
             None => line,
         }))
     }

@@ -4,3 +4,4 @@ pub(super) mod address_policy;
 pub(super) mod announced_address;
 mod any_address;
 pub(crate) mod connect;
+pub(super) mod observed;

@@ -46,7 +46,6 @@ impl FollowFailure {
     pub(super) fn of_call(status: &Status, has_token: bool) -> FollowFailure {
         let message = status.message();
         match status.code() {
-            _ if is_unknown_ca(status) => FollowFailure::revoked(),
             _ if is_not_grpc(status) => FollowFailure::lasting(NOT_GRPC),
             Code::Unauthenticated if message == REVOKED_CERTIFICATE => FollowFailure::revoked(),
             Code::Unauthenticated if has_token => FollowFailure::lasting(
@@ -66,7 +65,8 @@ impl FollowFailure {
         }
     }
 
-    fn revoked() -> FollowFailure {
+    /// The orchestrator no longer accepts this node's certificate.
+    pub(super) fn revoked() -> FollowFailure {
         FollowFailure::lasting(
             "an operator revoked the certificate of this node, or retired its cluster key. To let it \
              in again, make a token with `tradewind join-token --replace` and start the node with \
@@ -101,13 +101,6 @@ pub(crate) fn is_not_grpc(status: &Status) -> bool {
         || message.starts_with(NO_GRPC_STATUS)
         || message.starts_with(NO_GRPC_MESSAGE)
         || causes(status).filter_map(|error| error.downcast_ref::<h2::Error>()).any(is_broken)
-}
-
-/// Whether a server that this node has verified refused the CA of the node's certificate. In TLS 1.3
-/// that alert comes after the handshake, and h2 keeps only its text.
-fn is_unknown_ca(status: &Status) -> bool {
-    let alert = rustls::Error::AlertReceived(rustls::AlertDescription::UnknownCA).to_string();
-    causes(status).any(|error| error.to_string().contains(&alert))
 }
 
 /// The error and its sources.

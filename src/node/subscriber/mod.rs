@@ -21,7 +21,8 @@ use tonic::{Code, Status, Streaming};
 
 use super::net::address_policy::PeerPolicy;
 use super::net::announced_address::AnnouncedAddress;
-use super::net::connect::{Connector, Seen};
+use super::net::connect::Connector;
+use super::net::observed::Seen;
 use super::traffic::relays::FleetRelays;
 use super::traffic::shared_limits::SharedLimits;
 use crate::engine::port::{Input, StreamMessage, Ticket};
@@ -50,6 +51,7 @@ pub(crate) async fn run(
     let (policy, seen) = (announced.policy(), Seen::default());
     let connector = connector.showing(seen.clone());
     let received = seen.received.clone();
+    let unknown_ca = seen.unknown_ca.clone();
     let own_progress = &progress;
     let receiver =
         Receiver { ticket, inputs, progress: own_progress, policy, limits, relays, received };
@@ -80,9 +82,11 @@ pub(crate) async fn run(
         tokio::time::sleep(TIMES.close_stream).await;
     };
     tokio::select! {
-        failure = listen(&receiver, endpoint, token, (connector, connected), outgoing) => failure,
-        () = sending => ended(),
+            failure = listen(&receiver, endpoint, token, (connector, connected), outgoing) => {
+     if unknown_ca.load(Relaxed) { FollowFailure::revoked() } else { failure }
     }
+            () = sending => ended(),
+        }
 }
 
 /// Turns the messages of an orchestrator into inputs.

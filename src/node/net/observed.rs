@@ -1,0 +1,111 @@
+//! Observes a control connection for what the gRPC client above it does not report.
+
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
+
+use rustls::AlertDescription;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// What has been observed on a connection.
+#[derive(Clone, Default)]
+pub(crate) struct Seen {
+    /// Bytes received.
+    pub(crate) received: Arc<AtomicU64>,
+    /// The address of this end.
+    pub(crate) local: Arc<OnceLock<IpAddr>>,
+    /// Whether the server refused the CA of this node's certificate. In TLS 1.3 that alert comes
+    /// after the handshake, and a call that has not been sent by then only fails as "canceled".
+    pub(crate) unknown_ca: Arc<AtomicBool>,
+}
+
+/// A connection that fills in `seen`.
+pub(super) struct Observed<T> {
+    pub(super) line: T,
+    pub(super) seen: Seen,
+}
+
+impl<T: AsyncRead + Unpin> Observed<T> {
+    /// A write to a connection that the server has closed can fail before its alert was read.
+    fn after_write<R>(
+        &mut self,
+        result: io::Result<R>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<R>> {
+        if result.is_err() {
+            // Only the alert is of interest, which `poll_read` records.
+            let _ = Pin::new(self).poll_read(cx, &mut ReadBuf::new(&mut [0]));
+        }
+        Poll::Ready(result)
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let result = ready!(Pin::new(&mut self.line).poll_read(cx, buffer));
+        self.seen.received.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
+        let cause = result.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref());
+        if cause == Some(&rustls::Error::AlertReceived(AlertDescription::UnknownCA)) {
+            self.seen.unknown_ca.store(true, Relaxed);
+        }
+        Poll::Ready(result)
+    }
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Observed<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let result = ready!(Pin::new(&mut self.line).poll_write(cx, bytes));
+        self.after_write(result, cx)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let result = ready!(Pin::new(&mut self.line).poll_flush(cx));
+        self.after_write(result, cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.line).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio_util::io::StreamReader;
+
+    use super::*;
+
+    /// A connection that the server has closed with this alert.
+    fn closed_with(alert: AlertDescription) -> Observed<impl AsyncRead + AsyncWrite + Unpin> {
+        let error = io::Error::other(rustls::Error::AlertReceived(alert));
+        let reader = StreamReader::new(tokio_stream::iter([Err::<&[u8], _>(error)]));
+        let (writer, _) = tokio::io::duplex(1);
+        Observed { line: tokio::io::join(reader, writer), seen: Seen::default() }
+    }
+
+    #[tokio::test]
+    async fn a_refused_ca_is_seen_whether_a_read_or_a_write_fails_first() {
+        for alert in [AlertDescription::UnknownCA, AlertDescription::InternalError] {
+            let mut read = closed_with(alert);
+            assert!(read.read_u8().await.is_err());
+            let mut written = closed_with(alert);
+            assert!(written.write_u8(0).await.is_err());
+            for connection in [read, written] {
+                let expected = alert == AlertDescription::UnknownCA;
+                assert_eq!(connection.seen.unknown_ca.load(Relaxed), expected, "{alert:?}");
+            }
+        }
+    }
+}
