@@ -309,7 +309,9 @@ impl Pebble {
         pebble.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_WFE_NONCEREJECT", "20");
         let processes = vec![start(names), start(pebble)];
         let pebble = Pebble { _processes: processes, home, port, dns: mock, management };
-        eventually(WAIT, "pebble answers", || TcpStream::connect(port).ok());
+        for address in [port, management, mock] {
+            eventually(WAIT, "pebble answers", || TcpStream::connect(address).ok());
+        }
         Some(pebble)
     }
 
