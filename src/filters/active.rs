@@ -9,7 +9,7 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, Response, StatusCode};
 
 use super::active_limit::ActiveLimit;
-use super::auth::Login;
+use super::auth::AuthMethod;
 use super::coding::CompressResponse;
 use super::error_response::ReplaceError;
 use super::filter_input::FilterInput;
@@ -30,7 +30,7 @@ pub(crate) struct ActiveFilters {
     /// Limit how many requests are let in.
     pub(crate) limits: Stage<ActiveLimit>,
     /// Ask who the client is.
-    pub(crate) logins: Stage<Login>,
+    pub(crate) auth: Stage<AuthMethod>,
     /// Change URL and Host when the rule is chosen: the first that applies.
     pub(crate) rewrite: Stage<Rewrite>,
     /// Edit the head that a target receives, once it is complete.
@@ -178,9 +178,9 @@ impl Activation<'_> {
     }
 
     /// It asks who the client is.
-    pub(super) fn log_in(&mut self, login: Login) {
-        let does = Arc::new(login);
-        self.filters.logins.0.push(Step { when: self.when, order: self.order, does });
+    pub(super) fn authenticate(&mut self, method: AuthMethod) {
+        let does = Arc::new(method);
+        self.filters.auth.0.push(Step { when: self.when, order: self.order, does });
     }
 
     /// It changes URL and Host for the target.

@@ -1,4 +1,4 @@
-//! The logins of active rules, and what the filters for them have in common.
+//! The authentication methods of active rules, and what the filters for them have in common.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use crate::model::login::{KeySource, User};
 use crate::schema::problems::{Flaw, quoted};
 use crate::schema::text;
 
-/// Who may pass: all logins of a rule and of its sites have to succeed.
+/// Who may pass: all authentication methods of a rule and of its sites have to succeed.
 #[derive(Debug)]
-pub(crate) enum Login {
+pub(crate) enum AuthMethod {
     Basic(BasicAuth),
     Forward(ForwardAuth),
     Token(TokenAuth),
@@ -56,7 +56,7 @@ pub(crate) struct TokenAuth {
     pub(crate) copied: Vec<(String, HeaderName)>,
 }
 
-/// Reads the name of a header that a login sets for the target.
+/// Reads the name of a header that authentication sets for the target.
 pub(super) fn header(text: &str) -> Result<String, Flaw> {
     let name = text::header_name(text)?;
     if RESERVED.contains(&&*name) {

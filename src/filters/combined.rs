@@ -1,6 +1,6 @@
 //! The filters of a rule together with those of its sites.
 //!
-//! Every `access`, `rateLimit` and login applies. Edits of headers merge by name, and those of the more specific level count. Of
+//! Every `access`, `rateLimit` and authentication filter applies. Edits of headers merge by name, and those of the more specific level count. Of
 //! everything else the most specific level that applies counts. Edits of a site are also made to errors of
 //! the proxy itself, for which no rule has any.
 
@@ -45,7 +45,7 @@ impl ActiveFilters {
         answer.0.sort_by_key(|step| step.order);
         ActiveFilters {
             answer,
-            logins: most_specific_first(answering, |filters| &filters.logins),
+            auth: most_specific_first(answering, |filters| &filters.auth),
             limits: most_specific_first(answering, |filters| &filters.limits),
             rewrite: most_specific_first(&levels, |filters| &filters.rewrite),
             request: edits(&levels, |filters| &filters.request),

@@ -27,9 +27,9 @@ use crate::schema::tree::Tree;
 
 pub(crate) use active::{ActiveFilters, Answer, EditHead, Stage};
 pub(crate) use active_limit::ActiveLimit;
-pub(crate) use auth::{BasicAuth, ForwardAuth, Login, TokenAuth};
+pub(crate) use auth::{AuthMethod, BasicAuth, ForwardAuth, TokenAuth};
 pub(crate) use coding::Coding;
-pub(crate) use error_response::{ErrorResponse, ReplaceError};
+pub(crate) use error_response::ErrorResponse;
 pub(crate) use filter_input::FilterInput;
 pub(crate) use kind::{Reading, RuleMatch};
 pub(crate) use kinds::header_edits::fixed_headers;

@@ -22,31 +22,27 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 use self::judge::{Seen, judge, judge_http2};
 use self::wire::{Received, Recorded, Sent, until_quiet};
-use crate::filters::FilterInput;
 use crate::model::moment::WallTime;
 use crate::model::network::Network;
 use crate::model::rule::Scheme;
+use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::exchange::client::{Client, Gateway};
-use crate::proxy::exchange::context::RequestContext;
+use crate::proxy::exchange::reply::Reply;
 use crate::proxy::exchange::shedding::Shedding;
-use crate::proxy::exchange::upgrade::UpgradeRequest;
-use crate::proxy::exchange::worker::Worker;
 use crate::proxy::forward::attempt::TargetAttempt;
 use crate::proxy::listener::sockets::Sockets;
-use crate::proxy::listener::threads::{ProxyConfig, worker};
-use crate::proxy::phases::route::Decision;
+use crate::proxy::listener::threads::{ProxyConfig, pipeline};
+use crate::proxy::phases::observe;
+use crate::proxy::pipeline::Pipeline;
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::routes::table::{RouteChange, RoutesState};
 use crate::proxy::transport::body::{BodyTimeouts, Progress, RequestBody};
 use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::upstream::http1::connection::Connection;
 use crate::proxy::upstream::http1::request::BodyFraming;
 use crate::proxy::upstream::relays::Relaying;
@@ -76,10 +72,10 @@ thread_local! {
     static BENCH: Bench = Bench::new();
 }
 
-/// A traffic thread's worker, without a thread and without sockets.
+/// A traffic thread's pipeline, without a thread and without sockets.
 struct Bench {
     runtime: Runtime,
-    worker: Rc<Worker>,
+    pipeline: Rc<Pipeline>,
 }
 
 /// The one request of a connection that goes on.
@@ -133,7 +129,7 @@ impl Bench {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime without sockets needs nothing");
-        Bench { runtime, worker: worker(&config, Arc::new(Semaphore::new(1))) }
+        Bench { runtime, pipeline: pipeline(&config, Arc::new(Semaphore::new(1))) }
     }
 
     /// A request that goes on is never answered, so it is the last one that is read.
@@ -165,76 +161,46 @@ impl Bench {
         onward: Rc<Onward>,
         request: Request<Incoming>,
     ) -> Result<Response<ProxyBody>, hyper::Error> {
-        let (mut parts, body) = request.into_parts();
-        let body = ClientBody::Http1(body);
-        let presence = HeaderPresence::of(&parts.headers);
-        let upgrade = UpgradeRequest::by(&mut parts, presence, &body);
-        let (route, went_on) = match self.decide(&client, &parts, presence) {
-            Err(_) => return Ok(Response::new(ProxyBody::empty())),
-            Ok(Decision::Respond(_, response) | Decision::Answer(_, response)) => {
-                judge::answered(&parts.uri, &response);
-                return Ok(response);
+        let (parts, body) = request.into_parts();
+        let worker = &self.pipeline.worker;
+        let mut exchange = Exchange::begin(worker.clone(), client, parts, ClientBody::Http1(body));
+        observe::begin(&mut exchange);
+        match self.pipeline.before_target(&mut exchange).await {
+            Ok(()) => {}
+            Err(Reply::Failure(_)) => return Ok(Response::new(ProxyBody::empty())),
+            Err(Reply::Response(response)) => {
+                judge::answered(&exchange.parts.uri, &response);
+                return Ok(*response);
             }
-            Ok(Decision::Refuse(..) | Decision::Challenge(..)) => {
-                return Ok(Response::new(ProxyBody::empty()));
-            }
-            Ok(Decision::Forward(route, went_on)) => (route, went_on),
-        };
-        let begun = Instant::now();
-        let progress = Progress::new(self.worker.clock, begun);
+        }
+        let route = exchange.route.clone().expect("a request that goes on has a rule");
+        let body = exchange.body.take().expect("only forwarding takes the body");
+        let progress = Progress::new(worker.clock, exchange.begun());
         let policy = &route.payload.policy;
         let timeouts = BodyTimeouts { idle: policy.timeouts.idle, until: None };
         let room = policy.room(u64::MAX);
         let Ok(body) = RequestBody::new(body, Vec::new(), timeouts, room, progress.clone()) else {
             return Ok(Response::new(ProxyBody::empty()));
         };
-        let seen = Seen::new(&parts, &route, upgrade.is_tunnel());
-        let request_id = self.worker.request_id(presence);
-        let context = RequestContext {
-            parts: &parts,
-            presence,
-            url: went_on,
-            client: &client,
-            interim: None,
-            request_id: request_id.as_ref(),
-            trace: None,
-            begun,
-            head_timeout: route.payload.policy.timeouts.request,
-            deadline: None,
-            upgrade: &upgrade,
-            input: &FilterInput::default(),
-            hash_key: None,
-        };
-        let now = self.worker.clock.now();
-        let trying = TargetAttempt::begin(&self.worker, &route, 0, &progress, now);
-        self.leads_to_the_same(&seen, &context, trying.fields(&context), &route);
+        let seen = Seen::new(&exchange.parts, &route, exchange.upgrade.is_tunnel());
+        let trying = TargetAttempt::begin(worker, &route, 0, &progress, worker.clock.now());
+        self.leads_to_the_same(&seen, &exchange, trying.fields(&exchange), &route).await;
         onward.went.set(true);
         if route.rule.targets()[0].address.scheme == Scheme::H2c {
-            judge_http2(&seen, &trying.http2_request(&context, body));
+            judge_http2(&seen, &trying.http2_request(&exchange, body));
         } else {
             onward.seen.replace(Some(seen));
-            onward.send(&trying, &context, body).await;
+            onward.send(&trying, &exchange, body).await;
         }
         std::future::pending().await
     }
 
-    /// Admission and routing, as the stages of a request have them.
-    fn decide(
-        &self,
-        client: &Client,
-        parts: &http::request::Parts,
-        presence: HeaderPresence,
-    ) -> Result<Decision, Failure> {
-        let url = self.worker.admit(client, parts, presence)?;
-        self.worker.route(parts, &url, client, &mut FilterInput::default())
-    }
-
     /// A target that had these very rules would take the same one: what is matched is what is
     /// sent. Only where the rule itself changes neither host nor path.
-    fn leads_to_the_same(
+    async fn leads_to_the_same(
         &self,
         seen: &Seen,
-        context: &RequestContext<'_>,
+        exchange: &Exchange,
         fields: HeaderMap,
         route: &Arc<ActiveRoute>,
     ) {
@@ -242,34 +208,29 @@ impl Bench {
             return;
         }
         let (mut parts, ()) = Request::new(()).into_parts();
-        parts.method = context.parts.method.clone();
-        parts.uri = context.url.uri.clone();
+        parts.method = exchange.parts.method.clone();
+        parts.uri = exchange.outgoing.uri.clone();
         parts.headers = fields;
         for own in ["via", "cdn-loop", "max-forwards"] {
             parts.headers.remove(own);
         }
         let client = Client::new(IpAddr::V4(Ipv4Addr::LOCALHOST), None, Gateway::default());
-        match self.decide(&client, &parts, HeaderPresence::of(&parts.headers)) {
-            Ok(Decision::Forward(again, _)) => assert_eq!(again.id, route.id),
-            Ok(_) => {
-                panic!("a target would answer by itself")
-            }
-            Err(failure) => panic!("a target would refuse: {failure:?}"),
+        let worker = self.pipeline.worker.clone();
+        let mut again = Exchange::begin(worker, Rc::new(client), parts, ClientBody::Empty);
+        match self.pipeline.before_target(&mut again).await {
+            Ok(()) => assert_eq!(again.route.as_ref().map(|again| &again.id), Some(&route.id)),
+            Err(Reply::Response(_)) => panic!("a target would answer by itself"),
+            Err(Reply::Failure(failure)) => panic!("a target would refuse: {failure:?}"),
         }
     }
 }
 
 impl Onward {
     /// Writes a request as it goes to a target; the target never answers.
-    async fn send(
-        &self,
-        trying: &TargetAttempt<'_>,
-        context: &RequestContext<'_>,
-        body: RequestBody,
-    ) {
-        let announced = BodyFraming::of(&body, &context.parts.headers, context.presence);
+    async fn send(&self, trying: &TargetAttempt<'_>, exchange: &Exchange, body: RequestBody) {
+        let announced = BodyFraming::of(&body, &exchange.parts.headers, exchange.presence);
         let mut connection = Connection::new(Box::new(self.sent.clone()));
-        let head = |out: &mut Vec<u8>| trying.write_head(context, out);
+        let head = |out: &mut Vec<u8>| trying.write_head(exchange, out);
         connection.begin(head, false, announced, self.recorded.of(body));
         // An error is a body that broke off: what was sent until then is judged.
         let _ = poll_fn(|cx| connection.poll_head(cx)).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::passwords;
 use crate::filters::active::Activation;
-use crate::filters::auth::{BasicAuth, Login, file_name, header, some_text};
+use crate::filters::auth::{AuthMethod, BasicAuth, file_name, header, some_text};
 use crate::filters::kind::{Kind, Reading};
 use crate::model::rule::{Filter, FilterSettings, same};
 use crate::schema::problems::{Findings, ProblemCode};
@@ -34,7 +34,7 @@ fn read(
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Some(basic) = filter.settings::<BasicAuth>() {
-        activation.log_in(Login::Basic(basic.clone()));
+        activation.authenticate(AuthMethod::Basic(basic.clone()));
     }
 }
 

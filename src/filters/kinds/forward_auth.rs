@@ -1,4 +1,4 @@
-//! `forwardAuth`: a login service decides about each request.
+//! `forwardAuth`: an auth service decides about each request.
 //!
 //! The service is a rule of its own: that has its targets, timeouts and health checks.
 
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::filters::active::Activation;
-use crate::filters::auth::{ForwardAuth, Login, header};
+use crate::filters::auth::{AuthMethod, ForwardAuth, header};
 use crate::filters::kind::{Kind, Reading};
 use crate::model::ids::RuleId;
 use crate::model::limits::CONDITIONS;
@@ -41,7 +41,7 @@ fn read(
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Some(forward) = filter.settings::<ForwardAuth>() {
-        activation.log_in(Login::Forward(forward.clone()));
+        activation.authenticate(AuthMethod::Forward(forward.clone()));
     }
 }
 

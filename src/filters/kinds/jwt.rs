@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::filters::active::Activation;
-use crate::filters::auth::{Login, TokenAuth, file_name, header, some_text};
+use crate::filters::auth::{AuthMethod, TokenAuth, file_name, header, some_text};
 use crate::filters::kind::{Kind, Reading};
 use crate::model::limits::CONDITIONS;
 use crate::model::login::KeySource;
@@ -37,7 +37,7 @@ fn read(
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Some(token) = filter.settings::<TokenAuth>() {
-        activation.log_in(Login::Token(token.clone()));
+        activation.authenticate(AuthMethod::Token(token.clone()));
     }
 }
 

@@ -22,7 +22,7 @@ use crate::node::blocking::run_blocking;
 use crate::node::peers::client::PeerClient;
 use crate::node::subscriber::writes::Orchestrators;
 use crate::node::view::View;
-use crate::proxy::phases::acme::challenges::Challenges;
+use crate::proxy::phases::acme::Challenges;
 use crate::tls::on_demand::Demand;
 use crate::tls::store::{Certificate, Certificates};
 use crate::wire::certificate_proto::decode;

@@ -9,7 +9,7 @@
 //! processes, so none is lost.
 //!
 //! The sockets of HTTP/3 are sent only to a process that asks for them with another greeting. With them come a
-//! secret and a relay: connections of HTTP/3 stay with the old process, whose sockets the new one reads.
+//! secret and a bridge: connections of HTTP/3 stay with the old process, whose sockets the new one reads.
 //!
 //! All calls block, each step with a deadline. Each side accepts only a process of the same user or
 //! of root.
@@ -30,7 +30,7 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags,
 };
 
-use crate::proxy::listener::sockets::{Datagrams, Inherited, RELAY_STATE};
+use crate::proxy::listener::sockets::{BRIDGE_STATE, Datagrams, Inherited};
 
 /// The old process, which still serves.
 pub(crate) struct OldProcess {
@@ -114,10 +114,10 @@ fn request(
         match marker {
             MORE => listeners.extend(handles.into_iter().map(TcpListener::from)),
             DATAGRAMS => datagrams.sockets.extend(handles.into_iter().map(UdpSocket::from)),
-            RELAY => {
-                let mut state = [0; RELAY_STATE];
+            BRIDGE => {
+                let mut state = [0; BRIDGE_STATE];
                 stream.read_exact(&mut state)?;
-                datagrams.relay = handles.pop().map(|relay| (relay, state));
+                datagrams.bridge = handles.pop().map(|bridge| (bridge, state));
             }
             _ => break,
         }
@@ -278,11 +278,11 @@ pub(crate) fn send_sockets(
     for chunk in sockets.chunks(PER_MESSAGE) {
         send(&stream, chunk, MORE)?;
     }
-    if let Some(Datagrams { sockets, relay: Some((relay, state)) }) = http3 {
+    if let Some(Datagrams { sockets, bridge: Some((bridge, state)) }) = http3 {
         for chunk in sockets.chunks(PER_MESSAGE) {
             send(&stream, chunk, DATAGRAMS)?;
         }
-        send(&stream, std::slice::from_ref(relay), RELAY)?;
+        send(&stream, std::slice::from_ref(bridge), BRIDGE)?;
         stream.write_all(state)?;
     }
     send::<TcpListener>(&stream, &[], LAST)?;
@@ -344,8 +344,8 @@ const STOPPING: &[u8] = b"leaving\n";
 const MORE: u8 = b'+';
 /// Marks a message with sockets of HTTP/3.
 const DATAGRAMS: u8 = b'u';
-/// Marks the message with the relay for its datagrams; the state follows.
-const RELAY: u8 = b'r';
+/// Marks the message with the bridge for its datagrams; the state follows.
+const BRIDGE: u8 = b'r';
 /// Marks the last message.
 const LAST: u8 = b'.';
 /// Sockets per message; the kernel allows 253.

@@ -19,7 +19,7 @@ use crate::model::login::{KeySource, User};
 use crate::model::moment::Moment;
 use crate::node::blocking::run_blocking;
 use crate::proxy::phases::auth::key_set::KeySet;
-use crate::proxy::phases::auth::state::{LoginSources, Logins, read_users};
+use crate::proxy::phases::auth::state::{AuthSources, AuthState, read_users};
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::resolve::AddressPolicy;
 use crate::telemetry::clock::Clock;
@@ -27,7 +27,7 @@ use crate::telemetry::clock::Clock;
 /// Keeps logins up to date.
 pub(crate) struct LoginReader {
     pub(crate) directory: PathBuf,
-    pub(crate) logins: Arc<Logins>,
+    pub(crate) logins: Arc<AuthState>,
     pub(crate) routes: Arc<ArcSwap<Routes>>,
     pub(crate) policy: Arc<AddressPolicy>,
     pub(crate) clock: Clock,
@@ -42,13 +42,13 @@ impl LoginReader {
             Ok(client) => client,
             Err(why) => return tracing::error!(why, "logins are not read"),
         };
-        let (mut sources, mut seen) = (LoginSources::default(), 0);
+        let (mut sources, mut seen) = (AuthSources::default(), 0);
         let mut fetched: HashMap<String, Moment> = HashMap::new();
         loop {
             let routes = self.routes.load_full();
             let place = Arc::as_ptr(&routes) as usize;
             if std::mem::replace(&mut seen, place) != place {
-                sources = run_blocking(|| LoginSources::of(&routes));
+                sources = run_blocking(|| AuthSources::of(&routes));
             }
             drop(routes);
             if !sources.files.is_empty() {
@@ -64,7 +64,7 @@ impl LoginReader {
         }
     }
 
-    fn read_passwords(&self, sources: &LoginSources) {
+    fn read_passwords(&self, sources: &AuthSources) {
         let mut files: HashMap<String, Arc<Vec<User>>> = HashMap::new();
         for name in &sources.files {
             let before = self.logins.file(name);
@@ -88,7 +88,7 @@ impl LoginReader {
 
     async fn read_keys(
         &self,
-        sources: &LoginSources,
+        sources: &AuthSources,
         client: &WebClient,
         fetched: &mut HashMap<String, Moment>,
     ) {

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use super::failed::Failed;
 use crate::control_port::exchange::exchange;
-use crate::proxy::phases::acme::challenges::{PATH, REHEARSAL};
+use crate::proxy::phases::acme::{PATH, REHEARSAL};
 
 /// Fails with the first address that is not a node's.
 pub(super) async fn rehearse(name: &str, thumbprint: &str, port: u16) -> Result<(), Failed> {

@@ -41,7 +41,7 @@ where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let mut drain = pin!(DrainSignal::new(phase));
-    let bounds = &service.worker.bounds;
+    let bounds = &service.pipeline.worker.bounds;
     let (check_after, lingering) = (bounds.rest.min(bounds.head), bounds.lingering);
     let mut check = Timer::new(Instant::now() + check_after);
     let mut stream = ClientStream::new(stream, service.client.activity.clone());
@@ -132,7 +132,7 @@ where
                     return Next::Shutdown(take_stream(serving.into_parts()));
                 }
                 Liveness::Idle { close_at } => {
-                    let check_at = Instant::now() + service.worker.bounds.rest;
+                    let check_at = Instant::now() + service.pipeline.worker.bounds.rest;
                     check.reset(check_at.min(close_at));
                 }
             }
@@ -241,7 +241,7 @@ async fn read_head<T>(
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
-    let bounds = &service.worker.bounds;
+    let bounds = &service.pipeline.worker.bounds;
     match head_buffer::read(&mut stream, Instant::now() + bounds.head_transfer).await {
         Ok(fields) => {
             // Without room for the fields hyper refuses the head.
@@ -286,7 +286,7 @@ async fn wait_idle<T>(
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
-    let _gauge = GaugeGuard::new(&service.worker.metrics, |metrics| &metrics.resting);
+    let _gauge = GaugeGuard::new(&service.pipeline.worker.metrics, |metrics| &metrics.resting);
     service.client.timer.clear();
     loop {
         tokio::select! {

@@ -16,13 +16,13 @@ use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::client::Client;
 use crate::proxy::exchange::recorder;
 use crate::proxy::exchange::reply;
-use crate::proxy::exchange::worker::Worker;
+use crate::proxy::pipeline::Pipeline;
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::failure::Failure;
 
 /// The client of a connection, and the traffic thread that serves it.
 pub(crate) struct ConnectionService {
-    pub(crate) worker: Rc<Worker>,
+    pub(crate) pipeline: Rc<Pipeline>,
     pub(crate) client: Rc<Client>,
 }
 
@@ -41,17 +41,18 @@ impl ConnectionService {
     pub(crate) async fn refuse(&self, stream: &mut (impl AsyncWrite + Unpin), failure: Failure) {
         self.record_unreadable(failure.status().as_u16());
         // The client may have closed the connection.
-        let _ = stream.write_all(&reply::closing_response(failure, &self.worker.node)).await;
+        let _ =
+            stream.write_all(&reply::closing_response(failure, &self.pipeline.worker.node)).await;
     }
 
     /// Counts and logs a request whose head could not be read; no other code sees its response.
     pub(crate) fn record_unreadable(&self, status: u16) {
-        recorder::unreadable(&self.worker, self.client.text(), status);
+        recorder::unreadable(&self.pipeline.worker, self.client.text(), status);
     }
 
     /// Checks the connection's deadlines.
     pub(crate) fn liveness(&self) -> Liveness {
-        let (bounds, now) = (self.worker.bounds, Instant::now());
+        let (bounds, now) = (self.pipeline.worker.bounds, Instant::now());
         if self.client.activity.is_late(now) {
             return Liveness::Late;
         }
@@ -74,13 +75,13 @@ impl ConnectionService {
         // Built in place: the future has three kilobytes.
         let place = Box::new_uninit();
         let serving =
-            Box::write(place, self.worker.clone().serve(self.client.clone(), parts, body));
+            Box::write(place, self.pipeline.clone().serve(self.client.clone(), parts, body));
         let mut serving = CatchPanic(Box::into_pin(serving));
-        let worker = self.worker.clone();
+        let pipeline = self.pipeline.clone();
         let respond = move |served: Result<_, ()>| {
             Ok(served.unwrap_or_else(|()| {
                 tracing::error!("serving a request panicked; its client gets a 500");
-                reply::failed(Failure::Internal, &worker.node, false)
+                reply::failed(Failure::Internal, &pipeline.worker.node, false)
             }))
         };
         poll_fn(move |cx| Pin::new(&mut serving).poll(cx).map(&respond))

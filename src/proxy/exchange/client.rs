@@ -1,5 +1,5 @@
 //! The client of a connection: its address, the certificate that it was shown, and which hosts and
-//! schemes it may ask for. Knows no socket: `client/connection.rs` owns that.
+//! schemes it may ask for. Knows no socket: `listener/connection.rs` owns that.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use crate::proxy::exchange::body::tunnel::Tunnel;
 use crate::proxy::transport::activity::Activity;
 use crate::proxy::transport::node_identity::NodePeer;
 use crate::proxy::transport::reused_timer::TimerSlot;
-use crate::proxy::upstream::connection_auth::Logins;
+use crate::proxy::upstream::connection_auth::BoundConnections;
 use crate::tls::store::Identity;
 
 /// What is known of a load balancer or proxy between the client and this node.
@@ -47,8 +47,8 @@ pub(crate) struct Client {
     pub(crate) timer: TimerSlot,
     /// What the connection becomes once the 101 response is written.
     pub(crate) tunnel: RefCell<Option<Tunnel>>,
-    /// Connections to targets that it may be logged in on; most clients never have any.
-    logins: OnceCell<Rc<Logins>>,
+    /// Connections to targets that it may be authenticated on; most clients never have any.
+    bound: OnceCell<Rc<BoundConnections>>,
     /// Another node, which relays requests.
     node: Option<Box<NodePeer>>,
 }
@@ -71,7 +71,7 @@ impl Client {
             activity,
             timer: TimerSlot::default(),
             tunnel: RefCell::default(),
-            logins: OnceCell::new(),
+            bound: OnceCell::new(),
             node: None,
         }
     }
@@ -125,13 +125,13 @@ impl Client {
     }
 
     /// The connections to targets that belong to this client alone, if it has had any.
-    pub(crate) fn known_logins(&self) -> Option<&Rc<Logins>> {
-        self.logins.get()
+    pub(crate) fn known_bound_connections(&self) -> Option<&Rc<BoundConnections>> {
+        self.bound.get()
     }
 
-    /// The same, for another connection to be added.
-    pub(crate) fn logins(&self) -> &Rc<Logins> {
-        self.logins.get_or_init(Rc::default)
+    /// The connections that belong to this client alone, to add another one.
+    pub(crate) fn bound_connections(&self) -> &Rc<BoundConnections> {
+        self.bound.get_or_init(Rc::default)
     }
 
     pub(crate) fn address(&self) -> IpAddr {

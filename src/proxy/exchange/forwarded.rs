@@ -1,7 +1,7 @@
 //! Forwarding headers of trusted proxies: X-Forwarded-For, -Proto and -Host, and Forwarded (RFC
 //! 7239).
 //!
-//! Read once a request and kept with its head: address and scheme of the client, and the hops that
+//! Read once a request and kept in its `Exchange`: address and scheme of the client, and the hops that
 //! targets are told of. From any other client these headers are ignored (`headers` drops them).
 
 use std::net::{IpAddr, SocketAddr};
@@ -32,39 +32,22 @@ struct Peer<'c> {
 }
 
 /// Reads the forwarding headers of this client, if they come from a trusted proxy.
-pub(crate) fn read(parts: &mut request::Parts, client: &Client, proxies: &[Network]) {
-    if client.gateway().is_trusted {
-        let is_proxy = |address| proxies.iter().any(|network| network.contains(address));
-        let peer = Peer {
-            address: client.address().to_canonical(),
-            text: client.text(),
-            announced: client.gateway().announces,
-            scheme: client.scheme(&parts.uri),
-        };
-        if let Some(sent) = TrustedForwarding::by(&parts.headers, &peer, is_proxy) {
-            parts.extensions.insert(sent);
-        }
+pub(crate) fn read(
+    parts: &request::Parts,
+    client: &Client,
+    proxies: &[Network],
+) -> Option<Box<TrustedForwarding>> {
+    if !client.gateway().is_trusted {
+        return None;
     }
-}
-
-/// What `read` found; mostly nothing.
-pub(crate) fn of(parts: &request::Parts) -> Option<&TrustedForwarding> {
-    parts.extensions.get()
-}
-
-/// The address of the client that sent the request first.
-pub(crate) fn client<'a>(parts: &'a request::Parts, client: &'a Client) -> &'a HeaderValue {
-    of(parts).map_or(client.text(), |trusted| &trusted.client)
-}
-
-/// The same address, to be compared with others.
-pub(crate) fn client_address(parts: &request::Parts, client: &Client) -> IpAddr {
-    of(parts).map_or(client.address(), |trusted| trusted.client_address)
-}
-
-/// The scheme that it used.
-pub(crate) fn scheme(parts: &request::Parts, client: &Client) -> &'static str {
-    of(parts).map_or_else(|| client.scheme(&parts.uri), |trusted| trusted.scheme)
+    let is_proxy = |address| proxies.iter().any(|network| network.contains(address));
+    let peer = Peer {
+        address: client.address().to_canonical(),
+        text: client.text(),
+        announced: client.gateway().announces,
+        scheme: client.scheme(&parts.uri),
+    };
+    TrustedForwarding::by(&parts.headers, &peer, is_proxy).map(Box::new)
 }
 
 impl TrustedForwarding {

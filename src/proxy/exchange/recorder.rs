@@ -1,6 +1,6 @@
-//! The record of a request: filled in by its stages, and read once the request has ended.
+//! The record of a request: filled in by its phases, and read once the request has ended.
 //!
-//! A request runs for as long as something holds its recorder: the stages, the body of the
+//! A request runs for as long as something holds its recorder: its `Exchange`, the body of the
 //! response, an upload that takes longer than the response, or a tunnel. Dropping the last holder
 //! ends it, whatever the reason, and calls `finish` exactly once.
 
@@ -129,15 +129,10 @@ impl RequestRecorder {
         self.trace.get_or_init(|| Rc::new(trace)).clone()
     }
 
-    /// This rule matched.
-    pub(crate) fn matched(&self, route: Arc<ActiveRoute>) -> &Arc<ActiveRoute> {
+    /// Counts and logs the request under this rule.
+    pub(crate) fn matched(&self, route: Arc<ActiveRoute>) {
         self.record.borrow_mut().rule_version = route.payload.version;
-        self.route.get_or_init(|| route)
-    }
-
-    /// The rule that matched, if any.
-    pub(crate) fn route(&self) -> Option<&Arc<ActiveRoute>> {
-        self.route.get()
+        self.route.get_or_init(|| route);
     }
 
     /// Whether the rule has as many requests as it may.
@@ -287,7 +282,7 @@ impl Drop for RequestRecorder {
         }
         self.activity.ends(now);
         if std::thread::panicking() && self.record.get_mut().status == 0 {
-            // The connection sends this response in place of the stage that panicked.
+            // The connection sends this response in place of the phase that panicked.
             self.respond(Failure::Internal.status());
             self.ends(Outcome::Failed);
         }

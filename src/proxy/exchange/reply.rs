@@ -11,12 +11,32 @@ use http::header::{
     ACCEPT, ALLOW, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, DATE, HeaderMap, HeaderName,
     HeaderValue, RETRY_AFTER,
 };
-use http::{Response, StatusCode};
+use http::{Method, Response, StatusCode};
 
 use crate::model::rule::Respond;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::transport::failure::{Failure, Quota};
 use crate::proxy::transport::headers::{Fields, PROXY_STATUS};
+
+/// How a phase ends a request that no target will receive.
+pub(crate) enum Reply {
+    /// The client gets this response.
+    Response(Box<Response<ProxyBody>>),
+    /// The client gets the error, or the rule's page for it.
+    Failure(Failure),
+}
+
+impl From<Response<ProxyBody>> for Reply {
+    fn from(response: Response<ProxyBody>) -> Reply {
+        Reply::Response(Box::new(response))
+    }
+}
+
+impl From<Failure> for Reply {
+    fn from(failure: Failure) -> Reply {
+        Reply::Failure(failure)
+    }
+}
 
 /// The methods that are named in Allow; others are passed on as well.
 pub(crate) const ALLOWED: HeaderValue =
@@ -58,7 +78,10 @@ pub(crate) fn failed(failure: Failure, node: &str, accepts_json: bool) -> Respon
 
 /// Removes the content, which a response to HEAD must not have (RFC 9110, section 9.3.2), and keeps
 /// its length.
-pub(crate) fn without_content(response: &mut Response<ProxyBody>) {
+pub(crate) fn omit_body_for_head(method: &Method, response: &mut Response<ProxyBody>) {
+    if method != Method::HEAD {
+        return;
+    }
     let ProxyBody::Full(Some(content)) = response.body() else { return };
     let length = HeaderValue::from(content.len());
     *response.body_mut() = ProxyBody::empty();

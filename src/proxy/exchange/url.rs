@@ -10,7 +10,7 @@ use http::{Method, Uri, Version, request};
 
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::headers;
-use crate::routing::matcher;
+use crate::routing::matcher::{self, MatchInput};
 
 /// Why a request is refused before it is routed; `as_str` describes each reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +51,56 @@ pub(crate) struct RequestUrl<'r> {
     pub(crate) path: Cow<'r, str>,
     /// As the client sent it.
     pub(crate) uri: &'r Uri,
+}
+
+impl RequestUrl<'_> {
+    /// What the conditions of rules look at, without the client and its headers.
+    pub(crate) fn match_input<'r>(&'r self, method: &'r Method) -> MatchInput<'r> {
+        MatchInput {
+            scheme: self.scheme,
+            host: &self.authority.host,
+            method: method.as_str(),
+            path: &self.path,
+            query: self.uri.query(),
+            client: None,
+            headers: None,
+        }
+    }
+}
+
+/// The result of parsing a URL, in a form that borrows nothing from the head of the request.
+#[derive(Clone, Default)]
+pub(crate) struct StoredUrl {
+    /// As the client sent it; `None` where HTTP/1.0 named no host.
+    pub(crate) authority: Option<HeaderValue>,
+    /// The normal forms, only where they differ from what the client sent.
+    host: Option<Box<str>>,
+    path: Option<Box<str>>,
+    /// The length of the host, which the authority begins with unless `host` is set.
+    host_length: usize,
+}
+
+impl StoredUrl {
+    /// Keeps the authority and the normal path of this URI.
+    pub(crate) fn new(authority: &Authority<'_>, path: &str, uri: &Uri) -> StoredUrl {
+        let host = &*authority.host;
+        StoredUrl {
+            authority: authority.field(),
+            host: (host.as_ptr() != authority.whole.as_ptr()).then(|| host.into()),
+            path: (!std::ptr::eq(path, uri.path())).then(|| path.into()),
+            host_length: host.len(),
+        }
+    }
+
+    /// The URL, given the URI that it was parsed from.
+    pub(crate) fn view<'r>(&'r self, scheme: &'static str, uri: &'r Uri) -> RequestUrl<'r> {
+        let field = self.authority.as_ref();
+        let whole = field.and_then(|field| str::from_utf8(field.as_bytes()).ok()).unwrap_or("");
+        let host = self.host.as_deref().or(whole.get(..self.host_length)).unwrap_or("");
+        let authority = Authority { whole, host: Cow::Borrowed(host), field };
+        let path = Cow::Borrowed(self.path.as_deref().unwrap_or_else(|| uri.path()));
+        RequestUrl { scheme, authority, path, uri }
+    }
 }
 
 /// The authority of a request.

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use http::Version;
 use http::header::HeaderValue;
 use rand::rngs::SmallRng;
 use tokio::sync::Semaphore;
@@ -12,10 +13,6 @@ use tokio::sync::Semaphore;
 use crate::model::network::Network;
 use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::exchange::shedding::Shedding;
-use crate::proxy::phases::acme::challenges::Challenges;
-use crate::proxy::phases::alt_svc::AltSvc;
-use crate::proxy::phases::auth::state::Logins;
-use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::pool::Pool;
 use crate::proxy::upstream::relays::Relaying;
@@ -32,10 +29,6 @@ pub(crate) struct Worker {
     /// The entries for Via of requests received in HTTP/1.1, HTTP/1.0, HTTP/2 and HTTP/3.
     pub(crate) via: [HeaderValue; 4],
     pub(crate) routes: Arc<ArcSwap<Routes>>,
-    /// What certificate authorities are answered.
-    pub(crate) challenges: Arc<ArcSwap<Challenges>>,
-    pub(crate) limiter: Arc<RateLimiter>,
-    pub(crate) logins: Arc<Logins>,
     pub(crate) pool: Rc<Pool>,
     pub(crate) rng: RefCell<SmallRng>,
     pub(crate) clock: Clock,
@@ -52,13 +45,21 @@ pub(crate) struct Worker {
     pub(crate) proxy_protocol_peers: Vec<Network>,
     /// Trusted proxies, whose forwarding headers are read.
     pub(crate) trusted_proxies: Vec<Network>,
-    /// The port to which requests over plain HTTP are redirected, before any rule.
-    pub(crate) https_port: Option<u16>,
     pub(crate) relaying: Relaying,
     /// A random number, so that threads begin with different relays.
     pub(crate) turn: usize,
     /// Connections close after the current response.
     pub(crate) draining: Cell<bool>,
-    /// Tells clients of HTTPS that they can use HTTP/3, where it is served.
-    pub(crate) alt_svc: Option<AltSvc>,
+}
+
+impl Worker {
+    /// The entry for Via of a request that was received in this version (RFC 9110, section 7.6.3).
+    pub(crate) fn via(&self, received: Version) -> &HeaderValue {
+        &self.via[match received {
+            Version::HTTP_11 => 0,
+            Version::HTTP_2 => 2,
+            Version::HTTP_3 => 3,
+            _ => 1,
+        }]
+    }
 }

@@ -12,7 +12,7 @@ use rand::RngExt;
 
 use crate::model::moment::Moment;
 use crate::model::rule::Scheme;
-use crate::proxy::exchange::context::RequestContext;
+use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::worker::Worker;
 use crate::proxy::forward::way::Way;
 use crate::proxy::routes::active::{ActiveRoute, RuleStats, TargetState, Upstream};
@@ -233,8 +233,8 @@ impl<'r> TargetAttempt<'r> {
     }
 
     /// Whether the connection to the target shall become a tunnel: HTTP/2 has no Upgrade.
-    pub(crate) fn carries_tunnel(&self, context: &RequestContext<'_>) -> bool {
-        context.upgrade.is_tunnel() && self.target().endpoint.address.scheme != Scheme::H2c
+    pub(crate) fn carries_tunnel(&self, exchange: &Exchange) -> bool {
+        exchange.upgrade.is_tunnel() && self.target().endpoint.address.scheme != Scheme::H2c
     }
 
     pub(crate) fn upstream(&self) -> &Upstream {

@@ -1,7 +1,7 @@
 //! Sends a request to its target over a relay: a node of the target's region, which alone reaches it.
 //!
 //! A relay that fails is neither a failure of the target nor an attempt of the rule: the next relay of the
-//! region is tried, as far as the request may be sent again. What the target does is told by the relay and
+//! region is tried, as far as the request may be sent again. What the target does is reported by the relay and
 //! counts as if it had been reached directly. `relayed` is the other side.
 
 use std::time::Duration;
@@ -9,22 +9,20 @@ use std::time::Duration;
 use http::header::HeaderValue;
 use tokio::time::Instant;
 
-use crate::proxy::exchange::context::RequestContext;
-use crate::proxy::exchange::recorder::RequestRecorder;
+use crate::proxy::exchange::Exchange;
 use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::proxy::forward::retry::Retries;
 use crate::proxy::forward::way::Way;
 use crate::proxy::transport::body::RequestBody;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::relay_headers::{self, RelayFailure};
-use crate::proxy::upstream::http2::connection::Exchange;
+use crate::proxy::upstream::http2::connection::Exchange as Stream;
 
 impl TargetAttempt<'_> {
     /// Sends the request to the target, or to a relay where only another region reaches the target.
-    pub(crate) async fn exchange(
+    pub(crate) async fn run(
         &mut self,
-        context: &RequestContext<'_>,
-        recorder: &RequestRecorder,
+        exchange: &Exchange,
         retries: &mut Retries<'_>,
         body: RequestBody,
         waited: &mut Duration,
@@ -32,10 +30,10 @@ impl TargetAttempt<'_> {
         let (worker, route) = (self.worker, self.route);
         let target = &route.payload.upstreams[self.index].known.endpoint.address;
         match worker.relaying.elsewhere(target) {
-            None => self.send(context, recorder, retries, body, waited).await,
+            None => self.send(exchange, retries, body, waited).await,
             // Boxed, as most targets are reached directly.
             Some(region) => {
-                let sending = self.send_by_relay(region, context, recorder, retries, body, waited);
+                let sending = self.send_by_relay(region, exchange, retries, body, waited);
                 Box::pin(sending).await
             }
         }
@@ -45,8 +43,7 @@ impl TargetAttempt<'_> {
     async fn send_by_relay(
         &mut self,
         region: &str,
-        context: &RequestContext<'_>,
-        recorder: &RequestRecorder,
+        exchange: &Exchange,
         retries: &mut Retries<'_>,
         mut body: RequestBody,
         waited: &mut Duration,
@@ -64,17 +61,17 @@ impl TargetAttempt<'_> {
                 continue;
             };
             self.way = Way::Relay(relay.clone());
-            recorder.relay(&relay);
-            let failed = match self.send(context, recorder, retries, body, waited).await {
+            exchange.recorder.relay(&relay);
+            let failed = match self.send(exchange, retries, body, waited).await {
                 Ok(mut response) => match RelayFailure::of(response.head.headers()) {
                     None => {
                         relay.works();
                         self.learn_waited(&mut response);
                         return Ok(response);
                     }
-                    Some(told) => {
-                        let failed = self.told(told, response, retries);
-                        if told != RelayFailure::Relay {
+                    Some(reported) => {
+                        let failed = self.reported_failure(reported, response, retries);
+                        if reported != RelayFailure::Relay {
                             relay.works();
                             return Err(failed);
                         }
@@ -90,7 +87,7 @@ impl TargetAttempt<'_> {
             };
             // A relay that broke off may have passed the request on.
             let again = || retries.body_again(self.progress).filter(|_| retries.may_repeat());
-            let is_over = Instant::now() >= context.begun + context.head_timeout;
+            let is_over = Instant::now() >= exchange.begun() + exchange.head_timeout;
             match failed.body.or_else(again) {
                 Some(again) if !is_over => body = again,
                 unsent => {
@@ -103,18 +100,18 @@ impl TargetAttempt<'_> {
         Err(FailedAttempt { failure: Failure::NoRelay, body: Some(body), refused: false })
     }
 
-    /// What a relay says instead of passing on a response.
-    fn told(
+    /// The failure that a relay has reported in place of a response.
+    fn reported_failure(
         &self,
-        told: RelayFailure,
+        reported: RelayFailure,
         mut response: TargetResponse,
         retries: &Retries<'_>,
     ) -> FailedAttempt {
-        let (failure, unsent) = match told {
+        let (failure, unsent) = match reported {
             RelayFailure::Relay => (Failure::Refused, true),
             RelayFailure::Target { failure, unsent } => (failure, unsent),
         };
-        let kept = response.lease.http2().and_then(Exchange::take_refused);
+        let kept = response.lease.http2().and_then(Stream::take_refused);
         let body = kept.or_else(|| retries.body_again(self.progress)).filter(|_| unsent);
         if response.lease.is_end_stream() {
             response.lease.give_back();
@@ -135,13 +132,13 @@ impl TargetAttempt<'_> {
     /// The fields that tell a relay what to do, if the request goes to one.
     pub(crate) fn relay_fields(
         &self,
-        context: &RequestContext<'_>,
+        exchange: &Exchange,
     ) -> Option<[(http::HeaderName, HeaderValue); 3]> {
         let Way::Relay(_) = &self.way else { return None };
-        let begun = context.begun.max(self.progress.moved());
+        let begun = exchange.begun().max(self.progress.moved());
         let millis = |end: Instant| end.saturating_duration_since(Instant::now()).as_millis();
-        let mut deadline = millis(begun + context.head_timeout).to_string();
-        if let Some(until) = context.deadline {
+        let mut deadline = millis(begun + exchange.head_timeout).to_string();
+        if let Some(until) = exchange.deadline {
             deadline.push_str(&format!(" {}", millis(until)));
         }
         Some([
@@ -155,7 +152,8 @@ impl TargetAttempt<'_> {
 /// Before relays that have refused a request are asked again: rules reach all nodes within these times.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
 
-/// Whether this happens between this node and a relay, if that passes on what the target does.
+/// Whether this failure lies between this node and the relay. A relay reports the failures of its
+/// target in a header, so a failure of the connection is always the relay's.
 fn is_of_relay(failure: Failure) -> bool {
     matches!(
         failure,

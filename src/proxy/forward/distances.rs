@@ -11,24 +11,23 @@ use tokio::time::timeout;
 use crate::proxy::exchange::worker::Worker;
 use crate::proxy::routes::active::Upstream;
 
-impl Worker {
-    /// Begins to measure the round trip to a target.
-    pub(crate) fn measure_distance(&self, upstream: &Upstream) {
-        let known = upstream.known.clone();
-        let mut endpoint = known.endpoint.clone();
-        if let Some(region) = self.relaying.elsewhere(&endpoint.address) {
-            let relays = self.relaying.relays.load().in_order(region, self.turn, self.clock.now());
-            let Some(relay) = relays.first() else { return };
-            endpoint = relay.endpoint.clone();
-        }
-        let (pool, clock) = (self.pool.clone(), self.clock);
-        spawn_local(async move {
-            // Without a connection the estimate stays as it is.
-            if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&endpoint, None)).await {
-                known.cell.observe_connect(rtt, clock.now());
-            }
-        });
+/// Begins to measure the round trip to a target.
+pub(crate) fn measure_distance(worker: &Worker, upstream: &Upstream) {
+    let known = upstream.known.clone();
+    let mut endpoint = known.endpoint.clone();
+    if let Some(region) = worker.relaying.elsewhere(&endpoint.address) {
+        let relays =
+            worker.relaying.relays.load().in_order(region, worker.turn, worker.clock.now());
+        let Some(relay) = relays.first() else { return };
+        endpoint = relay.endpoint.clone();
     }
+    let (pool, clock) = (worker.pool.clone(), worker.clock);
+    spawn_local(async move {
+        // Without a connection the estimate stays as it is.
+        if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&endpoint, None)).await {
+            known.cell.observe_connect(rtt, clock.now());
+        }
+    });
 }
 
 /// How long connecting may take for a measurement.

@@ -1,18 +1,15 @@
 //! The response of a target as the client sees it: checked, without the fields of the other hop,
 //! its body still on the way, or a tunnel where both sides agreed on one.
 
-use std::rc::Rc;
-
 use http::header::{HeaderName, SEC_WEBSOCKET_ACCEPT};
 use http::{Response, StatusCode, Version, response};
 
 use crate::model::moment::Moment;
+use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::{Ahead, OpenBody, ProxyBody, ResponseBody};
 use crate::proxy::exchange::body::tunnel::Tunnel;
-use crate::proxy::exchange::context::RequestContext;
-use crate::proxy::exchange::error_page::ErrorPages;
+use crate::proxy::exchange::error_page;
 use crate::proxy::exchange::grpc;
-use crate::proxy::exchange::recorder::RequestRecorder;
 use crate::proxy::exchange::upgrade::UpgradeRequest;
 use crate::proxy::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::proxy::forward::retry;
@@ -30,20 +27,19 @@ use crate::telemetry::request_record;
 pub(crate) fn for_client(
     mut attempt: TargetAttempt<'_>,
     response: TargetResponse,
-    context: &RequestContext<'_>,
-    recorder: &Rc<RequestRecorder>,
+    exchange: &Exchange,
 ) -> Result<Response<ProxyBody>, Failure> {
     let TargetResponse { head, lease, at } = response;
     if head.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return switch_protocols(attempt, head, lease, at, context, recorder);
+        return switch_protocols(attempt, head, lease, at, exchange);
     }
     let Some(framing) = headers::framing(head.status(), head.headers(), *head.body()) else {
         attempt.fail(Failure::BadResponse);
         return Err(Failure::BadResponse);
     };
-    attempt.respond(context, &head, at);
+    attempt.respond(exchange, &head, at);
     let (mut parts, presence) = head.into_parts();
-    if context.upgrade.is_stream() && parts.status.is_success() {
+    if exchange.upgrade.is_stream() && parts.status.is_success() {
         // A success would open the stream as a tunnel. The target need not support WebSocket (RFC
         // 9110, section 7.8), so this is no failure of its own.
         return Err(Failure::BadResponse);
@@ -54,29 +50,23 @@ pub(crate) fn for_client(
     headers::for_client(&mut parts.headers, presence, &named, framing);
     if let Way::Relayed = attempt.way {
         // The other node knows what its client has asked for, and what the rule changes.
-        let body = streamed(&attempt, named, (lease, None), context, recorder);
+        let body = streamed(&attempt, named, lease, None, exchange);
         return Ok(Response::from_parts(parts, body));
     }
-    returned_urls::map(&mut parts.headers, presence, &attempt, context);
-    let pages = ErrorPages {
-        stage: &attempt.route.payload.policy.filters.errors,
-        input: context.input,
-        request: context.parts,
-        request_id: context.request_id,
-    };
+    returned_urls::map(&mut parts.headers, presence, &attempt, exchange);
     // The rest of an upload belongs to the connection that the response came over.
     if attempt.progress.is_complete()
-        && let Some(page) = pages.replace_targets(parts.status, &mut parts.headers)
+        && let Some(page) = error_page::replace_targets(exchange, parts.status, &mut parts.headers)
     {
         retry::discard(lease);
-        recorder.ends(request_record::Outcome::Forwarded);
+        exchange.recorder.ends(request_record::Outcome::Forwarded);
         return Ok(Response::from_parts(parts, page));
     }
     let ahead = attempt.route.payload.policy.buffering.response.map(|bytes| {
         let buffers = attempt.worker.shedding.buffers.clone();
         Ahead { bytes, buffers }
     });
-    let body = streamed(&attempt, named, (lease, ahead), context, recorder);
+    let body = streamed(&attempt, named, lease, ahead, exchange);
     Ok(Response::from_parts(parts, body))
 }
 
@@ -84,21 +74,21 @@ pub(crate) fn for_client(
 fn streamed(
     attempt: &TargetAttempt<'_>,
     named: Vec<HeaderName>,
-    (lease, ahead): (Lease, Option<Ahead>),
-    context: &RequestContext<'_>,
-    recorder: &Rc<RequestRecorder>,
+    lease: Lease,
+    ahead: Option<Ahead>,
+    exchange: &Exchange,
 ) -> ProxyBody {
     let open = OpenBody::begin(attempt.target());
-    let (timeouts, progress) = (timeouts(attempt, context), attempt.progress.clone());
-    let recorder = recorder.clone();
+    let (timeouts, progress) = (timeouts(attempt, exchange), attempt.progress.clone());
+    let recorder = exchange.recorder.clone();
     let body = ResponseBody::new(timeouts, named, lease, open, recorder, progress, ahead);
     ProxyBody::Streamed(Box::new(body))
 }
 
 /// How a response counts for the target that it came from.
-pub(crate) fn outcome(context: &RequestContext<'_>, head: &Response<HeaderPresence>) -> Outcome {
+pub(crate) fn outcome(exchange: &Exchange, head: &Response<HeaderPresence>) -> Outcome {
     let (status, headers) = (head.status(), head.headers());
-    let call_failed = || grpc::is_call(context.parts) && grpc::is_failure(headers);
+    let call_failed = || grpc::is_call(&exchange.parts) && grpc::is_failure(headers);
     if status.is_server_error() || call_failed() {
         Outcome::ServerFailure { retry_after: headers::retry_after(status, headers) }
     } else {
@@ -106,8 +96,8 @@ pub(crate) fn outcome(context: &RequestContext<'_>, head: &Response<HeaderPresen
     }
 }
 
-fn timeouts(attempt: &TargetAttempt<'_>, context: &RequestContext<'_>) -> BodyTimeouts {
-    BodyTimeouts { idle: attempt.route.payload.policy.timeouts.idle, until: context.deadline }
+fn timeouts(attempt: &TargetAttempt<'_>, exchange: &Exchange) -> BodyTimeouts {
+    BodyTimeouts { idle: attempt.route.payload.policy.timeouts.idle, until: exchange.deadline }
 }
 
 /// The target speaks another protocol from here on, which is valid only where the client asked for
@@ -117,11 +107,10 @@ fn switch_protocols(
     head: Response<HeaderPresence>,
     mut lease: Lease,
     at: Moment,
-    context: &RequestContext<'_>,
-    recorder: &Rc<RequestRecorder>,
+    exchange: &Exchange,
 ) -> Result<Response<ProxyBody>, Failure> {
     let (mut parts, presence): (response::Parts, HeaderPresence) = head.into_parts();
-    let agreed = context.upgrade.agreed(&context.parts.headers, &parts);
+    let agreed = exchange.upgrade.agreed(&exchange.parts.headers, &parts);
     // While the request body is not sent to its end, the target could not tell it from the bytes of
     // the tunnel: after this call such a connection cannot become a stream.
     lease.send_in_background();
@@ -133,8 +122,8 @@ fn switch_protocols(
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, Framing::NONE);
     let open = OpenBody::begin(attempt.target());
-    let tunnel = Tunnel::new(target, timeouts(&attempt, context), open, recorder.clone());
-    if context.upgrade.is_stream() {
+    let tunnel = Tunnel::new(target, timeouts(&attempt, exchange), open, exchange.recorder.clone());
+    if exchange.upgrade.is_stream() {
         parts.status = StatusCode::OK;
         parts.headers.remove(SEC_WEBSOCKET_ACCEPT);
         return Ok(Response::from_parts(parts, ProxyBody::Tunnel(Box::new(tunnel))));
@@ -142,6 +131,6 @@ fn switch_protocols(
     UpgradeRequest::Connection(chosen).announce(|name, value| {
         parts.headers.insert(name, value);
     });
-    context.client.tunnel.replace(Some(tunnel));
+    exchange.client.tunnel.replace(Some(tunnel));
     Ok(Response::from_parts(parts, ProxyBody::empty()))
 }

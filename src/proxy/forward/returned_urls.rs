@@ -8,8 +8,7 @@ use std::borrow::Cow;
 use http::header::{CONTENT_LOCATION, HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE};
 
 use crate::model::rule::{PathRewrite, Rewrite, TargetAddress};
-use crate::proxy::exchange::context::RequestContext;
-use crate::proxy::exchange::forwarded;
+use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::url;
 use crate::proxy::forward::attempt::TargetAttempt;
 use crate::proxy::transport::header_presence::HeaderPresence;
@@ -33,14 +32,14 @@ pub(crate) fn map(
     headers: &mut HeaderMap,
     presence: HeaderPresence,
     attempt: &TargetAttempt<'_>,
-    context: &RequestContext<'_>,
+    exchange: &Exchange,
 ) {
     if !presence.location && !presence.set_cookie {
         return;
     }
     let rewrites = &attempt.route.payload.policy.filters.rewrite;
-    let rewrite = rewrites.applying(context.input).next();
-    let Some(mapping) = Mapping::of(attempt, context, rewrite) else { return };
+    let rewrite = rewrites.applying(&exchange.input).next();
+    let Some(mapping) = Mapping::of(attempt, exchange, rewrite) else { return };
     if presence.location {
         edit(headers, &LOCATION, |url| mapping.url(url));
         edit(headers, &CONTENT_LOCATION, |url| mapping.url(url));
@@ -65,13 +64,13 @@ impl<'r> Mapping<'r> {
     /// `None` where HTTP/1.0 named no host.
     fn of(
         attempt: &'r TargetAttempt<'_>,
-        context: &'r RequestContext<'_>,
+        exchange: &'r Exchange,
         rewrite: Option<&'r Rewrite>,
     ) -> Option<Mapping<'r>> {
-        let stated = forwarded::of(context.parts).and_then(|trusted| trusted.host.as_ref());
-        let requested = stated.or(context.url.received_host.as_ref())?.to_str().ok()?;
+        let stated = exchange.trusted.as_deref().and_then(|trusted| trusted.host.as_ref());
+        let requested = stated.or(exchange.stored_url.authority.as_ref())?.to_str().ok()?;
         let removed =
-            context.url.removed_prefix.as_ref().map_or(Some(""), |it| it.to_str().ok())?;
+            exchange.outgoing.removed_prefix.as_ref().map_or(Some(""), |it| it.to_str().ok())?;
         let prefix = match rewrite.and_then(|rewrite| rewrite.path.as_ref()) {
             Some(PathRewrite::Prefix(new)) => Some((new.trim_end_matches('/'), removed)),
             _ => None,
@@ -80,11 +79,12 @@ impl<'r> Mapping<'r> {
             let templates = rewrite.templates.as_ref();
             rewrite.host.is_some() || templates.is_some_and(|templates| templates.host.is_some())
         };
-        let rewritten = context.url.host.as_ref().filter(|_| rewrite.is_some_and(changes_host));
+        let rewritten =
+            exchange.outgoing.host.as_ref().filter(|_| rewrite.is_some_and(changes_host));
         Some(Mapping {
             target: &attempt.target().endpoint.address,
             rewritten: rewritten.and_then(|host| host.to_str().ok()),
-            scheme: forwarded::scheme(context.parts, context.client),
+            scheme: exchange.scheme(),
             requested,
             prefix,
             relative: rewrite.is_some_and(|rewrite| rewrite.map_paths),

@@ -9,19 +9,20 @@ use std::rc::Rc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use http::{Method, Version};
+use http::{HeaderMap, Method, StatusCode, Version};
 use tokio::time::{Instant, timeout_at};
 
 use crate::model::rule::Timeouts;
-use crate::proxy::exchange::context::RequestContext;
+use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::grpc;
-use crate::proxy::exchange::recorder::RequestRecorder;
 use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::proxy::forward::retry::Retries;
 use crate::proxy::forward::way::Way;
 use crate::proxy::transport::body::{Progress, RequestBody};
 use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::header_presence::HeaderPresence;
+use crate::proxy::transport::headers::{self, Framing};
 use crate::proxy::transport::read_ahead;
 use crate::proxy::transport::reused_timer::ReusedTimer;
 use crate::proxy::upstream::connection_auth;
@@ -45,8 +46,7 @@ impl TargetAttempt<'_> {
     /// the target to `waited`.
     pub(crate) async fn send(
         &mut self,
-        context: &RequestContext<'_>,
-        recorder: &RequestRecorder,
+        exchange: &Exchange,
         retries: &mut Retries<'_>,
         mut body: RequestBody,
         waited: &mut Duration,
@@ -55,23 +55,23 @@ impl TargetAttempt<'_> {
         let Timeouts { connect, per_try, idle, .. } = self.route.payload.policy.timeouts;
         let (connect, per_try) = (connect.min(self.longest), per_try.min(self.longest));
         // The first attempt has all the time that there is.
-        let since = if waited.is_zero() { context.begun } else { Instant::now() };
+        let since = if waited.is_zero() { exchange.begun() } else { Instant::now() };
         let mut resent = Resent::default();
         loop {
             let (mut lease, begun) =
-                match self.connect(context, resent.fresh, retries.may_repeat(), waited).await {
+                match self.connect(exchange, resent.fresh, retries.may_repeat(), waited).await {
                     Ok(connected) => connected,
                     Err(failure) => {
-                        self.cut_short = since.elapsed() < connect.min(self.allowed(context));
+                        self.cut_short = since.elapsed() < connect.min(self.allowed(exchange));
                         return Err(FailedAttempt { failure, body: Some(body), refused: false });
                     }
                 };
-            if std::mem::take(&mut resent.counts) && !self.retry_here(recorder, retries) {
+            if std::mem::take(&mut resent.counts) && !self.retry_here(exchange, retries) {
                 lease.give_back();
                 let failure = Failure::ConnectionEnded;
                 return Err(FailedAttempt { failure, body: None, refused: false });
             }
-            if lease.is_http2() && read_ahead::is_useful(&body, context.parts.version) {
+            if lease.is_http2() && read_ahead::is_useful(&body, exchange.parts.version) {
                 // Boxed, as most requests have no body.
                 let read = Box::pin(read_ahead::read(body)).await;
                 body = read.ok_or_else(|| FailedAttempt {
@@ -82,9 +82,9 @@ impl TargetAttempt<'_> {
             }
             let sent = self.worker.clock.at(begun.into_std());
             self.reach(lease.address(), sent);
-            self.begin_exchange(&mut lease, context, body);
+            self.begin_exchange(&mut lease, exchange, body);
             self.sent(sent);
-            let deadlines = Deadlines { per_try, idle, context, begun, progress };
+            let deadlines = Deadlines { per_try, idle, exchange, begun, progress };
             let result = {
                 let elsewhere = lease.is_http2();
                 let response = poll_fn(|cx| {
@@ -92,20 +92,19 @@ impl TargetAttempt<'_> {
                     if polled.is_pending() {
                         self.expect_response(elsewhere, cx);
                         if let Some(hints) = lease.take_hints() {
-                            context.pass_hints(*hints);
+                            pass_hints(exchange, *hints);
                         }
                     }
                     polled
                 });
-                deadlines.hold(pin!(response), context.client.timer.take()).await
+                deadlines.hold(pin!(response), exchange.client.timer.take()).await
             };
             let ended = Instant::now();
             *waited += ended - begun;
             match result {
                 Some(Ok(head)) => {
-                    if head.body().www_authenticate && connection_auth::offers_login(head.headers())
-                    {
-                        self.keep_for_client(&mut lease, context);
+                    if head.body().www_authenticate && connection_auth::is_offered(head.headers()) {
+                        self.keep_for_client(&mut lease, exchange);
                     }
                     let at = self.worker.clock.at(ended.into_std());
                     return Ok(TargetResponse { head, lease, at });
@@ -115,7 +114,7 @@ impl TargetAttempt<'_> {
                 }
                 None => {
                     let had = ended.saturating_duration_since(since.max(progress.moved()));
-                    self.cut_short = had < per_try.min(self.allowed(context));
+                    self.cut_short = had < per_try.min(self.allowed(exchange));
                     return Err(self.time_out(&mut lease));
                 }
             }
@@ -123,7 +122,7 @@ impl TargetAttempt<'_> {
     }
 
     /// Makes another attempt of the rule at the same target, if the rule grants one.
-    fn retry_here(&mut self, recorder: &RequestRecorder, retries: &mut Retries<'_>) -> bool {
+    fn retry_here(&mut self, exchange: &Exchange, retries: &mut Retries<'_>) -> bool {
         if matches!(self.way, Way::Relay(_)) {
             // Only the connection to the relay was closed.
             return true;
@@ -132,25 +131,25 @@ impl TargetAttempt<'_> {
         let granted = retries.spend(now);
         if granted {
             self.begin_again(now);
-            recorder.attempt(self.index);
+            exchange.recorder.attempt(self.index);
         }
         granted
     }
 
-    /// Keeps a connection for the client that may be logged in on it. All clients of another node share a
+    /// Keeps a connection for the client that may be authenticated on it. All clients of another node share a
     /// connection of HTTP/2 to this one: then nobody uses it again.
-    fn keep_for_client(&self, lease: &mut Lease, context: &RequestContext<'_>) {
-        if matches!(self.way, Way::Relayed) && context.parts.version == Version::HTTP_2 {
+    fn keep_for_client(&self, lease: &mut Lease, exchange: &Exchange) {
+        if matches!(self.way, Way::Relayed) && exchange.parts.version == Version::HTTP_2 {
             lease.spoil();
         } else {
-            lease.belongs_to(context.client.logins());
+            lease.belongs_to(exchange.client.bound_connections());
         }
     }
 
     /// How long the rule lets such a request wait for a response, whatever its caller asks for.
-    fn allowed(&self, context: &RequestContext<'_>) -> Duration {
+    fn allowed(&self, exchange: &Exchange) -> Duration {
         let timeouts = &self.route.payload.policy.timeouts;
-        if grpc::is_call(context.parts) { timeouts.grpc } else { timeouts.request }
+        if grpc::is_call(&exchange.parts) { timeouts.grpc } else { timeouts.request }
     }
 
     /// There was no response in time.
@@ -167,7 +166,7 @@ impl TargetAttempt<'_> {
     /// A connection to the target, and when it was there.
     async fn connect(
         &self,
-        context: &RequestContext<'_>,
+        exchange: &Exchange,
         fresh: bool,
         repeatable: bool,
         waited: &mut Duration,
@@ -178,39 +177,39 @@ impl TargetAttempt<'_> {
             Way::Relay(relay) => &relay.endpoint,
             Way::Direct | Way::Relayed => &upstream.known.endpoint,
         };
-        let tunnel = self.carries_tunnel(context);
+        let tunnel = self.carries_tunnel(exchange);
         let begun = Instant::now();
-        if let Some(own) = context.client.known_logins()
+        if let Some(own) = exchange.client.known_bound_connections()
             && !fresh
             && let Some(lease) = pool.own(to, own, begun.into_std())
         {
             return Ok((lease, begun));
         }
-        let logs_in =
-            context.presence.authorization && connection_auth::uses_login(&context.parts.headers);
-        let apart = tunnel || logs_in;
+        let authenticates =
+            exchange.presence.authorization && connection_auth::is_used(&exchange.parts.headers);
+        let apart = tunnel || authenticates;
         if !fresh && let Some(mut lease) = pool.kept(to, apart, repeatable, begun.into_std()) {
-            if logs_in {
-                self.keep_for_client(&mut lease, context);
+            if authenticates {
+                self.keep_for_client(&mut lease, exchange);
             }
             return Ok((lease, begun));
         }
         let connect = self.route.payload.policy.timeouts.connect.min(self.longest);
         // The time for the response does not run while the client still sends.
-        let received = context.begun.max(self.progress.moved());
-        let until = (begun + connect).min(received + context.head_timeout);
-        let until = context.deadline.map_or(until, |end| end.min(until));
+        let received = exchange.begun().max(self.progress.moved());
+        let until = (begun + connect).min(received + exchange.head_timeout);
+        let until = exchange.deadline.map_or(until, |end| end.min(until));
         // Boxed: most requests find a kept connection, and a large future is costly to move.
-        let opened = if logs_in {
-            timeout_at(until, Box::pin(pool.open_for_login(to, tunnel))).await
+        let opened = if authenticates {
+            timeout_at(until, Box::pin(pool.open_for_connection_auth(to, tunnel))).await
         } else {
             timeout_at(until, Box::pin(pool.open(to, tunnel))).await
         };
         let ended = Instant::now();
         *waited += ended - begun;
         let (mut lease, rtt) = opened.map_err(|_| Failure::ConnectTimeout)??;
-        if logs_in {
-            self.keep_for_client(&mut lease, context);
+        if authenticates {
+            self.keep_for_client(&mut lease, exchange);
         }
         if let Some(rtt) = rtt {
             upstream.known.cell.observe_connect(rtt, self.worker.clock.at(ended.into_std()));
@@ -219,20 +218,20 @@ impl TargetAttempt<'_> {
     }
 
     /// Begins to send the request over this connection.
-    fn begin_exchange(&self, lease: &mut Lease, context: &RequestContext<'_>, body: RequestBody) {
+    fn begin_exchange(&self, lease: &mut Lease, exchange: &Exchange, body: RequestBody) {
         if lease.is_http2() {
-            lease.begin_http2(self.http2_request(context, body));
+            lease.begin_http2(self.http2_request(exchange, body));
             return;
         }
-        let mut framing = BodyFraming::of(&body, &context.parts.headers, context.presence);
-        let method = &context.parts.method;
+        let mut framing = BodyFraming::of(&body, &exchange.parts.headers, exchange.presence);
+        let method = &exchange.parts.method;
         let has_content = matches!(*method, Method::POST | Method::PUT | Method::PATCH);
         if framing == BodyFraming::Nothing && has_content {
             // RFC 9110, section 8.6; over HTTP/2 the end of the head says as much.
             framing = BodyFraming::Length(0);
         }
         let to_head = *method == Method::HEAD;
-        lease.begin_http1(|out| self.write_head(context, out), to_head, framing, body);
+        lease.begin_http1(|out| self.write_head(exchange, out), to_head, framing, body);
     }
 }
 
@@ -246,7 +245,7 @@ impl Resent {
         progress: &Rc<Progress>,
     ) -> Result<RequestBody, FailedAttempt> {
         let refused = progress.failure().is_none()
-            && lease.http2().is_some_and(|exchange| exchange.is_refused(broken));
+            && lease.http2().is_some_and(|stream| stream.is_refused(broken));
         let mut body = lease.take_unsent();
         if body.is_none() && refused {
             let sent = lease.http2().and_then(Stream::take_refused);
@@ -260,7 +259,7 @@ impl Resent {
             // A target that closes a connection in order refuses the requests that were on their
             // way. That costs it nothing, so neither attempts nor budget of the rule are used.
             return match body {
-                Some(body) if self.refusals < MOST_REFUSALS => {
+                Some(body) if self.refusals < MAX_REFUSALS => {
                     self.refusals += 1;
                     Ok(body)
                 }
@@ -293,7 +292,7 @@ impl Resent {
 struct Deadlines<'a> {
     per_try: Duration,
     idle: Duration,
-    context: &'a RequestContext<'a>,
+    exchange: &'a Exchange,
     begun: Instant,
     progress: &'a Progress,
 }
@@ -322,23 +321,32 @@ impl Deadlines<'_> {
     }
 
     fn next(&self) -> Instant {
-        let Deadlines { per_try, idle, context, begun, progress } = *self;
+        let Deadlines { per_try, idle, exchange, begun, progress } = *self;
         let moved = begun.max(progress.moved());
         let next = if progress.is_complete() {
-            (moved + per_try).min(context.begun.max(progress.moved()) + context.head_timeout)
+            (moved + per_try).min(exchange.begun().max(progress.moved()) + exchange.head_timeout)
         } else if progress.waits_for_client() {
             // The body has a deadline of its own for a client that stops.
             Instant::now() + per_try
         } else {
-            moved + per_try.min(context.head_timeout).min(idle)
+            moved + per_try.min(exchange.head_timeout).min(idle)
         };
-        context.deadline.map_or(next, |until| until.min(next))
+        exchange.deadline.map_or(next, |until| until.min(next))
     }
+}
+
+/// Passes on the early hints that a target sends ahead of its response (RFC 8297).
+fn pass_hints(exchange: &Exchange, mut fields: HeaderMap) {
+    let Some(interim) = &exchange.interim else { return };
+    let presence = HeaderPresence::of(&fields);
+    let named = headers::named_by_connection(&fields, presence);
+    headers::for_client(&mut fields, presence, &named, Framing::NONE);
+    interim.send(StatusCode::EARLY_HINTS, fields);
 }
 
 /// How often a target may refuse a request before that is a failure of its own. A connection that
 /// closes costs one refusal, and the next connection may be as old as that one.
-const MOST_REFUSALS: u32 = 3;
+const MAX_REFUSALS: u32 = 3;
 
 /// What went wrong between this proxy and a target, or between the client and this proxy.
 fn classify(broken: &ExchangeError, progress: &Progress) -> Failure {

@@ -11,58 +11,55 @@ use http::header::EXPECT;
 use http_body::Body;
 use tokio::time::timeout;
 
-use crate::proxy::exchange::context::RequestContext;
+use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::grpc;
-use crate::proxy::exchange::worker::Worker;
 use crate::proxy::transport::body::{BodyError, RequestBody};
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::replay::Replay;
 
 /// For how long more of a body is awaited.
-enum Patience {
+enum WaitFor {
     /// Until it is complete.
     Complete,
     /// While it arrives without a pause: the client may want to see a response first.
     Arriving,
 }
 
-impl Worker {
-    /// The body, received as far as that is useful. `asked` is the size that the rule buffers.
-    pub(crate) async fn take_in(
-        &self,
-        body: RequestBody,
-        context: &RequestContext<'_>,
-        asked: Option<u64>,
-    ) -> Result<RequestBody, Failure> {
-        let most = asked.unwrap_or(SHORT);
-        let patience = match body.size_hint().exact() {
-            Some(length) if length <= most => Patience::Complete,
-            None if asked.is_some() => Patience::Complete,
-            None if context.parts.version >= Version::HTTP_2 => Patience::Arriving,
-            _ => return Ok(body),
-        };
-        let is_stream = grpc::is_call(context.parts);
-        // Such a client sends its body once a target wants it.
-        let waits = asked.is_none() && context.parts.headers.contains_key(EXPECT);
-        let Some(held) = self.shedding.buffers.hold(most as usize).filter(|_| !is_stream && !waits)
-        else {
-            return Ok(body);
-        };
-        let received = Replay::holding(&body, held, most as usize);
-        receive(body, received, patience).await
-    }
+/// The body, received as far as that is useful. `asked` is the size that the rule buffers.
+pub(crate) async fn take_in(
+    body: RequestBody,
+    exchange: &Exchange,
+    asked: Option<u64>,
+) -> Result<RequestBody, Failure> {
+    let limit = asked.unwrap_or(SHORT);
+    let wait_for = match body.size_hint().exact() {
+        Some(length) if length <= limit => WaitFor::Complete,
+        None if asked.is_some() => WaitFor::Complete,
+        None if exchange.parts.version >= Version::HTTP_2 => WaitFor::Arriving,
+        _ => return Ok(body),
+    };
+    let is_stream = grpc::is_call(&exchange.parts);
+    // Such a client sends its body once a target wants it.
+    let waits = asked.is_none() && exchange.parts.headers.contains_key(EXPECT);
+    let Some(held) =
+        exchange.worker.shedding.buffers.hold(limit as usize).filter(|_| !is_stream && !waits)
+    else {
+        return Ok(body);
+    };
+    let received = Replay::holding(&body, held, limit as usize);
+    receive(body, received, wait_for).await
 }
 
 async fn receive(
     mut body: RequestBody,
     mut received: Replay,
-    patience: Patience,
+    wait_for: WaitFor,
 ) -> Result<RequestBody, Failure> {
     loop {
         let next = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx));
-        let frame = match patience {
-            Patience::Complete => next.await,
-            Patience::Arriving => match timeout(PAUSE, next).await {
+        let frame = match wait_for {
+            WaitFor::Complete => next.await,
+            WaitFor::Arriving => match timeout(PAUSE, next).await {
                 Ok(frame) => frame,
                 Err(_) => break,
             },

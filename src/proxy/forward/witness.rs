@@ -6,8 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use http::{Response, StatusCode};
 
 use crate::model::moment::Moment;
-use crate::proxy::exchange::context::RequestContext;
-use crate::proxy::exchange::forwarded;
+use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::grpc;
 use crate::proxy::forward::attempt::TargetAttempt;
 use crate::proxy::forward::response;
@@ -21,22 +20,22 @@ impl TargetAttempt<'_> {
     /// The attempt ended with this head, which was complete at this moment.
     pub(crate) fn respond(
         &mut self,
-        context: &RequestContext<'_>,
+        exchange: &Exchange,
         head: &Response<HeaderPresence>,
         at: Moment,
     ) {
-        let outcome = response::outcome(context, head);
+        let outcome = response::outcome(exchange, head);
         let doubts = &self.route.payload.stats.doubts;
         if outcome == Outcome::Success {
             // A redirect to a login or a 401 does not show that the path works: this target may only
             // lack the visitor's session.
             let works = head.status().is_success();
-            if works && doubts.load(Relaxed) && !self.confirm_errors(path(context)) {
+            if works && doubts.load(Relaxed) && !self.confirm_errors(path(exchange)) {
                 doubts.store(false, Relaxed);
             }
         } else if is_of_application(head) {
-            let client = forwarded::client(context.parts, context.client);
-            let witness = Witness::new(hash::identity(client.as_bytes()), path(context));
+            let client = exchange.client_text();
+            let witness = Witness::new(hash::identity(client.as_bytes()), path(exchange));
             self.witnessed(witness);
             doubts.store(true, Relaxed);
         }
@@ -69,7 +68,7 @@ impl TargetAttempt<'_> {
 /// failed there for long, and only another target can show whether the path or the target is broken.
 pub(crate) fn compare_elsewhere(
     route: &ActiveRoute,
-    context: &RequestContext<'_>,
+    exchange: &Exchange,
     chosen: usize,
 ) -> Option<Vec<usize>> {
     let ActiveRule { upstreams, stats, policy, .. } = &route.payload;
@@ -78,7 +77,7 @@ pub(crate) fn compare_elsewhere(
     }
     let cell = &upstreams[chosen].known.cell;
     let doubted = cell.doubted_path()?;
-    if doubted != path(context) || !cell.claim_comparison(&policy.outlier) {
+    if doubted != path(exchange) || !cell.claim_comparison(&policy.outlier) {
         return None;
     }
     let is_useless = |index: &usize| {
@@ -91,8 +90,8 @@ pub(crate) fn compare_elsewhere(
     Some(if useless.len() < upstreams.len() { useless } else { vec![chosen] })
 }
 
-fn path(context: &RequestContext<'_>) -> u32 {
-    hash::identity(context.parts.uri.path().as_bytes()) as u32
+fn path(exchange: &Exchange) -> u32 {
+    hash::identity(exchange.parts.uri.path().as_bytes()) as u32
 }
 
 /// Whether the application itself has failed, not its server or something behind it.

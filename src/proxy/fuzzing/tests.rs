@@ -63,15 +63,8 @@ fn is_faulty(sent: &str, body: &[u8], whole: bool) -> bool {
         (http::header::HOST, "plain.example".parse().unwrap()),
         (http::header::CONNECTION, "x-named".parse().unwrap()),
     ]);
-    let Ok(Decision::Forward(route, _)) = BENCH.with(|bench| {
-        bench.decide(
-            &Client::new(IpAddr::V4(Ipv4Addr::LOCALHOST), None, Gateway::default()),
-            &parts,
-            HeaderPresence::of(&parts.headers),
-        )
-    }) else {
-        panic!("the rule is there")
-    };
+    let routes = BENCH.with(|bench| bench.pipeline.worker.routes.load_full());
+    let route = routes.route(&crate::model::ids::RuleId::parse("plain").unwrap()).unwrap().clone();
     let seen = Seen::new(&parts, &route, false);
     let recorded = Recorded { bytes: RefCell::new(body.to_vec()), whole: Cell::new(whole) };
     let judged = std::panic::AssertUnwindSafe(|| judge(&seen, sent.as_bytes(), &recorded));

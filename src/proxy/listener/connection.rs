@@ -22,8 +22,8 @@ use crate::proxy::downstream::http2;
 use crate::proxy::downstream::lingering::linger;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::exchange::client::{Client, Gateway};
-use crate::proxy::exchange::worker::Worker;
 use crate::proxy::listener::proxy_protocol;
+use crate::proxy::pipeline::Pipeline;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::node_identity::{
     NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, server_config,
@@ -47,21 +47,25 @@ pub(crate) async fn serve(
     mut stream: TcpStream,
     peer: SocketAddr,
     port: Port,
-    worker: Rc<Worker>,
+    pipeline: Rc<Pipeline>,
     phase: watch::Receiver<Phase>,
 ) {
-    let _gauge = GaugeGuard::new(&worker.metrics, |metrics| &metrics.connections);
+    let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
     let mut address = peer.ip();
     let is_trusted =
-        |address| worker.trusted_proxies.iter().any(|network| network.contains(address));
+        |address| pipeline.worker.trusted_proxies.iter().any(|network| network.contains(address));
     let mut gateway = Gateway {
-        announces: worker.proxy_protocol_peers.iter().any(|network| network.contains(address)),
+        announces: pipeline
+            .worker
+            .proxy_protocol_peers
+            .iter()
+            .any(|network| network.contains(address)),
         is_trusted: is_trusted(address),
         ended_tls: false,
     };
     if gateway.announces {
         let header = Box::pin(proxy_protocol::read(&mut stream));
-        match timeout(worker.bounds.handshake, header).await {
+        match timeout(pipeline.worker.bounds.handshake, header).await {
             Ok(Ok(announced)) => {
                 address = announced.client.unwrap_or(address);
                 gateway.ended_tls = announced.uses_tls;
@@ -69,18 +73,18 @@ pub(crate) async fn serve(
                 gateway.is_trusted |= is_trusted(address);
             }
             _ => {
-                worker.metrics.unannounced.fetch_add(1, Relaxed);
+                pipeline.worker.metrics.unannounced.fetch_add(1, Relaxed);
                 return;
             }
         }
     }
-    let stream = WriteTimeout::new(stream, worker.bounds.stalled);
+    let stream = WriteTimeout::new(stream, pipeline.worker.bounds.stalled);
     let client = |identity| Rc::new(Client::new(address, identity, gateway));
     if port.certificates.is_none() && !port.serves_nodes {
         let client = client(None);
-        http1::serve(stream, ConnectionService { worker, client }, phase).await;
+        http1::serve(stream, ConnectionService { pipeline, client }, phase).await;
     } else {
-        Box::pin(serve_tls(stream, client, &port, worker, phase)).await;
+        Box::pin(serve_tls(stream, client, &port, pipeline, phase)).await;
     }
 }
 
@@ -89,31 +93,31 @@ async fn serve_tls(
     stream: WriteTimeout<TcpStream>,
     client: impl FnOnce(Option<Identity>) -> Rc<Client>,
     port: &Port,
-    worker: Rc<Worker>,
+    pipeline: Rc<Pipeline>,
     phase: watch::Receiver<Phase>,
 ) {
-    let nodes = worker.relaying.identity.clone().filter(|_| port.serves_nodes);
+    let nodes = pipeline.worker.relaying.identity.clone().filter(|_| port.serves_nodes);
     let handshake = handshake(stream, port.certificates.as_deref(), nodes.as_deref());
-    let (stream, identity) = match timeout(worker.bounds.handshake, handshake).await {
+    let (stream, identity) = match timeout(pipeline.worker.bounds.handshake, handshake).await {
         Ok(Ok(Handshake::Secured(stream, identity))) => (stream, identity),
         Ok(Ok(Handshake::Node(stream, node))) => {
             let address = client(None).address();
             let client = Rc::new(Client::of_node(address, node));
-            return serve_http(stream, ConnectionService { worker, client }, phase).await;
+            return serve_http(stream, ConnectionService { pipeline, client }, phase).await;
         }
         Ok(Ok(Handshake::PlainHttp(mut stream))) => {
-            worker.metrics.unsecured.fetch_add(1, Relaxed);
-            let lingering = worker.bounds.lingering;
-            let service = ConnectionService { worker, client: client(None) };
+            pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
+            let lingering = pipeline.worker.bounds.lingering;
+            let service = ConnectionService { pipeline, client: client(None) };
             service.refuse(&mut stream, PLAIN_HTTP).await;
             return linger(stream, lingering).await;
         }
         _ => {
-            worker.metrics.unsecured.fetch_add(1, Relaxed);
+            pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
             return;
         }
     };
-    let service = ConnectionService { worker, client: client(Some(identity)) };
+    let service = ConnectionService { pipeline, client: client(Some(identity)) };
     serve_http(stream, service, phase).await;
 }
 

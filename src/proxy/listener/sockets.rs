@@ -24,13 +24,13 @@ pub(crate) struct Inherited {
 #[derive(Debug, Default)]
 pub(crate) struct Datagrams {
     pub(crate) sockets: Vec<UdpSocket>,
-    /// Where the other process still has connections: this one's end of a relay for their datagrams.
-    pub(crate) relay: Option<(OwnedFd, [u8; RELAY_STATE])>,
+    /// Where the other process still has connections: this one's end of a bridge for their datagrams.
+    pub(crate) bridge: Option<(OwnedFd, [u8; BRIDGE_STATE])>,
 }
 
-/// Bytes that come with a relay: the secret from which both processes make their keys, then the number of the
+/// Bytes that come with a bridge: the secret from which both processes make their keys, then the number of the
 /// earlier one.
-pub(crate) const RELAY_STATE: usize = 33;
+pub(crate) const BRIDGE_STATE: usize = 33;
 
 /// The listening sockets of all traffic threads; connections wait in their backlogs.
 pub(crate) struct Sockets {
@@ -70,7 +70,7 @@ impl Inherited {
     pub(crate) fn extend(&mut self, more: Inherited) {
         self.listeners.extend(more.listeners);
         self.datagrams.sockets.extend(more.datagrams.sockets);
-        self.datagrams.relay = self.datagrams.relay.take().or(more.datagrams.relay);
+        self.datagrams.bridge = self.datagrams.bridge.take().or(more.datagrams.bridge);
     }
 
     /// Removes and returns all sockets of an address, ready for an event loop.

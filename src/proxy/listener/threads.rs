@@ -34,10 +34,11 @@ use crate::proxy::listener::quic::endpoint::{self, EndpointSettings, ThreadSocke
 use crate::proxy::listener::quic::sockets::{Http3Sockets, RunningSockets};
 pub(crate) use crate::proxy::listener::sockets::ListenError;
 use crate::proxy::listener::sockets::Sockets;
-use crate::proxy::phases::acme::challenges::Challenges;
+use crate::proxy::phases::acme::Challenges;
 use crate::proxy::phases::alt_svc::AltSvc;
-use crate::proxy::phases::auth::state::Logins;
+use crate::proxy::phases::auth::state::AuthState;
 use crate::proxy::phases::rate_limit::limiter::RateLimiter;
+use crate::proxy::pipeline::Pipeline;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::dial::{Dialer, Distance};
 use crate::proxy::upstream::pool::Pool;
@@ -62,7 +63,7 @@ pub(crate) struct ProxyConfig {
     pub(crate) routes: Arc<ArcSwap<Routes>>,
     pub(crate) challenges: Arc<ArcSwap<Challenges>>,
     pub(crate) limiter: Arc<RateLimiter>,
-    pub(crate) logins: Arc<Logins>,
+    pub(crate) logins: Arc<AuthState>,
     pub(crate) metrics: Arc<RequestMetrics>,
     pub(crate) access_log: Option<Arc<AccessLog>>,
     pub(crate) tracer: Option<Arc<Tracer>>,
@@ -239,23 +240,23 @@ fn run(config: &ProxyConfig, mut reactor: Reactor, phase: watch::Receiver<Phase>
     let bounds = config.bounds;
     let local = LocalSet::new();
     let connections = Arc::new(Semaphore::new(bounds.connections));
-    let worker = worker(config, connections.clone());
+    let pipeline = pipeline(config, connections.clone());
     local.block_on(&runtime, async {
-        tokio::task::spawn_local(worker.pool.clone().keep());
-        if let Some(log_sender) = worker.access_log.clone() {
+        tokio::task::spawn_local(pipeline.worker.pool.clone().keep());
+        if let Some(log_sender) = pipeline.worker.access_log.clone() {
             tokio::task::spawn_local(log_sender.keep());
         }
         let mut tasks = Vec::new();
         for listener in listeners {
             let acceptor = Acceptor { port: config.port_of(&listener), listener };
-            let accept = accept(acceptor, worker.clone(), connections.clone(), phase.clone());
+            let accept = accept(acceptor, pipeline.clone(), connections.clone(), phase.clone());
             tasks.push(tokio::task::spawn_local(accept));
         }
         let mut endpoints = Vec::new();
         for (settings, opened) in http3.into_iter().flat_map(ThreadSockets::open) {
             match opened {
                 Ok(endpoint) => {
-                    let served = (endpoint.clone(), worker.clone());
+                    let served = (endpoint.clone(), pipeline.clone());
                     let accept = settings.accept(served, connections.clone(), phase.clone());
                     tasks.push(tokio::task::spawn_local(accept));
                     endpoints.push(endpoint);
@@ -283,14 +284,14 @@ fn run(config: &ProxyConfig, mut reactor: Reactor, phase: watch::Receiver<Phase>
 }
 
 /// Creates the state of a traffic thread.
-pub(crate) fn worker(config: &ProxyConfig, connections: Arc<Semaphore>) -> Rc<Worker> {
+pub(crate) fn pipeline(config: &ProxyConfig, connections: Arc<Semaphore>) -> Rc<Pipeline> {
     let own = format!("tradewind-{}", config.node);
     // A node name that is no header value is left out.
     let via = |version: &str, without_name: &'static str| {
         HeaderValue::from_str(&format!("{version} {own}"))
             .unwrap_or(HeaderValue::from_static(without_name))
     };
-    Rc::new(Worker {
+    let worker = Rc::new(Worker {
         node: config.node.clone(),
         via: [
             via("1.1", "1.1 tradewind"),
@@ -300,9 +301,6 @@ pub(crate) fn worker(config: &ProxyConfig, connections: Arc<Semaphore>) -> Rc<Wo
         ],
         own: HeaderValue::from_str(&own).unwrap_or(HeaderValue::from_static("tradewind")),
         routes: config.routes.clone(),
-        challenges: config.challenges.clone(),
-        limiter: config.limiter.clone(),
-        logins: config.logins.clone(),
         pool: Pool::new(Dialer {
             resolver: Resolver::new(config.policy.clone()),
             distance: config.distance.clone(),
@@ -323,10 +321,16 @@ pub(crate) fn worker(config: &ProxyConfig, connections: Arc<Semaphore>) -> Rc<Wo
         connections,
         proxy_protocol_peers: config.proxy_protocol_peers.clone(),
         trusted_proxies: config.trusted_proxies.clone(),
-        https_port: config.tls.as_ref().and_then(|tls| tls.redirect_port),
         relaying: config.relaying.clone(),
         turn: rand::random_range(0..1 << 16),
         draining: Cell::new(false),
+    });
+    Rc::new(Pipeline {
+        worker,
+        challenges: config.challenges.clone(),
+        limiter: config.limiter.clone(),
+        auth: config.logins.clone(),
+        https_port: config.tls.as_ref().and_then(|tls| tls.redirect_port),
         alt_svc: config.http3.as_ref().map(|_| AltSvc::default()),
     })
 }
@@ -339,28 +343,28 @@ struct Acceptor {
 
 async fn accept(
     acceptor: Acceptor,
-    worker: Rc<Worker>,
+    pipeline: Rc<Pipeline>,
     connections: Arc<Semaphore>,
     phase: watch::Receiver<Phase>,
 ) {
-    let mut grace = AcceptGrace::new(phase.clone(), || worker.draining.set(true));
+    let mut grace = AcceptGrace::new(phase.clone(), || pipeline.worker.draining.set(true));
     while let Some(accepted) = grace.next(acceptor.listener.accept()).await {
         match accepted {
             Ok((stream, peer)) => {
-                let scarce = stream.as_raw_fd() >= worker.bounds.descriptors;
-                if scarce && !worker.pool.close_idle() {
-                    worker.metrics.turned_away.fetch_add(1, Relaxed);
+                let scarce = stream.as_raw_fd() >= pipeline.worker.bounds.descriptors;
+                if scarce && !pipeline.worker.pool.close_idle() {
+                    pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
                     continue;
                 }
                 // Beyond the limit a connection is closed at once, so that its client does not
                 // hang.
                 let Ok(permit) = connections.clone().try_acquire_owned() else {
-                    worker.metrics.turned_away.fetch_add(1, Relaxed);
+                    pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
                     continue;
                 };
-                let (port, worker) = (acceptor.port.clone(), worker.clone());
+                let (port, pipeline) = (acceptor.port.clone(), pipeline.clone());
                 let phase = phase.clone();
-                let serving = connection::serve(permit, stream, peer, port, worker, phase);
+                let serving = connection::serve(permit, stream, peer, port, pipeline, phase);
                 tokio::task::spawn_local(serving);
             }
             Err(error) => {

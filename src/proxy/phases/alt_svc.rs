@@ -3,9 +3,11 @@
 
 use std::cell::RefCell;
 
-use http::header::{ALT_SVC, HOST, HeaderMap, HeaderValue};
-use http::{Version, request};
+use http::header::{ALT_SVC, HOST, HeaderValue};
+use http::{Response, Version};
 
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::url::split_port;
 
 /// The field, as it was last made.
@@ -14,8 +16,13 @@ pub(crate) struct AltSvc(RefCell<Option<(u16, HeaderValue)>>);
 
 impl AltSvc {
     /// Adds the field to the response to a request, unless a rule or the target has set it.
-    pub(crate) fn announce(&self, parts: &request::Parts, response: &mut HeaderMap) {
-        if parts.version == Version::HTTP_3 || response.contains_key(ALT_SVC) {
+    pub(crate) fn announce(&self, exchange: &Exchange, response: &mut Response<ProxyBody>) {
+        let parts = &exchange.parts;
+        let response = response.headers_mut();
+        if !exchange.client.may_use_http3()
+            || parts.version == Version::HTTP_3
+            || response.contains_key(ALT_SVC)
+        {
             return;
         }
         let host = || parts.headers.get(HOST).and_then(|host| split_port(host.to_str().ok()?).1);

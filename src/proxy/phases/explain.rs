@@ -11,10 +11,11 @@ use crate::model::latency::AddressLatency;
 use crate::model::moment::Moment;
 use crate::model::rule::{Action, Balance, TargetAddress};
 use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::reply::Reply;
 use crate::proxy::exchange::url::{self, BadRequest, RequestUrl};
+use crate::proxy::phases::access;
 use crate::proxy::phases::redirect;
 use crate::proxy::phases::route;
-use crate::proxy::phases::route::Decision;
 use crate::proxy::phases::url_template::Filler;
 use crate::proxy::routes::active::{ActiveRule, Upstream};
 use crate::proxy::routes::sites::Routes;
@@ -137,18 +138,23 @@ fn response(
     let captured = matched.route.captured(matched.alternative, asked);
     let input = matched.route.payload.policy.filters.input(asked, captured);
     let filler = Filler { url, asked, input: &input };
-    match route::answered(matched, &filler, method) {
-        Some(Decision::Refuse(_, Failure::Closed)) => return Some(fixed("close", 0)),
-        Some(Decision::Refuse(_, failure)) => {
+    match access::first_answer(
+        &matched.route.payload.policy.filters,
+        matched.prefix,
+        &filler,
+        method,
+    ) {
+        Some(Reply::Failure(Failure::Closed)) => return Some(fixed("close", 0)),
+        Some(Reply::Failure(failure)) => {
             return Some(fixed("access", failure.status().as_u16()));
         }
-        Some(Decision::Answer(_, response)) if response.headers().contains_key(LOCATION) => {
+        Some(Reply::Response(response)) if response.headers().contains_key(LOCATION) => {
             return Some(redirected(&response));
         }
-        Some(Decision::Answer(_, response)) => {
+        Some(Reply::Response(response)) => {
             return Some(fixed("preflight", response.status().as_u16()));
         }
-        Some(Decision::Forward(..) | Decision::Respond(..) | Decision::Challenge(..)) | None => {}
+        None => {}
     }
     match &matched.route.rule.action {
         Action::Forward(_) | Action::Site => None,
@@ -171,7 +177,7 @@ fn described<'r>(request: &'r Request<()>, url: &'r RequestUrl<'_>) -> MatchInpu
     MatchInput {
         client: request.extensions().get().map(|ClientAddress(address)| *address),
         headers: Some(request.headers()),
-        ..route::match_input(url, request.method())
+        ..url.match_input(request.method())
     }
 }
 

@@ -13,7 +13,9 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::filters::FilterInput;
 use crate::model::rule::{Action, PathRewrite, Redirect};
+use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::reply::Reply;
 use crate::proxy::exchange::url::{self, RequestUrl};
 use crate::proxy::phases::url_template::Filler;
 use crate::proxy::routes::active::ActiveRule;
@@ -86,11 +88,13 @@ pub(crate) fn respond_elsewhere(
     is_elsewhere(rule, prefix, url, method).then(|| respond(rule, prefix, url))
 }
 
-/// The redirect of a request over plain HTTP to the same URL with HTTPS at this port. A request of
-/// HTTP/1.0 without a host has no such URL.
-pub(crate) fn to_https(port: u16, url: &RequestUrl<'_>) -> Option<Response<ProxyBody>> {
+/// Redirects a request over plain HTTP to the same URL with HTTPS at `port`, if one is given. A
+/// request of HTTP/1.0 without a host has no such URL.
+pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<(), Reply> {
+    let Some(port) = port else { return Ok(()) };
+    let url = exchange.url();
     if url.scheme == "https" || url.authority.host.is_empty() {
-        return None;
+        return Ok(());
     }
     let redirect = Redirect {
         scheme: Some("https".to_owned()),
@@ -100,7 +104,7 @@ pub(crate) fn to_https(port: u16, url: &RequestUrl<'_>) -> Option<Response<Proxy
         status: StatusCode::PERMANENT_REDIRECT.as_u16(),
         templates: None,
     };
-    Some(respond(&redirect, None, url))
+    Err(respond(&redirect, None, &url).into())
 }
 
 fn is_elsewhere(

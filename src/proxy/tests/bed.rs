@@ -21,7 +21,7 @@ use crate::proxy::exchange::shedding::Shedding;
 use crate::proxy::listener::quic::sockets::Http3Sockets;
 use crate::proxy::listener::sockets::{Inherited, Sockets};
 use crate::proxy::listener::threads::{ProxyConfig, ProxyHandle, Tls};
-use crate::proxy::phases::acme::challenges::Challenges;
+use crate::proxy::phases::acme::Challenges;
 use crate::proxy::routes::table::{RouteChange, RoutesState};
 use crate::proxy::upstream::dial::Distance;
 use crate::proxy::upstream::relays::Relaying;

@@ -54,7 +54,7 @@ pub(crate) enum Failure {
     /// The rule's limit of concurrent requests is reached.
     RuleFull,
     /// Nobody can say who the client is.
-    NoLogin,
+    AuthUnavailable,
     /// The client has reached a rate limit of the rule.
     Limited(Quota),
     /// A filter of the rule does not let the request in, and responds with this status.
@@ -87,7 +87,7 @@ impl Failure {
             Failure::NoRoute => StatusCode::NOT_FOUND,
             Failure::Loop => StatusCode::LOOP_DETECTED,
             Failure::NoTarget
-            | Failure::NoLogin
+            | Failure::AuthUnavailable
             | Failure::RuleFull
             | Failure::Overloaded
             | Failure::Refused => StatusCode::SERVICE_UNAVAILABLE,
@@ -127,7 +127,9 @@ impl Failure {
             | Failure::Closed => "http_request_denied",
             Failure::NoRoute => "destination_not_found",
             Failure::Loop => "proxy_loop_detected",
-            Failure::NoTarget | Failure::NoLogin | Failure::NoRelay => "destination_unavailable",
+            Failure::NoTarget | Failure::AuthUnavailable | Failure::NoRelay => {
+                "destination_unavailable"
+            }
             Failure::NameUnknown => "dns_error",
             Failure::AddressRefused => "destination_ip_prohibited",
             Failure::ConnectRefused => "connection_refused",
@@ -170,7 +172,7 @@ impl Failure {
             Failure::TooLarge => "the request body is larger than allowed",
             Failure::Overloaded => "the proxy is overloaded",
             Failure::RuleFull => "the rule's limit of concurrent requests is reached",
-            Failure::NoLogin => "logins cannot be checked now",
+            Failure::AuthUnavailable => "logins cannot be checked now",
             Failure::Limited(_) => "too many requests; come again later",
             Failure::Denied(_) | Failure::Closed => "the request is not allowed",
             Failure::Internal => "the proxy has an internal error",

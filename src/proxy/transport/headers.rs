@@ -198,10 +198,15 @@ pub(crate) struct Hop<'a> {
     pub(crate) removed_prefix: Option<&'a HeaderValue>,
 }
 
-/// Fields that a login adds for the target, as an extension of the request: among those of the client they
-/// would be taken for its own.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AddedFields(pub(crate) Vec<(HeaderName, HeaderValue)>);
+/// How many more proxies may pass on a request, capped at the largest number (RFC 9110, section
+/// 7.6.2).
+pub(crate) fn max_forwards(headers: &HeaderMap) -> Option<u32> {
+    let value = headers.get(http::header::MAX_FORWARDS)?.as_bytes().trim_ascii();
+    let is_number = !value.is_empty() && value.iter().all(u8::is_ascii_digit);
+    let more =
+        |number: u32, digit: &u8| number.saturating_mul(10).saturating_add(u32::from(digit - b'0'));
+    is_number.then(|| value.iter().fold(0, more))
+}
 
 /// A destination for the fields of a head.
 pub(crate) trait Fields {

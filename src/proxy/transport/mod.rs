@@ -19,3 +19,4 @@ pub(in crate::proxy) mod replay;
 pub(in crate::proxy) mod reused_timer;
 pub(crate) mod stall;
 pub(in crate::proxy) mod tcp;
+pub(in crate::proxy) mod unused_body;

@@ -1,4 +1,4 @@
-//! Connections to targets that belong to one client's connection: it may be logged in on them.
+//! Connections to targets that belong to one client's connection: it may be authenticated on them.
 //!
 //! NTLM and Negotiate authenticate a connection, not a request (RFC 4559, section 6): the target
 //! takes all that follows on it for the same user. Invariant: a connection on which either side has
@@ -16,9 +16,9 @@ use crate::proxy::upstream::http1::connection::Connection;
 
 /// The connections that belong to one client's connection and carry no exchange now.
 #[derive(Default)]
-pub(crate) struct Logins(RefCell<Vec<(Endpoint, Box<Connection>)>>);
+pub(crate) struct BoundConnections(RefCell<Vec<(Endpoint, Box<Connection>)>>);
 
-impl Logins {
+impl BoundConnections {
     /// Whether there is a connection to this target.
     pub(crate) fn include(&self, target: &Endpoint) -> bool {
         self.0.borrow().iter().any(|(to, _)| to == target)
@@ -46,12 +46,12 @@ impl Logins {
 }
 
 /// Whether a request authenticates the connection that it is sent over.
-pub(crate) fn uses_login(request: &HeaderMap) -> bool {
+pub(crate) fn is_used(request: &HeaderMap) -> bool {
     request.get_all(AUTHORIZATION).iter().map(HeaderValue::as_bytes).any(is_of_connections)
 }
 
-/// Whether a response offers or continues a login of the connection that it came over.
-pub(crate) fn offers_login(response: &HeaderMap) -> bool {
+/// Whether a response offers or continues authentication of the connection that it came over.
+pub(crate) fn is_offered(response: &HeaderMap) -> bool {
     headers::members(response, &WWW_AUTHENTICATE).any(is_of_connections)
 }
 
@@ -85,9 +85,9 @@ mod tests {
         ];
         for (value, expected) in cases {
             let fields = [(WWW_AUTHENTICATE, HeaderValue::from_static(value))];
-            assert_eq!(offers_login(&fields.into_iter().collect()), expected, "{value:?}");
+            assert_eq!(is_offered(&fields.into_iter().collect()), expected, "{value:?}");
         }
         let request = [(AUTHORIZATION, HeaderValue::from_static("negotiate YIIG"))];
-        assert!(uses_login(&request.into_iter().collect()));
+        assert!(is_used(&request.into_iter().collect()));
     }
 }

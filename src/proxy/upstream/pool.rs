@@ -1,6 +1,6 @@
 //! The connection pool of a traffic thread: last in, first out.
 //!
-//! Threads share no connections. Those that a client may be logged in on are in `logins` instead.
+//! Threads share no connections. Those that a client may be authenticated on are in `connection_auth`.
 //! Invariants: an HTTP/1.1 connection with unread or unsent bytes is never reused; at most
 //! `IDLE_MAX` of them are kept per target, none longer than `IDLE_AGE` or than the target
 //! announces; no request uses a connection to an address that the target's name no longer has
@@ -27,7 +27,7 @@ use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::upstream::addresses::Remote;
-use crate::proxy::upstream::connection_auth::Logins;
+use crate::proxy::upstream::connection_auth::BoundConnections;
 use crate::proxy::upstream::dial::{Dialer, Opened};
 use crate::proxy::upstream::endpoint::ByEndpoint;
 pub(crate) use crate::proxy::upstream::endpoint::Endpoint;
@@ -73,7 +73,7 @@ pub(crate) struct Lease {
     endpoint: Endpoint,
     pool: Rc<Pool>,
     /// Where the connection is kept instead of the pool, if it belongs to one client.
-    owner: Option<Rc<Logins>>,
+    owner: Option<Rc<BoundConnections>>,
 }
 
 /// The protocol that an exchange uses, and its state.
@@ -134,7 +134,7 @@ impl Pool {
     pub(crate) fn own(
         self: &Rc<Self>,
         to: &Endpoint,
-        client: &Rc<Logins>,
+        client: &Rc<BoundConnections>,
         now: Instant,
     ) -> Option<Lease> {
         let mut lease = self.lease(Carrier::Http1(client.take(to, now)?), true, to);
@@ -142,9 +142,9 @@ impl Pool {
         Some(lease)
     }
 
-    /// Opens a connection for a request that logs in to it; also returns the round trip. It speaks
-    /// HTTP/1.1 if the target does, since over HTTP/2 such a login is worth nothing.
-    pub(crate) async fn open_for_login(
+    /// Opens a connection for a request that authenticates it; also returns the round trip. It speaks
+    /// HTTP/1.1 if the target does, since over HTTP/2 such authentication does not work.
+    pub(crate) async fn open_for_connection_auth(
         self: &Rc<Self>,
         to: &Endpoint,
         for_tunnel: bool,
@@ -487,9 +487,9 @@ impl Lease {
         }
     }
 
-    /// Keeps the connection for this client from now on: either side has used a login that applies
+    /// Keeps the connection for this client from now on: either side has used authentication that applies
     /// to the connection.
-    pub(crate) fn belongs_to(&mut self, client: &Rc<Logins>) {
+    pub(crate) fn belongs_to(&mut self, client: &Rc<BoundConnections>) {
         self.owner = Some(client.clone());
     }
 

@@ -1,6 +1,6 @@
 //! Relays: nodes of other regions, which pass requests on to targets that only their region reaches.
 //!
-//! Which requests use one is decided in `request/by_relay.rs`. Invariant: a relay shows the certificate of
+//! Which requests use one is decided in `forward/by_relay.rs`. Invariant: a relay shows the certificate of
 //! a node of its region, so that no other program gets requests.
 
 use std::collections::BTreeMap;

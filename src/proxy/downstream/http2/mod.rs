@@ -35,7 +35,7 @@ pub(in crate::proxy) async fn serve<T>(
 ) where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let mut bounds = service.worker.bounds;
+    let mut bounds = service.pipeline.worker.bounds;
     if service.client.node().is_some() {
         bounds.head = bounds.head.max(NODE_IDLE);
     }

@@ -43,7 +43,7 @@ pub(super) fn serve(
         let body = ReceivedStream::new(stream, &parts.headers, meter, interim.clone());
         (ClientBody::Http2(body), None)
     };
-    let stalled = service.worker.bounds.stalled;
+    let stalled = service.pipeline.worker.bounds.stalled;
     let answer = service.answer(parts, body);
     async move {
         let response = {

@@ -22,7 +22,7 @@ use crate::proxy::downstream::gauge::GaugeGuard;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::downstream::streams::{OpenStream, Streams};
 use crate::proxy::exchange::client::{Client, Gateway};
-use crate::proxy::exchange::worker::Worker;
+use crate::proxy::pipeline::Pipeline;
 use crate::proxy::transport::http3::codes;
 use crate::proxy::transport::http3::request_stream::RequestStream;
 use crate::tls::store::Certificates;
@@ -31,15 +31,15 @@ use crate::tls::store::Certificates;
 pub(crate) async fn serve(
     connection: Connection,
     certificates: Arc<Certificates>,
-    worker: Rc<Worker>,
+    pipeline: Rc<Pipeline>,
     phase: watch::Receiver<Phase>,
 ) {
-    let _gauge = GaugeGuard::new(&worker.metrics, |metrics| &metrics.connections);
-    let Some(client) = client(&connection, &certificates, &worker) else { return };
+    let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
+    let Some(client) = client(&connection, &certificates, &pipeline) else { return };
     let Some(control) = Control::open(&connection).await else { return };
     let streams = Rc::new(Streams::new(client.activity.clone()));
     let serving = Serving {
-        service: RefCell::new(Rc::new(ConnectionService { worker, client: Rc::new(client) })),
+        service: RefCell::new(Rc::new(ConnectionService { pipeline, client: Rc::new(client) })),
         window: Rc::new(SendWindow::new(connection.clone())),
         known: Rc::default(),
         next: Cell::new(0),
@@ -53,11 +53,16 @@ pub(crate) async fn serve(
 }
 
 /// The client at the current address of a connection, with the certificate that it was shown.
-fn client(connection: &Connection, certificates: &Certificates, worker: &Worker) -> Option<Client> {
+fn client(
+    connection: &Connection,
+    certificates: &Certificates,
+    pipeline: &Pipeline,
+) -> Option<Client> {
     let handshake = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
     let identity = certificates.choose(handshake.server_name.as_deref())?;
     let address = connection.remote_address().ip();
-    let is_trusted = worker.trusted_proxies.iter().any(|network| network.contains(address));
+    let is_trusted =
+        pipeline.worker.trusted_proxies.iter().any(|network| network.contains(address));
     let gateway = Gateway { announces: false, is_trusted, ended_tls: false };
     Some(Client::new(address, Some(identity), gateway))
 }
@@ -81,7 +86,7 @@ impl Serving {
     /// Accepts streams until the connection is to be closed, then those that were sent before the client
     /// could know it. Requests that come later can be sent again over another connection.
     async fn run(&self, mut control: Control, phase: watch::Receiver<Phase>) -> Result<(), Closed> {
-        let idle = self.service.borrow().worker.bounds.head;
+        let idle = self.service.borrow().pipeline.worker.bounds.head;
         let mut graceful = true;
         let ends = async {
             let mut drain = pin!(DrainSignal::new(phase));
@@ -161,11 +166,11 @@ impl Serving {
     fn service_at(&self, address: IpAddr) -> Rc<ConnectionService> {
         let mut current = self.service.borrow_mut();
         if current.client.address() != address
-            && let Some(mut moved) = client(&self.connection, &self.certificates, &current.worker)
+            && let Some(mut moved) = client(&self.connection, &self.certificates, &current.pipeline)
         {
             moved.activity = current.client.activity.clone();
-            let (worker, client) = (current.worker.clone(), Rc::new(moved));
-            *current = Rc::new(ConnectionService { worker, client });
+            let (pipeline, client) = (current.pipeline.clone(), Rc::new(moved));
+            *current = Rc::new(ConnectionService { pipeline, client });
         }
         current.clone()
     }

@@ -1,5 +1,5 @@
 //! The head of a request over HTTP/3 (RFC 9114, sections 4.2 and 4.3): fields become the parts that rules
-//! and targets see. What any version of HTTP may not have is refused later, in `request/admission.rs`.
+//! and targets see. What any version of HTTP may not have is refused later, in `phases/admission.rs`.
 
 use bytes::Bytes;
 use h2::ext::Protocol;

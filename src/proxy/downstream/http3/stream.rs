@@ -38,7 +38,8 @@ pub(super) async fn serve(
     mut to: ResponseStream,
     mut open: OpenStream,
 ) {
-    let reading = timeout(service.worker.bounds.head_transfer, read_head(&service, &mut from));
+    let reading =
+        timeout(service.pipeline.worker.bounds.head_transfer, read_head(&service, &mut from));
     let parts = match reading.await {
         Ok(Ok(parts)) => parts,
         Ok(Err(Unreadable::TooLarge)) => return refuse(&service, &mut to, &mut open).await,
@@ -51,7 +52,7 @@ pub(super) async fn serve(
         Err(()) => return to.reset(codes::MESSAGE_ERROR),
     };
     let mut stopped = pin!(to.stopped());
-    let stalled = service.worker.bounds.stalled;
+    let stalled = service.pipeline.worker.bounds.stalled;
     let answer = service.answer(parts, body);
     let response = answered(answer, &interim, &mut to, stopped.as_mut(), stalled).await;
     let Some(response) = response else { return to.reset(codes::REQUEST_CANCELLED) };
@@ -237,7 +238,7 @@ async fn refuse(service: &ConnectionService, to: &mut ResponseStream, open: &mut
     headers.insert(DATE, date::now());
     let mut written = BytesMut::new();
     write_section(Some(status), &headers, &mut written);
-    if to.write(&mut [written.freeze()], service.worker.bounds.stalled, None).await {
+    if to.write(&mut [written.freeze()], service.pipeline.worker.bounds.stalled, None).await {
         to.finish();
     }
 }

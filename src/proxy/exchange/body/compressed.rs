@@ -6,22 +6,20 @@
 use std::io::{self, Write};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use brotli::CompressorWriter;
 use bytes::Bytes;
 use flate2::write::GzEncoder;
-use http::{Method, Response, request};
+use http::Response;
 use http_body::{Body, Frame};
 use tokio::time::Instant;
 
-use crate::filters::{ActiveFilters, Coding, FilterInput};
+use crate::filters::Coding;
 use crate::proxy::exchange::body::response::{ProxyBody, ResponseBody};
 use crate::proxy::exchange::recorder::RequestRecorder;
 use crate::proxy::transport::body::BodyError;
-use crate::proxy::transport::buffers::{Buffers, Held};
-use crate::proxy::transport::headers;
+use crate::proxy::transport::buffers::Held;
 
 /// A response body that is compressed while it is sent.
 pub(crate) struct CompressedBody {
@@ -43,34 +41,13 @@ enum Encoder {
     Gzip(GzEncoder<Vec<u8>>),
 }
 
-/// Compresses a response if its rule says so and the client accepts it.
+/// Replaces the body of a response with its compressed form. `held` is the encoder's memory.
 pub(crate) fn compress(
     response: &mut Response<ProxyBody>,
-    (filters, input): (&ActiveFilters, &FilterInput),
-    request: &request::Parts,
-    buffers: &Arc<Buffers>,
+    coding: Coding,
+    held: Held,
     recorder: &Rc<RequestRecorder>,
 ) {
-    let Some(filter) = filters.compression.applying(input).next() else { return };
-    // A response to HEAD has the head of the whole one.
-    let has_body = request.method != Method::HEAD && !response.body().is_end_stream();
-    let length = match response.body() {
-        ProxyBody::Full(_) | ProxyBody::Streamed(_) if !has_body => {
-            headers::content_length(response.headers())
-        }
-        ProxyBody::Full(bytes) => bytes.as_ref().map(|bytes| bytes.len() as u64),
-        ProxyBody::Streamed(body) => body.size(),
-        _ => return,
-    };
-    let is_streamed = has_body && matches!(response.body(), ProxyBody::Streamed(_));
-    // Without memory for it, the response stays as it is.
-    let held = buffers.hold(if is_streamed { ENCODER_BYTES } else { 0 });
-    let Some(held) = held else { return };
-    let head = (response.status(), response.headers_mut());
-    let Some(coding) = filter.choose(&request.headers, head, length) else { return };
-    if !has_body {
-        return;
-    }
     let encoder = Encoder::new(coding);
     let body = std::mem::replace(response.body_mut(), ProxyBody::empty());
     *response.body_mut() = match body {
@@ -234,7 +211,7 @@ const ENOUGH: usize = 8 << 10;
 /// The base-2 logarithm of how far back repetitions are found: 256 KiB.
 const WINDOW: u32 = 18;
 /// What an encoder takes of memory at most.
-const ENCODER_BYTES: usize = 2 << 20;
+pub(crate) const ENCODER_BYTES: usize = 2 << 20;
 const ZSTD_LEVEL: i32 = 3;
 const BROTLI_LEVEL: u32 = 4;
 const GZIP_LEVEL: u32 = 4;

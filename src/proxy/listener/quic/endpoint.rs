@@ -24,7 +24,7 @@ use crate::proxy::downstream::drain::{AcceptGrace, Phase};
 use crate::proxy::downstream::http3::connection;
 use crate::proxy::downstream::http3::response_stream::WINDOW;
 use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::exchange::worker::Worker;
+use crate::proxy::pipeline::Pipeline;
 use crate::proxy::transport::http3::codes;
 use crate::tls::store::Certificates;
 
@@ -96,11 +96,11 @@ impl EndpointSettings {
     /// another way at once.
     pub(crate) async fn accept(
         self: Arc<Self>,
-        (endpoint, worker): (Endpoint, Rc<Worker>),
+        (endpoint, pipeline): (Endpoint, Rc<Pipeline>),
         connections: Arc<Semaphore>,
         phase: watch::Receiver<Phase>,
     ) {
-        let mut grace = AcceptGrace::new(phase.clone(), || worker.draining.set(true));
+        let mut grace = AcceptGrace::new(phase.clone(), || pipeline.worker.draining.set(true));
         let handshakes = Rc::new(Cell::new(0));
         while let Some(Some(incoming)) = grace.next(endpoint.accept()).await {
             if handshakes.get() >= HANDSHAKES && !incoming.remote_address_validated() {
@@ -109,14 +109,14 @@ impl EndpointSettings {
                 continue;
             }
             let Ok(permit) = connections.clone().try_acquire_owned() else {
-                worker.metrics.turned_away.fetch_add(1, Relaxed);
+                pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
                 incoming.refuse();
                 continue;
             };
             let handshake = Handshake::new(&handshakes);
-            let (worker, phase) = (worker.clone(), phase.clone());
+            let (pipeline, phase) = (pipeline.clone(), phase.clone());
             tokio::task::spawn_local(
-                self.clone().serve(permit, incoming, handshake, worker, phase),
+                self.clone().serve(permit, incoming, handshake, pipeline, phase),
             );
         }
         tokio::task::spawn_local(async move {
@@ -131,18 +131,18 @@ impl EndpointSettings {
         _permit: OwnedSemaphorePermit,
         incoming: Incoming,
         handshake: Handshake,
-        worker: Rc<Worker>,
+        pipeline: Rc<Pipeline>,
         phase: watch::Receiver<Phase>,
     ) {
         let connecting = async { incoming.accept()?.await };
-        let Ok(Ok(connection)) = timeout(worker.bounds.handshake, connecting).await else {
-            worker.metrics.unsecured.fetch_add(1, Relaxed);
+        let Ok(Ok(connection)) = timeout(pipeline.worker.bounds.handshake, connecting).await else {
+            pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
             return;
         };
         drop(handshake);
         // Boxed: for an idle connection this future is most of the memory.
         let certificates = self.certificates.clone();
-        Box::pin(connection::serve(connection, certificates, worker, phase)).await;
+        Box::pin(connection::serve(connection, certificates, pipeline, phase)).await;
     }
 }
 

@@ -18,7 +18,7 @@ use super::steering::Steering;
 
 /// This process's end.
 #[derive(Debug)]
-pub(crate) struct Relay(OwnedFd);
+pub(crate) struct Bridge(OwnedFd);
 
 /// Two connected ends.
 pub(crate) fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
@@ -26,14 +26,14 @@ pub(crate) fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
     Ok(socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?)
 }
 
-impl Relay {
+impl Bridge {
     /// Passes on what the other process sends, until that ends.
-    pub(crate) fn start(end: OwnedFd, steering: &Arc<Steering>) -> io::Result<Arc<Relay>> {
-        let relay = Arc::new(Relay(end));
-        let (reading, steering) = (relay.clone(), Arc::downgrade(steering));
+    pub(crate) fn start(end: OwnedFd, steering: &Arc<Steering>) -> io::Result<Arc<Bridge>> {
+        let bridge = Arc::new(Bridge(end));
+        let (reading, steering) = (bridge.clone(), Arc::downgrade(steering));
         let thread = std::thread::Builder::new().name("datagrams".to_string());
         thread.spawn(move || reading.run(&steering))?;
-        Ok(relay)
+        Ok(bridge)
     }
 
     fn run(self: Arc<Self>, steering: &Weak<Steering>) {

@@ -8,9 +8,9 @@ use std::sync::{Arc, PoisonError};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
-use super::hand_over::{self, Relay};
+use super::hand_over::{self, Bridge};
 use super::steering::{Secret, Steering};
-use crate::proxy::listener::sockets::{Datagrams, ListenError, RELAY_STATE};
+use crate::proxy::listener::sockets::{BRIDGE_STATE, Datagrams, ListenError};
 
 /// The sockets of all traffic threads.
 pub(crate) struct Http3Sockets {
@@ -33,7 +33,7 @@ impl Http3Sockets {
         inherited: Datagrams,
     ) -> Result<Http3Sockets, ListenError> {
         let mut rows: Vec<Vec<UdpSocket>> = (0..threads.max(1)).map(|_| Vec::new()).collect();
-        let Datagrams { mut sockets, relay } = inherited;
+        let Datagrams { mut sockets, bridge } = inherited;
         for (at, address) in addresses.iter().enumerate() {
             // `0.0.0.0:443` and `[::]:443` overlap.
             let is_new = !addresses[..at].iter().any(|other| other.port() == address.port());
@@ -58,7 +58,7 @@ impl Http3Sockets {
         }
         let address = addresses.first().copied();
         let address = address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
-        let steering = steering(rows.iter().map(Vec::len).sum(), relay);
+        let steering = steering(rows.iter().map(Vec::len).sum(), bridge);
         let steering = steering.map_err(|reason| ListenError { address, reason })?;
         let mut numbers = 0_u16..;
         // The sockets come first: at the end of a row no number is taken.
@@ -83,29 +83,29 @@ impl RunningSockets {
     /// Everything that the next process needs. Both pass on to each other the datagrams of the other's
     /// connections from now on.
     pub(crate) fn pass_on(&self) -> io::Result<Datagrams> {
-        let (own, relay) = hand_over::pair()?;
-        let next = Relay::start(own, &self.steering)?;
+        let (own, bridge) = hand_over::pair()?;
+        let next = Bridge::start(own, &self.steering)?;
         *self.steering.next.lock().unwrap_or_else(PoisonError::into_inner) = Some(next);
-        let mut state = [self.steering.generation; RELAY_STATE];
+        let mut state = [self.steering.generation; BRIDGE_STATE];
         state[..SECRET].copy_from_slice(&self.steering.secret.0);
         let sockets = self.sockets.iter().map(UdpSocket::try_clone).collect::<Result<_, _>>()?;
-        Ok(Datagrams { sockets, relay: Some((relay, state)) })
+        Ok(Datagrams { sockets, bridge: Some((bridge, state)) })
     }
 }
 
 /// With the keys of the process that passed its sockets on, or new ones.
 fn steering(
     endpoints: usize,
-    relay: Option<(OwnedFd, [u8; RELAY_STATE])>,
+    bridge: Option<(OwnedFd, [u8; BRIDGE_STATE])>,
 ) -> io::Result<Arc<Steering>> {
-    let Some((relay, state)) = relay else {
+    let Some((bridge, state)) = bridge else {
         return Ok(Arc::new(Steering::new(Secret::random(), 0, endpoints)));
     };
     let mut secret = [0; SECRET];
     secret.copy_from_slice(&state[..SECRET]);
     let generation = state[SECRET].wrapping_add(1);
     let steering = Arc::new(Steering::new(Secret(secret), generation, endpoints));
-    let before = Relay::start(relay, &steering)?;
+    let before = Bridge::start(bridge, &steering)?;
     *steering.before.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
     Ok(steering)
 }
@@ -126,7 +126,7 @@ fn open(address: SocketAddr, exclusive: bool) -> io::Result<UdpSocket> {
 }
 
 /// Bytes of the secret in what is passed on.
-const SECRET: usize = RELAY_STATE - 1;
+const SECRET: usize = BRIDGE_STATE - 1;
 /// Bytes that the kernel may hold for a socket in each direction.
 const BUFFER: usize = 2 << 20;
 

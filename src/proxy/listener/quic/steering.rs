@@ -20,7 +20,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, UdpPoller};
 use ring::aead::quic::{AES_128, HeaderProtectionKey};
 
-use super::hand_over::Relay;
+use super::hand_over::Bridge;
 
 /// What all endpoints of a process share.
 pub(crate) struct Steering {
@@ -29,8 +29,8 @@ pub(crate) struct Steering {
     pub(crate) generation: u8,
     mailboxes: Vec<Mailbox>,
     /// The process that had the sockets before, and the one that has them next.
-    pub(crate) before: Mutex<Option<Arc<Relay>>>,
-    pub(crate) next: Mutex<Option<Arc<Relay>>>,
+    pub(crate) before: Mutex<Option<Arc<Bridge>>>,
+    pub(crate) next: Mutex<Option<Arc<Bridge>>>,
     /// Whether the next process reads the sockets.
     has_left: AtomicBool,
     /// Datagrams that were passed on.
@@ -93,10 +93,10 @@ impl Steering {
     }
 
     /// The process at the other end has ended.
-    pub(crate) fn forget(&self, relay: &Arc<Relay>) {
+    pub(crate) fn forget(&self, bridge: &Arc<Bridge>) {
         for process in [&self.before, &self.next] {
             let mut process = process.lock().unwrap_or_else(PoisonError::into_inner);
-            process.take_if(|process| Arc::ptr_eq(process, relay));
+            process.take_if(|process| Arc::ptr_eq(process, bridge));
         }
     }
 

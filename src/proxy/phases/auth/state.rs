@@ -1,4 +1,4 @@
-//! What traffic threads need to check logins, and what they remember of them.
+//! What traffic threads need to authenticate clients, and the results that they remember.
 //!
 //! Files and keys are read elsewhere; no traffic thread waits for a disk or for another server here.
 
@@ -11,15 +11,15 @@ use http::header::{HeaderName, HeaderValue};
 use tokio::sync::Semaphore;
 
 use crate::filters::kinds::passwords::{self, read_line};
-use crate::filters::{BasicAuth, Login};
+use crate::filters::{AuthMethod, BasicAuth};
 use crate::model::login::{KeySource, User};
 use crate::model::moment::Moment;
 use crate::proxy::phases::auth::key_set::KeySet;
 use crate::proxy::routes::sites::Routes;
 
-/// The state of logins at a node.
+/// The state of authentication at a node.
 #[derive(Debug)]
-pub(crate) struct Logins {
+pub(crate) struct AuthState {
     files: ArcSwap<HashMap<String, Arc<Vec<User>>>>,
     keys: ArcSwap<HashMap<KeySource, Arc<KeySet>>>,
     known: Mutex<HashMap<[u8; 32], (Moment, Known)>>,
@@ -39,9 +39,9 @@ enum Known {
 
 pub(crate) type CopiedHeaders = Vec<(HeaderName, Option<HeaderValue>)>;
 
-/// What logins of the active rules are read from.
+/// The files and key sources that the active rules authenticate with.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct LoginSources {
+pub(crate) struct AuthSources {
     pub(crate) files: BTreeSet<String>,
     pub(crate) keys: BTreeSet<KeySource>,
 }
@@ -49,10 +49,10 @@ pub(crate) struct LoginSources {
 /// Too many passwords are checked already.
 pub(crate) struct TooMany;
 
-impl Default for Logins {
-    fn default() -> Logins {
+impl Default for AuthState {
+    fn default() -> AuthState {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        Logins {
+        AuthState {
             files: ArcSwap::default(),
             keys: ArcSwap::default(),
             known: Mutex::default(),
@@ -62,7 +62,7 @@ impl Default for Logins {
     }
 }
 
-impl Logins {
+impl AuthState {
     /// Replaces what was read from files of the node.
     pub(crate) fn set_files(&self, files: HashMap<String, Arc<Vec<User>>>) {
         self.files.store(Arc::new(files));
@@ -115,7 +115,7 @@ impl Logins {
         Ok(is_right)
     }
 
-    /// What a login service consented to before.
+    /// What an auth service consented to before.
     pub(crate) fn consent(&self, key: &[u8; 32], now: Moment) -> Option<Arc<CopiedHeaders>> {
         match self.known(key, now)? {
             Known::Headers(headers) => Some(headers),
@@ -159,16 +159,16 @@ impl Logins {
     }
 }
 
-impl LoginSources {
+impl AuthSources {
     /// Those of these rules.
-    pub(crate) fn of(routes: &Routes) -> LoginSources {
-        let mut sources = LoginSources::default();
+    pub(crate) fn of(routes: &Routes) -> AuthSources {
+        let mut sources = AuthSources::default();
         for route in routes.routes() {
-            for login in route.payload.policy.filters.logins.all() {
-                match login {
-                    Login::Basic(basic) => sources.files.extend(basic.file.clone()),
-                    Login::Token(token) => _ = sources.keys.insert(token.keys.clone()),
-                    Login::Forward(_) => {}
+            for method in route.payload.policy.filters.auth.all() {
+                match method {
+                    AuthMethod::Basic(basic) => sources.files.extend(basic.file.clone()),
+                    AuthMethod::Token(token) => _ = sources.keys.insert(token.keys.clone()),
+                    AuthMethod::Forward(_) => {}
                 }
             }
         }

@@ -1,40 +1,34 @@
 //! Refuses requests of clients that have reached a limit of their rule.
 
-use http::request;
+use std::time::Duration;
 
-use crate::filters::{ActiveFilters, FilterInput};
-use crate::proxy::exchange::client::Client;
-use crate::proxy::exchange::filters;
-use crate::proxy::exchange::worker::Worker;
+use super::limiter::RateLimiter;
+use crate::proxy::exchange::Exchange;
 use crate::proxy::transport::failure::{Failure, Quota};
 
-impl Worker {
-    /// Counts a request for the limits of its rule; fails with the first one that is reached.
-    pub(crate) fn count(
-        &self,
-        active: &ActiveFilters,
-        input: &FilterInput,
-        parts: &request::Parts,
-        client: &Client,
-    ) -> Result<(), Failure> {
-        if active.limits.is_empty() {
-            return Ok(());
-        }
-        let request = filters::received(parts, client, input);
-        let now = self.clock.now();
-        for limit in active.limits.applying(input) {
-            let Err(wait) = self.limiter.take(limit, &limit.client(&request), now) else {
-                continue;
-            };
-            if !limit.is_dry_run {
-                let seconds = |time: std::time::Duration| {
-                    u32::try_from(time.as_secs() + u64::from(time.subsec_nanos() > 0))
-                        .unwrap_or(u32::MAX)
-                };
-                let (count, window) = (limit.limit.count, seconds(limit.limit.window));
-                return Err(Failure::Limited(Quota { count, window, wait: seconds(wait).max(1) }));
-            }
-        }
-        Ok(())
+/// Counts a request for the limits of its rule; fails with the first one that is reached.
+pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), Failure> {
+    let Some(filters) = exchange.filters() else { return Ok(()) };
+    if filters.limits.is_empty() {
+        return Ok(());
     }
+    let request = exchange.received();
+    let now = exchange.worker.clock.now();
+    for limit in filters.limits.applying(&exchange.input) {
+        if let Err(wait) = limiter.take(limit, &limit.client(&request), now)
+            && !limit.is_dry_run
+        {
+            return Err(Failure::Limited(Quota {
+                count: limit.limit.count,
+                window: whole_seconds(limit.limit.window),
+                wait: whole_seconds(wait).max(1),
+            }));
+        }
+    }
+    Ok(())
+}
+
+/// Rounds up.
+fn whole_seconds(time: Duration) -> u32 {
+    u32::try_from(time.as_secs() + u64::from(time.subsec_nanos() > 0)).unwrap_or(u32::MAX)
 }

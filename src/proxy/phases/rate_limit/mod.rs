@@ -1,4 +1,6 @@
-//! Rate limits.
+//! Rate limits: the phase, and the buckets that it counts in.
 
-pub(in crate::proxy) mod check;
+mod check;
 pub(crate) mod limiter;
+
+pub(crate) use check::count;

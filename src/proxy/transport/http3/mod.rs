@@ -1,5 +1,5 @@
 //! HTTP/3 (RFC 9114) as far as bodies of requests need it: frames, and fields in QPACK. Connections and
-//! responses are in `client/http3/`.
+//! responses are in `downstream/http3/`.
 
 pub(in crate::proxy) mod codes;
 pub(in crate::proxy) mod field_lines;

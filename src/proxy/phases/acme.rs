@@ -6,6 +6,35 @@
 
 use std::collections::HashSet;
 
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, HeaderValue};
+use http::{Method, Response};
+
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::reply::Reply;
+use crate::proxy::exchange::url;
+
+/// Answers an ACME challenge for a name whose certificates the fleet orders.
+pub(crate) fn answer_challenge(
+    challenges: &ArcSwap<Challenges>,
+    exchange: &Exchange,
+) -> Result<(), Reply> {
+    let parts = &exchange.parts;
+    if let Some(token) = parts.uri.path().strip_prefix(PATH)
+        && matches!(parts.method, Method::GET | Method::HEAD)
+        && let Ok(authority) = url::authority(&parts.uri, &parts.headers, parts.version)
+        && let Some(answer) = challenges.load().answer(&authority.host, token)
+    {
+        let mut response = Response::new(ProxyBody::full(Bytes::from(answer)));
+        let kind = HeaderValue::from_static("application/octet-stream");
+        response.headers_mut().insert(CONTENT_TYPE, kind);
+        return Err(response.into());
+    }
+    Ok(())
+}
+
 /// The names whose certificates the fleet orders.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Challenges {
@@ -35,7 +64,7 @@ pub(crate) const PATH: &str = "/.well-known/acme-challenge/";
 /// What tokens of orchestrators begin with. They find out whether a name leads to the fleet before they
 /// order a certificate for it, so nodes answer them for every name.
 pub(crate) const REHEARSAL: &str = "tradewind-rehearsal-";
-/// Authorities use 43 characters.
+/// Certificate authorities use 43 characters.
 const TOKEN_BYTES: usize = 512;
 
 #[cfg(test)]

@@ -1,0 +1,238 @@
+//! A request from its head to its response: everything that the phases know about it.
+//!
+//! An `Exchange` borrows nothing, so a sub-request can outlive the request that it was made from.
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{HeaderMap, HeaderName, HeaderValue};
+use http::{StatusCode, Uri, request};
+use http_body::Body;
+use tokio::time::Instant;
+
+use super::client::Client;
+use super::forwarded;
+use super::grpc::Call;
+use super::recorder::RequestRecorder;
+use super::trace::RequestTrace;
+use super::upgrade::UpgradeRequest;
+use super::url::{RequestUrl, StoredUrl};
+use super::worker::Worker;
+use crate::filters::{ActiveFilters, EditHead, FilterInput, ReceivedRequest, Stage};
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::transport::activity::Activity;
+use crate::proxy::transport::client_body::ClientBody;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::header_presence::HeaderPresence;
+use crate::proxy::transport::headers::{REQUEST_ID, TrustedForwarding};
+use crate::proxy::transport::received_stream::Interim;
+use crate::routing::matcher::MatchInput;
+
+/// One request. The first group of fields is known from the start; phases fill in the others.
+pub(crate) struct Exchange {
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) client: Rc<Client>,
+    pub(crate) recorder: Rc<RequestRecorder>,
+    pub(crate) parts: request::Parts,
+    /// `None` once it is being sent to a target.
+    pub(crate) body: Option<ClientBody>,
+    pub(crate) presence: HeaderPresence,
+    /// What a trusted proxy says about the client.
+    pub(crate) trusted: Option<Box<TrustedForwarding>>,
+    pub(crate) upgrade: UpgradeRequest,
+    pub(crate) call: Option<Call>,
+    /// Where interim responses go, if the client can receive any.
+    pub(crate) interim: Option<Rc<Interim>>,
+
+    /// The request id that this node generated, because the client sent none.
+    pub(crate) generated_id: Option<HeaderValue>,
+    pub(crate) trace: Option<Rc<RequestTrace>>,
+    /// Read it with `url`.
+    pub(crate) stored_url: StoredUrl,
+    /// The rule that matched, combined with the sites of the host.
+    pub(crate) route: Option<Arc<ActiveRoute>>,
+    /// How many bytes of the path the rule's prefix matched.
+    pub(crate) prefix: Option<usize>,
+    /// Which conditional filters of the rule apply, and what its conditions captured.
+    pub(crate) input: FilterInput,
+    pub(crate) outgoing: OutgoingUrl,
+    /// Header fields for the target that do not come from the client, such as the user's name.
+    pub(crate) added_headers: Vec<(HeaderName, HeaderValue)>,
+    /// The value of `WWW-Authenticate` for a client that has to authenticate.
+    pub(crate) challenge: Option<HeaderValue>,
+    /// The key by which a hash policy selects the target.
+    pub(crate) hash_key: Option<u64>,
+    /// How long to wait for the head of a response: the rule's timeout, or that of a gRPC caller
+    /// where it is shorter.
+    pub(crate) head_timeout: Duration,
+    /// By when the whole response has to be complete.
+    pub(crate) deadline: Option<Instant>,
+}
+
+/// The path, query and Host that a target receives.
+#[derive(Default)]
+pub(crate) struct OutgoingUrl {
+    pub(crate) uri: Uri,
+    /// `None` stands for the target's own authority.
+    pub(crate) host: Option<HeaderValue>,
+    /// X-Forwarded-Prefix: the prefix that the rule removed from the path.
+    pub(crate) removed_prefix: Option<Box<HeaderValue>>,
+}
+
+impl Exchange {
+    /// Begins the exchange for a request whose head has arrived.
+    #[inline]
+    pub(crate) fn begin(
+        worker: Rc<Worker>,
+        client: Rc<Client>,
+        parts: request::Parts,
+        body: ClientBody,
+    ) -> Exchange {
+        let recorder =
+            RequestRecorder::begin(&worker, &client.activity, &parts, body.is_end_stream());
+        Exchange::new(worker, client, recorder, parts, body)
+    }
+
+    /// Reads what the head says about the client and the protocol, and leaves the rest empty.
+    #[inline]
+    fn new(
+        worker: Rc<Worker>,
+        client: Rc<Client>,
+        recorder: Rc<RequestRecorder>,
+        mut parts: request::Parts,
+        body: ClientBody,
+    ) -> Exchange {
+        let presence = HeaderPresence::of_request(&mut parts);
+        let trusted = forwarded::read(&parts, &client, &worker.trusted_proxies);
+        let upgrade = UpgradeRequest::by(&mut parts, presence, &body);
+        // A gRPC error has the status 200, which would open the tunnel.
+        let call = if upgrade.is_stream() { None } else { Call::of(&parts) };
+        Exchange {
+            worker,
+            client,
+            recorder,
+            parts,
+            interim: body.interim(),
+            body: Some(body),
+            presence,
+            trusted,
+            upgrade,
+            call,
+            generated_id: None,
+            trace: None,
+            stored_url: StoredUrl::default(),
+            route: None,
+            prefix: None,
+            input: FilterInput::default(),
+            outgoing: OutgoingUrl::default(),
+            added_headers: Vec::new(),
+            challenge: None,
+            hash_key: None,
+            head_timeout: Duration::ZERO,
+            deadline: None,
+        }
+    }
+
+    /// A request without a body that this node makes for the same client and URL, to the targets
+    /// of `route`. It has a record of its own, and does not keep the client's connection busy.
+    pub(crate) fn subrequest(&self, parts: request::Parts, route: Arc<ActiveRoute>) -> Exchange {
+        let recorder =
+            RequestRecorder::begin(&self.worker, &Rc::new(Activity::new()), &parts, true);
+        let (worker, client) = (self.worker.clone(), self.client.clone());
+        let mut subrequest = Exchange {
+            trusted: self.trusted.clone(),
+            stored_url: self.stored_url.clone(),
+            added_headers: self.added_headers.clone(),
+            ..Exchange::new(worker, client, recorder, parts, ClientBody::Empty)
+        };
+        subrequest.set_route(route);
+        subrequest
+    }
+
+    /// Assigns the request to a rule, whose timeouts apply from the beginning of the request.
+    pub(crate) fn set_route(&mut self, route: Arc<ActiveRoute>) {
+        let timeouts = &route.payload.policy.timeouts;
+        self.head_timeout = match self.call {
+            Some(call) => call.timeout.map_or(timeouts.grpc, |own| own.min(timeouts.grpc)),
+            None => timeouts.request,
+        };
+        self.deadline = timeouts.total.map(|total| self.begun() + total);
+        self.recorder.matched(route.clone());
+        self.route = Some(route);
+    }
+
+    /// The 401 for a client that has to authenticate, with this value of `WWW-Authenticate`.
+    pub(crate) fn unauthorized(&mut self, challenge: &str) -> Failure {
+        self.challenge = HeaderValue::from_str(challenge).ok();
+        Failure::Denied(StatusCode::UNAUTHORIZED)
+    }
+
+    /// When the head was complete.
+    pub(crate) fn begun(&self) -> Instant {
+        self.recorder.begun
+    }
+
+    /// The URL that admission has parsed.
+    pub(crate) fn url(&self) -> RequestUrl<'_> {
+        self.stored_url.view(self.scheme(), &self.parts.uri)
+    }
+
+    /// The address of the real client, which may be behind trusted proxies.
+    pub(crate) fn client_address(&self) -> IpAddr {
+        self.trusted.as_ref().map_or(self.client.address(), |trusted| trusted.client_address)
+    }
+
+    /// The address of the real client as text.
+    pub(crate) fn client_text(&self) -> &HeaderValue {
+        self.trusted.as_ref().map_or(self.client.text(), |trusted| &trusted.client)
+    }
+
+    /// The scheme that the real client used.
+    pub(crate) fn scheme(&self) -> &'static str {
+        match &self.trusted {
+            Some(trusted) => trusted.scheme,
+            None => self.client.scheme(&self.parts.uri),
+        }
+    }
+
+    /// The request id: the client's, or the generated one.
+    pub(crate) fn request_id(&self) -> Option<&HeaderValue> {
+        self.generated_id.as_ref().or_else(|| self.parts.headers.get(REQUEST_ID))
+    }
+
+    /// The filters of the rule and its sites; `None` where no rule has matched.
+    pub(crate) fn filters(&self) -> Option<&ActiveFilters> {
+        self.route.as_ref().map(|route| &route.payload.policy.filters)
+    }
+
+    /// The request as the conditions of rules see it.
+    pub(crate) fn match_input<'r>(&'r self, url: &'r RequestUrl<'r>) -> MatchInput<'r> {
+        MatchInput {
+            client: Some(self.client_address()),
+            headers: Some(&self.parts.headers),
+            ..url.match_input(&self.parts.method)
+        }
+    }
+
+    /// The request as filters see it.
+    pub(crate) fn received(&self) -> ReceivedRequest<'_> {
+        ReceivedRequest {
+            parts: &self.parts,
+            client: self.client_text(),
+            scheme: self.scheme(),
+            input: &self.input,
+        }
+    }
+
+    /// Lets the filters of a stage edit a head: that of this request for a target, or that of its
+    /// response.
+    pub(crate) fn edit(&self, stage: &Stage<dyn EditHead>, head: &mut HeaderMap) {
+        if stage.is_empty() {
+            return;
+        }
+        let request = self.received();
+        stage.applying(&self.input).for_each(|filter| filter.edit(head, &request));
+    }
+}

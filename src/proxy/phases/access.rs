@@ -1,0 +1,43 @@
+//! The filters that can answer a request before its rule does: `access`, `redirect`, and the
+//! preflights of `cors`.
+
+use http::Method;
+
+use crate::filters::{ActiveFilters, Answer};
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::reply::Reply;
+use crate::proxy::phases::redirect;
+use crate::proxy::phases::url_template::Filler;
+use crate::proxy::transport::failure::Failure;
+
+/// Ends the request if one of these filters refuses or answers it.
+pub(crate) fn check(exchange: &Exchange) -> Result<(), Reply> {
+    let Some(filters) = exchange.filters() else { return Ok(()) };
+    if filters.answer.is_empty() {
+        return Ok(());
+    }
+    let url = exchange.url();
+    let filler = Filler { url: &url, asked: &exchange.match_input(&url), input: &exchange.input };
+    first_answer(filters, exchange.prefix, &filler, &exchange.parts.method).map_or(Ok(()), Err)
+}
+
+/// The reply of the first filter that has one. `prefix` is the length that the rule has matched.
+pub(super) fn first_answer(
+    filters: &ActiveFilters,
+    prefix: Option<usize>,
+    filler: &Filler<'_>,
+    method: &Method,
+) -> Option<Reply> {
+    filters.answer.applying(filler.input).find_map(|filter| match filter.answer(filler.asked)? {
+        Answer::Refuse(status) => Some(Failure::Denied(status).into()),
+        Answer::Close => Some(Failure::Closed.into()),
+        Answer::Redirect(rule) => match filler.redirect(rule) {
+            Ok(rule) => {
+                redirect::respond_elsewhere(&rule, prefix, filler.url, method).map(Reply::from)
+            }
+            Err(failure) => Some(failure.into()),
+        },
+        Answer::Head(head) => Some(head.map(|()| ProxyBody::empty()).into()),
+    })
+}

@@ -1,0 +1,24 @@
+//! The key by which a rule with a hash policy selects its target.
+
+use http::header::HeaderValue;
+
+use crate::filters::cookie;
+use crate::model::rule::{Balance, HashKey};
+use crate::proxy::exchange::Exchange;
+use crate::routing::hash;
+
+/// Sets the key, unless the rule has another policy or the request lacks the cookie or header.
+pub(crate) fn set_hash_key(exchange: &mut Exchange) {
+    let Some(route) = &exchange.route else { return };
+    let Balance::Hash(key) = &route.payload.policy.balance else { return };
+    let headers = &exchange.parts.headers;
+    exchange.hash_key = match key {
+        HashKey::ClientIp => Some(hash::identity(exchange.client_text().as_bytes())),
+        HashKey::Cookie(name) => cookie(headers, name).map(hash::identity),
+        HashKey::Header(name) => {
+            let values: Vec<&[u8]> =
+                headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+            (!values.is_empty()).then(|| hash::identity(&values.join(&b", "[..])))
+        }
+    };
+}

@@ -1,0 +1,20 @@
+//! Applies the filters that edit the headers of a response.
+
+use http::Response;
+
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::transport::failure::Failure;
+
+/// Edits the headers. `failure` is set where the response is an error of this node.
+pub(crate) fn apply(
+    exchange: &Exchange,
+    response: &mut Response<ProxyBody>,
+    failure: Option<Failure>,
+) {
+    let Some(filters) = exchange.filters() else { return };
+    if failure.is_none() {
+        exchange.edit(&filters.response, response.headers_mut());
+    }
+    exchange.edit(&filters.every_response, response.headers_mut());
+}

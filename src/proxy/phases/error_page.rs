@@ -1,0 +1,48 @@
+//! The response to a failure of this node.
+
+use http::{Response, Version};
+
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::{error_page, grpc, reply};
+use crate::proxy::transport::failure::Failure;
+use crate::telemetry::request_record::Outcome;
+
+/// The response to a failure, with the page that the rule has for it.
+pub(crate) fn render(exchange: &Exchange, failure: Failure) -> Response<ProxyBody> {
+    exchange.recorder.ends(Outcome::Failed);
+    if failure == Failure::Internal {
+        tracing::error!("a request failed because of a defect of this proxy");
+    }
+    let as_json = reply::wants_json(&exchange.parts.headers);
+    let mut response = reply::failed(failure, &exchange.worker.node, as_json);
+    if let Some(filters) = exchange.filters() {
+        exchange.edit(&filters.own_errors, response.headers_mut());
+    }
+    if let Some(page) = error_page::replace_own(exchange, failure, response.headers_mut()) {
+        *response.body_mut() = page;
+    }
+    if failure == Failure::Closed {
+        *response.body_mut() = ProxyBody::Closed;
+    }
+    response
+}
+
+/// Gives an error the form that it has in HTTP/2, HTTP/3 or gRPC, where that differs from HTTP/1.1.
+pub(crate) fn convert_for_streams(
+    exchange: &Exchange,
+    response: &mut Response<ProxyBody>,
+    failure: Option<Failure>,
+) {
+    let Some(failure) = failure else { return };
+    if exchange.parts.version < Version::HTTP_2 {
+        return;
+    }
+    if failure == Failure::Refused {
+        // A client whose stream is refused may send the request again, whatever its method.
+        *response.body_mut() = ProxyBody::Refused;
+    } else if let Some(call) = exchange.call {
+        let overdue = call.timeout.is_some_and(|timeout| exchange.begun().elapsed() >= timeout);
+        grpc::convert_error(response, failure, overdue);
+    }
+}

@@ -1,0 +1,59 @@
+//! Responses that this node makes without a target.
+
+use http::header::ALLOW;
+use http::{Method, Response};
+
+use crate::model::rule::Action;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::reply::{self, Reply};
+use crate::proxy::phases::redirect;
+use crate::proxy::phases::url_template::Filler;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers::max_forwards;
+use crate::telemetry::request_record::Outcome;
+
+/// Answers an OPTIONS request that may not be forwarded any further (RFC 9110, section 7.6.2).
+pub(crate) fn answer_last_hop(exchange: &Exchange) -> Result<(), Reply> {
+    let parts = &exchange.parts;
+    if parts.method == Method::OPTIONS && max_forwards(&parts.headers) == Some(0) {
+        let mut response = Response::new(ProxyBody::empty());
+        response.headers_mut().insert(ALLOW, reply::ALLOWED);
+        return Err(response.into());
+    }
+    Ok(())
+}
+
+/// Answers for a rule that redirects or has a fixed response.
+pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
+    let Some(route) = &exchange.route else { return Ok(()) };
+    if !route.payload.upstreams.is_empty() {
+        return Ok(());
+    }
+    Err(match &route.rule.action {
+        Action::Redirect(rule) => {
+            let url = exchange.url();
+            let asked = exchange.match_input(&url);
+            let rule =
+                Filler { url: &url, asked: &asked, input: &exchange.input }.redirect(rule)?;
+            redirect::respond(&rule, exchange.prefix, &url).into()
+        }
+        Action::Respond(respond) | Action::Maintenance(respond) => reply::fixed(respond).into(),
+        // `wire` rejects a rule that forwards without targets, and `route` has refused a site.
+        Action::Forward(_) | Action::Site => Failure::NoTarget.into(),
+    })
+}
+
+/// Turns the reply of a phase into the result of the request.
+pub(crate) fn deliver(exchange: &Exchange, reply: Reply) -> Result<Response<ProxyBody>, Failure> {
+    let response = match reply {
+        Reply::Response(response) => *response,
+        Reply::Failure(failure) => return Err(failure),
+    };
+    // Any success would open the tunnel that the client asked for (RFC 8441, section 5).
+    if exchange.upgrade.is_stream() && response.status().is_success() {
+        return Err(Failure::MethodRefused);
+    }
+    exchange.recorder.ends(Outcome::Local);
+    Ok(response)
+}

@@ -1,0 +1,63 @@
+//! What makes a request traceable: its id, its line in the access log, and its trace.
+
+use http::Response;
+use http::header::HeaderValue;
+use rand::RngExt;
+
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::trace::RequestTrace;
+use crate::proxy::transport::headers::REQUEST_ID;
+
+/// Gives the request a random id unless it has one, and records its head before a phase changes it.
+pub(crate) fn begin(exchange: &mut Exchange) {
+    if !exchange.presence.request_id {
+        let id: [u32; 4] = exchange.worker.rng.borrow_mut().random();
+        exchange.generated_id = HeaderValue::from_bytes(id.map(hexadecimal).as_flattened()).ok();
+    }
+    let generated_id = exchange.generated_id.as_ref();
+    exchange.recorder.describe(&exchange.parts, exchange.client_text(), generated_id);
+    begin_trace(exchange);
+}
+
+/// Begins the request's span, if traces are exported.
+pub(super) fn begin_trace(exchange: &mut Exchange) {
+    if let Some(tracer) = &exchange.worker.tracer {
+        let rng = &mut *exchange.worker.rng.borrow_mut();
+        let trace = RequestTrace::begin(tracer, &exchange.parts, rng);
+        exchange.trace = Some(exchange.recorder.trace(trace));
+    }
+}
+
+/// Counts a body that this node made, and returns the request id unless the target set its own.
+pub(crate) fn finish(exchange: &Exchange, response: &mut Response<ProxyBody>) {
+    exchange.recorder.sent(response.body().own_length());
+    if let Some(id) = exchange.request_id() {
+        response.headers_mut().entry(REQUEST_ID).or_insert_with(|| id.clone());
+    }
+}
+
+/// The digits of a number, all at once: most requests need four times as many.
+fn hexadecimal(number: u32) -> [u8; 8] {
+    let mut digits = u64::from(number);
+    for (shift, mask) in [(16, 0xffff_0000_ffff), (8, 0xff_00ff_00ff_00ff), (4, ONES * 0xf)] {
+        digits = (digits | digits << shift) & mask;
+    }
+    let letters = (digits + ONES * 6) >> 4 & ONES;
+    (digits + ONES * u64::from(b'0') + letters * u64::from(b'a' - b'9' - 1)).to_be_bytes()
+}
+
+/// A one in each byte.
+const ONES: u64 = 0x0101_0101_0101_0101;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_written_as_the_standard_library_does() {
+        for number in [0, 9, 10, 0x1234_5678, 0x9abc_def0, u32::MAX] {
+            assert_eq!(hexadecimal(number), format!("{number:08x}").as_bytes());
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The URL of a request as its target sees it: path and Host as the client sent them, or as the
+//! rule rewrites them.
+
+use http::header::HeaderValue;
+use http::uri::PathAndQuery;
+use http::{Method, Version, request, uri};
+
+use crate::model::rule::Rewrite;
+use crate::proxy::exchange::{Exchange, OutgoingUrl};
+use crate::proxy::phases::url_template::Filler;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers::{self, X_FORWARDED_PREFIX};
+
+/// Sets the URL for the targets of the rule, if it has any.
+pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
+    let Some(route) = &exchange.route else { return Ok(()) };
+    if route.payload.upstreams.is_empty() {
+        return Ok(());
+    }
+    exchange.outgoing = match route.payload.policy.filters.rewrite.applying(&exchange.input).next()
+    {
+        Some(rewrite) => rewritten(exchange, rewrite)?,
+        None => OutgoingUrl {
+            uri: unchanged_path(&exchange.parts)?.into(),
+            host: exchange.stored_url.authority.clone(),
+            removed_prefix: None,
+        },
+    };
+    Ok(())
+}
+
+fn rewritten(exchange: &Exchange, rewrite: &Rewrite) -> Result<OutgoingUrl, Failure> {
+    let url = exchange.url();
+    let asked = exchange.match_input(&url);
+    let rewrite = Filler { url: &url, asked: &asked, input: &exchange.input }.rewrite(rewrite)?;
+    // The part of the normal path that the prefix of the rule matched; `/` matches nothing.
+    let taken = &url.path[..exchange.prefix.unwrap_or(0)];
+    let uri = match rewrite.path_for(url.uri, taken) {
+        Some(text) => path_and_query(text)?,
+        None => unchanged_path(&exchange.parts)?,
+    };
+    let host = match &rewrite.host {
+        Some(host) => Some(HeaderValue::from_str(host).map_err(|_| Failure::Internal)?),
+        None => url.authority.field(),
+    };
+    let removes_prefix = !taken.is_empty() && rewrite.removes_prefix();
+    let removed_prefix = if removes_prefix { forwarded_prefix(exchange, taken) } else { None };
+    Ok(OutgoingUrl { uri: uri.into(), host, removed_prefix })
+}
+
+fn unchanged_path(parts: &request::Parts) -> Result<PathAndQuery, Failure> {
+    Ok(match parts.uri.path_and_query() {
+        // An empty path is sent as `/` (RFC 9113, section 8.3.1).
+        Some(same) if same.as_str().starts_with('?') => {
+            path_and_query(format!("/{}", same.as_str()))?
+        }
+        Some(same) if same.as_str() != "/" => same.clone(),
+        _ if asks_the_server(parts) => PathAndQuery::from_static("*"),
+        _ => PathAndQuery::from_static("/"),
+    })
+}
+
+/// The prefix that links in the response need: what trusted proxies removed before, then what this
+/// rule removes.
+fn forwarded_prefix(exchange: &Exchange, removed: &str) -> Option<Box<HeaderValue>> {
+    let mut before = Vec::new();
+    if exchange.trusted.is_some() {
+        let prefixes = headers::members(&exchange.parts.headers, &X_FORWARDED_PREFIX);
+        before = prefixes.collect::<Vec<_>>().join(&b", "[..]);
+    }
+    let before = before.strip_suffix(b"/").unwrap_or(&before);
+    let value = HeaderValue::from_bytes(&[before, removed.as_bytes()].concat());
+    value.ok().map(Box::new)
+}
+
+/// Whether the request is OPTIONS in absolute form without a path, which the last proxy sends as
+/// `*` (RFC 9112, section 3.2.4). The URI type returns a `/` of its own for a missing path, which
+/// does not follow the authority in memory.
+fn asks_the_server(parts: &request::Parts) -> bool {
+    let path = parts.uri.path().as_ptr();
+    let follows =
+        |authority: &uri::Authority| authority.as_str().as_bytes().as_ptr_range().end == path;
+    parts.method == Method::OPTIONS
+        && parts.version < Version::HTTP_2
+        && parts.uri.authority().is_some_and(|authority| !follows(authority))
+}
+
+fn path_and_query(text: String) -> Result<PathAndQuery, Failure> {
+    let long = text.len() >= usize::from(u16::MAX) - 1;
+    let failure = if long { Failure::TargetTooLong } else { Failure::Internal };
+    PathAndQuery::try_from(text).map_err(|_| failure)
+}
