@@ -6,6 +6,7 @@
 #![allow(unreachable_pub, reason = "modules of one test binary share freely")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod authentication;
 mod bad_input;
 mod certificates;
 mod cli;
@@ -40,5 +41,6 @@ mod shared_limits;
 mod shares;
 mod specification;
 mod starting;
+mod sync_prefix;
 mod tidy;
 mod wire;

@@ -1,0 +1,294 @@
+//! `jwt` and `basicAuth` through a running node, with keys and users that the node has to load.
+//!
+//! The RSA keys in `tests/data/jwt/` were made for these tests with `openssl genpkey`.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use ring::rand::SystemRandom;
+use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair, RsaPublicKeyComponents};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::pki_types::pem::PemObject;
+use serde_json::{Value, json};
+
+use crate::harness::{Answer, Process, eventually, free_ports, http, http_with, with_rules};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// The hash of the password `secret`.
+const SECRET_HASH: &str = "$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.";
+
+#[test]
+fn a_token_is_verified_with_the_keys_from_a_url() {
+    let issuer = Issuer::with_key("issuer.pem");
+    let keys = issuer.key_set();
+    let server = start_server(move |head| match head.split(' ').nth(1) {
+        Some("/keys?tenant=shop") => (200, keys.clone()),
+        _ => (404, String::new()),
+    });
+    let filter = jwt_filter("keysUrl", &format!("http://{server}/keys?tenant=shop"));
+    assert_only_valid_tokens_pass(&Node::start(&filter, &[]), &issuer);
+}
+
+#[test]
+fn a_token_is_verified_with_the_keys_from_a_file() {
+    let issuer = Issuer::with_key("issuer.pem");
+    let filter = jwt_filter("keysFile", "keys.json");
+    let node = Node::start(&filter, &[("keys.json", &issuer.key_set())]);
+    assert_only_valid_tokens_pass(&node, &issuer);
+}
+
+#[test]
+fn the_target_gets_copied_claims_and_never_the_clients_own_values() {
+    let issuer = Issuer::with_key("issuer.pem");
+    let filter = jwt_filter("keysFile", "keys.json");
+    let node = Node::start(&filter, &[("keys.json", &issuer.key_set())]);
+    let authorization = issuer.bearer(&claims());
+    node.wait_for_status(&authorization, 200);
+
+    let headers = [("authorization", &*authorization), ("x-user", "root"), ("x-team", "owners")];
+    let received = node.get(&headers).body;
+    assert_eq!(header_values(&received, "x-user"), ["anna"]);
+    assert_eq!(header_values(&received, "x-level"), ["3"]);
+    assert!(header_values(&received, "x-team").is_empty(), "the token has no team: {received}");
+}
+
+#[test]
+fn no_token_passes_while_the_keys_cannot_be_loaded() {
+    let issuer = Issuer::with_key("issuer.pem");
+    let keys = issuer.key_set();
+    // The body of an error response is not used, even if it is a valid key set.
+    let server = start_server(move |_| (500, keys.clone()));
+    let url = format!("http://{server}/keys");
+    for (field, source) in [("keysUrl", &*url), ("keysFile", "missing.json")] {
+        let node = Node::start(&jwt_filter(field, source), &[]);
+        node.wait_for_warning_about(source);
+        let response = node.get(&[("authorization", &issuer.bearer(&claims()))]);
+        assert_eq!(response.status, 503, "{field}");
+    }
+}
+
+#[test]
+fn users_of_a_file_and_of_the_rule_pass_with_their_password() {
+    let filter = json!({ "basicAuth": {
+        "realm": "Staff",
+        "users": [format!("ben:{SECRET_HASH}")],
+        "usersFile": "staff",
+        "userHeader": "x-user",
+    } });
+    let node = Node::start(&filter, &[("staff", &format!("anna:{SECRET_HASH}\n"))]);
+    node.wait_for_status(&basic("anna", "secret"), 200);
+
+    for user in ["anna", "ben"] {
+        let response = node.get(&[("authorization", &basic(user, "secret")), ("x-user", "root")]);
+        assert_eq!(header_values(&response.body, "x-user"), [user]);
+        assert!(header_values(&response.body, "authorization").is_empty(), "{response:?}");
+    }
+    for refused in [
+        node.get(&[]),
+        node.get(&[("authorization", &basic("anna", "wrong"))]),
+        node.get(&[("authorization", &basic("carl", "secret"))]),
+    ] {
+        assert_challenge(&refused, "Basic realm=\"Staff\", charset=\"UTF-8\"", "no valid password");
+    }
+}
+
+#[test]
+fn a_changed_users_file_applies_and_a_damaged_one_is_ignored() {
+    let filter = json!({ "basicAuth": { "usersFile": "staff" } });
+    let node = Node::start(&filter, &[("staff", &format!("anna:{SECRET_HASH}\n"))]);
+    let anna = basic("anna", "secret");
+    let ben = basic("ben", "secret");
+    node.wait_for_status(&anna, 200);
+
+    write_auth_file(node.directory.path(), "staff", &format!("ben:{SECRET_HASH}\n"));
+    node.wait_for_status(&ben, 200);
+    assert_eq!(node.get(&[("authorization", &anna)]).status, 401, "anna was removed");
+
+    write_auth_file(node.directory.path(), "staff", "this line has no hash\n");
+    node.wait_for_warning_about("staff");
+    assert_eq!(node.get(&[("authorization", &ben)]).status, 200);
+    assert_eq!(node.get(&[("authorization", &anna)]).status, 401);
+}
+
+fn assert_only_valid_tokens_pass(node: &Node, issuer: &Issuer) {
+    node.wait_for_status(&issuer.bearer(&claims()), 200);
+    assert_challenge(&node.get(&[]), "Bearer", "no token");
+
+    let with_claim = |name: &str, value: Value| {
+        let mut claims = claims();
+        claims[name] = value;
+        issuer.bearer(&claims)
+    };
+    let unsigned = format!("Bearer {}.{}.", encode(&json!({ "alg": "none" })), encode(&claims()));
+    for (case, authorization) in [
+        ("expired", with_claim("exp", json!(now_seconds() - 600))),
+        ("no expiry", with_claim("exp", Value::Null)),
+        ("not valid yet", with_claim("nbf", json!(now_seconds() + 600))),
+        ("wrong audience", with_claim("aud", json!("blog"))),
+        ("wrong issuer", with_claim("iss", json!("https://other.example"))),
+        ("wrong required claim", with_claim("role", json!("reader"))),
+        ("wrong key", Issuer::with_key("other.pem").bearer(&claims())),
+        ("unsigned", unsigned),
+    ] {
+        let response = node.get(&[("authorization", &authorization)]);
+        assert_challenge(&response, "Bearer error=\"invalid_token\"", case);
+    }
+}
+
+fn assert_challenge(response: &Answer, challenge: &str, case: &str) {
+    assert_eq!(response.status, 401, "{case}");
+    assert_eq!(header_values(&response.head, "www-authenticate"), [challenge], "{case}");
+}
+
+/// A node with one rule, whose target responds with the request head that it received.
+struct Node {
+    traffic: SocketAddr,
+    process: Process,
+    directory: tempfile::TempDir,
+}
+
+impl Node {
+    /// `files` are the names and contents of files in the node's directory `logins`.
+    fn start(filter: &Value, files: &[(&str, &str)]) -> Node {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, content) in files {
+            write_auth_file(directory.path(), name, content);
+        }
+        let target = start_server(|head| (200, head.to_owned()));
+        let targets = json!([{ "url": format!("http://{target}") }]);
+        let rule = json!({ "id": "app", "data": { "filters": [filter], "targets": targets } });
+        let rules = directory.path().join("rules.json");
+        std::fs::write(&rules, rule.to_string()).unwrap();
+
+        let ports = free_ports(2);
+        let data = directory.path().join("data");
+        let flags = ["--traffic-threads", "1"];
+        let arguments = with_rules("edge", (ports[0], ports[1]), &data, &rules, &flags);
+        let process = Process::start(&arguments);
+        eventually(TIMEOUT, "the rule is active", || {
+            http(ports[0], "GET", "/", None).filter(|response| response.status != 404)
+        });
+        Node { traffic: ports[0], process, directory }
+    }
+
+    fn get(&self, headers: &[(&str, &str)]) -> Answer {
+        http_with(self.traffic, "GET", "/", headers, None).expect("the node responds")
+    }
+
+    /// The node loads files and keys in the background.
+    fn wait_for_status(&self, authorization: &str, status: u16) {
+        eventually(TIMEOUT, &format!("the credentials get a {status}"), || {
+            (self.get(&[("authorization", authorization)]).status == status).then_some(())
+        });
+    }
+
+    fn wait_for_warning_about(&self, source: &str) {
+        eventually(TIMEOUT, &format!("the node warns about {source}"), || {
+            let log = self.process.log();
+            log.lines().any(|line| line.contains("WARN") && line.contains(source)).then_some(())
+        });
+    }
+}
+
+/// Replaces the file in one step, so that the node never reads a part of it.
+fn write_auth_file(node_directory: &Path, name: &str, content: &str) {
+    let directory = node_directory.join("data/logins");
+    std::fs::create_dir_all(&directory).unwrap();
+    let temporary = node_directory.join("temporary");
+    std::fs::write(&temporary, content).unwrap();
+    std::fs::rename(temporary, directory.join(name)).unwrap();
+}
+
+/// Signs tokens with RS256. All issuers use the same key id, so only the signature differs.
+struct Issuer(RsaKeyPair);
+
+impl Issuer {
+    fn with_key(file: &str) -> Issuer {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/jwt").join(file);
+        let key = PrivatePkcs8KeyDer::from_pem_file(path).unwrap();
+        Issuer(RsaKeyPair::from_pkcs8(key.secret_pkcs8_der()).unwrap())
+    }
+
+    fn key_set(&self) -> String {
+        let public = RsaPublicKeyComponents::<Vec<u8>>::from(self.0.public());
+        let key = json!({
+            "kty": "RSA",
+            "use": "sig",
+            "alg": "RS256",
+            "kid": "first",
+            "n": URL_SAFE_NO_PAD.encode(public.n),
+            "e": URL_SAFE_NO_PAD.encode(public.e),
+        });
+        json!({ "keys": [key] }).to_string()
+    }
+
+    /// The value of `Authorization` for a token with these claims.
+    fn bearer(&self, claims: &Value) -> String {
+        let header = json!({ "alg": "RS256", "typ": "JWT", "kid": "first" });
+        let message = format!("{}.{}", encode(&header), encode(claims));
+        let mut signature = vec![0; self.0.public().modulus_len()];
+        let random = SystemRandom::new();
+        self.0.sign(&RSA_PKCS1_SHA256, &random, message.as_bytes(), &mut signature).unwrap();
+        format!("Bearer {message}.{}", URL_SAFE_NO_PAD.encode(signature))
+    }
+}
+
+fn jwt_filter(keys_field: &str, source: &str) -> Value {
+    json!({ "jwt": {
+        keys_field: source,
+        "issuer": "https://id.example",
+        "audience": ["shop"],
+        "claims": { "role": "admin" },
+        "copyClaims": { "sub": "x-user", "level": "x-level", "team": "x-team" },
+    } })
+}
+
+/// Claims that `jwt_filter` accepts.
+fn claims() -> Value {
+    json!({
+        "iss": "https://id.example",
+        "aud": ["wiki", "shop"],
+        "exp": now_seconds() + 600,
+        "role": "admin",
+        "sub": "anna",
+        "level": 3,
+    })
+}
+
+fn now_seconds() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
+
+fn encode(part: &Value) -> String {
+    URL_SAFE_NO_PAD.encode(part.to_string())
+}
+
+fn basic(user: &str, password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
+}
+
+fn header_values<'h>(head: &'h str, name: &str) -> Vec<&'h str> {
+    let fields = head.lines().filter_map(|line| line.split_once(':'));
+    fields.filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, text)| text.trim()).collect()
+}
+
+/// Starts an HTTP server; `respond` turns a request head into a status and a body.
+fn start_server(respond: impl Fn(&str) -> (u16, String) + Send + 'static) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let (status, body) = respond(&head.join("\n"));
+            let fields = format!("connection: close\r\ncontent-length: {}", body.len());
+            // The node may have closed the connection.
+            let _ = write!(stream, "HTTP/1.1 {status} Status\r\n{fields}\r\n\r\n{body}");
+        }
+    });
+    address
+}
