@@ -8,7 +8,7 @@
 #                                 against it in order, stops it, and wants it to end well
 #
 # A block is a ```sh fence under a line `<!-- ci: NAME -->`. All `tour` blocks run in one shell, from
-# the top of the repository, and every command in them has to succeed. tests/machines.py, tests/serve.py
+# the top of the repository, and every command in them has to succeed. tests/system/netns/machines.py, tests/system/netns/serve.py
 # and tests/docker/readme.sh run the others.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -1,5 +1,5 @@
 //! Claims about orchestrators that share a store. They need `etcd`, and run with
-//! `cargo test etcd -- --ignored`. What happens when processes and links fail is in `tests/etcd.py`.
+//! `cargo test etcd -- --ignored`. What happens when processes and links fail is in `tests/system/netns/etcd.py`.
 
 use std::net::TcpListener;
 use std::path::Path;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A link between two networks that takes its time: tests/distance.py INTERFACE INTERFACE MILLISECONDS
+"""A link between two networks that takes its time: tests/system/netns/distance.py INTERFACE INTERFACE MILLISECONDS
 
 Copies Ethernet frames from one interface to the other after the delay, in both directions. For kernels without
 netem. Needs root, and machines that compute their own checksums (`ethtool -K eth0 tx off`).

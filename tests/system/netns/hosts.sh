@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # A cluster with certificates on separate hosts: network namespaces that a bridge connects.
 #
-#   tests/hosts.sh target/release/tradewind      needs root, ip, tcpdump and curl
+#   tests/system/netns/hosts.sh target/release/tradewind      needs root, ip, tcpdump and curl
 #
-# Captures what crosses the links, and wants no token and no rule in it. tests/machines.py runs the
+# Captures what crosses the links, and wants no token and no rule in it. tests/system/netns/machines.py runs the
 # documented commands.
 set -euo pipefail
 binary=$(realpath "$1")

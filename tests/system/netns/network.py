@@ -12,7 +12,7 @@ import tempfile
 import threading
 import time
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "../../.."))
 ID = f"twm{os.getpid()}"
 PATIENCE = 30
 

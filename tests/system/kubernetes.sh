@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `tradewind sync kubernetes` with a real API server, on the loopback interface.
 #
-#   tests/kubernetes.sh target/release/tradewind
+#   tests/system/kubernetes.sh target/release/tradewind
 #
 # Needs etcd, kube-apiserver, kubectl, openssl and curl; conda-forge has them as `etcd`, `kubernetes-server` and
 # `kubernetes-client`. There are no kubelets: endpoints are written by hand, and rules are looked at, not used.

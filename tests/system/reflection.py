@@ -1,8 +1,8 @@
 """A client that has no generated code: what it knows of Tradewind comes from gRPC reflection.
 
     pip install grpcio grpcio-reflection grpcio-status
-    tests/reflection.py target/release/tradewind     starts an orchestrator of its own
-    tests/reflection.py 127.0.0.1:7400               uses the one that listens there
+    tests/system/reflection.py target/release/tradewind     starts an orchestrator of its own
+    tests/system/reflection.py 127.0.0.1:7400               uses the one that listens there
 
 Shows that reflection, health and error details are enough to push a rule, read it back, and be
 told precisely what is wrong with another. Not a test of the rules themselves.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Two machines, set up with the commands of the README and of docs/SECURITY.md: tests/machines.py BINARY
+"""Two machines, set up with the commands of the README and of docs/SECURITY.md: tests/system/netns/machines.py BINARY
 
 Takes the commands from the documents, word for word, and puts in what a person would: the token that a
 command printed. A fleet has to have certificates, neighbours and a first rule then, and rules have to

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Three regions, and a target that only one of them reaches: tests/relays.py BINARY [--measure]
+"""Three regions, and a target that only one of them reaches: tests/system/netns/relays.py BINARY [--measure]
 
 Each machine is a network namespace. Between `sin` and the others, a packet takes 20 ms each way. Requests,
 uploads and upgrades from every region have to reach the target, and none may fail when a relay is killed.
@@ -97,7 +97,7 @@ def far_away(there):
     for number in there:
         run(*switch, "set", f"port{number}", "master", "far")
     inside = ["ip", "netns", "exec", f"{ID}-switch"]
-    return subprocess.Popen([*inside, sys.executable, f"{ROOT}/tests/distance.py", "near-end", "far-end", str(ONE_WAY)])
+    return subprocess.Popen([*inside, sys.executable, f"{ROOT}/tests/system/netns/distance.py", "near-end", "far-end", str(ONE_WAY)])
 
 
 def start(fra, iad, sin1, sin2, target):

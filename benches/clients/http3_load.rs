@@ -21,7 +21,7 @@ type AnyError = Box<dyn Error + Send + Sync>;
 async fn main() -> Result<(), AnyError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [address, certificate, requests, connections, streams, path] = &arguments[..] else {
-        return Err("see the first lines of examples/http3_load.rs".into());
+        return Err("see the first lines of benches/clients/http3_load.rs".into());
     };
     let address: SocketAddr = address.parse()?;
     let config = config(certificate)?;

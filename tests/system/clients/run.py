@@ -3,8 +3,8 @@
 
     python3 -m venv target/venv
     target/venv/bin/pip install grpcio websockets opentelemetry-proto aioquic
-    tests/clients/run.py target/release/tradewind              all that are installed
-    tests/clients/run.py target/release/tradewind curl wrk     some of them
+    tests/system/clients/run.py target/release/tradewind              all that are installed
+    tests/system/clients/run.py target/release/tradewind curl wrk     some of them
 
 Starts origins and two nodes of its own on free ports, and says of every claim whether it holds. A
 client that is not installed is named as SKIPPED; one that is there and fails fails the run. Not a

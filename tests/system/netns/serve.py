@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/SERVE.md on two machines, with pebble in place of Let's Encrypt: tests/serve.py BINARY
+"""Follows docs/SERVE.md on two machines, with pebble in place of Let's Encrypt: tests/system/netns/serve.py BINARY
 
 The commands are taken from the documents, and use their default ports and directories. Each machine is
 a network namespace without a route to anywhere else. Needs root, ip, curl, openssl and pebble.

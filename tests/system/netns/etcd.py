@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Several orchestrators on etcd while processes and links fail: tests/etcd.py BINARY [SECONDS] [SEED]
+"""Several orchestrators on etcd while processes and links fail: tests/system/netns/etcd.py BINARY [SECONDS] [SEED]
 
 Three members of etcd, three orchestrators and twelve nodes, each on a host of its own: a network
 namespace on a common bridge. Random ones are killed, stopped or disconnected while rules are written

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """What docs/OPERATIONS.md says about changing and recovering the control plane, word for word:
-tests/procedures.py BINARY
+tests/system/netns/procedures.py BINARY
 
 Three machines (network namespaces) with etcd, orchestrators and nodes. Clients ask the nodes all the time,
 and every request has to be answered. Needs root, ip, curl, etcd and etcdctl.
