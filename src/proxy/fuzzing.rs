@@ -5,8 +5,15 @@
 //! server reads the bytes, the proxy's own code decides, writes anew and sends.
 //! What comes out is judged by `judge`, which shares no parser with either.
 
+pub mod control_stream;
+pub mod jwt;
+pub mod proxy_header;
+pub mod response;
+
 mod http3;
 mod judge;
+#[cfg(test)]
+mod seeds;
 mod wire;
 
 use std::cell::{Cell, RefCell};

@@ -2,7 +2,7 @@
 //! protocol and TLS.
 
 mod connection;
-mod proxy_protocol;
+pub(in crate::proxy) mod proxy_protocol;
 pub(crate) mod quic;
 pub(crate) mod sockets;
 pub(crate) mod threads;

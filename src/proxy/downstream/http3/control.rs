@@ -17,7 +17,7 @@ pub(super) struct Control(SendStream);
 
 /// Which of the streams that a client opens once are open.
 #[derive(Default)]
-pub(super) struct ClientStreams([Cell<bool>; 3]);
+pub(crate) struct ClientStreams([Cell<bool>; 3]);
 
 impl Control {
     /// Sends the settings; none where the connection ended before.
@@ -61,7 +61,7 @@ impl Control {
 
 /// Reads a stream in one direction to its end; closes the connection where the client violates the
 /// protocol.
-pub(super) async fn read(mut stream: RecvStream, connection: Connection, known: Rc<ClientStreams>) {
+pub(crate) async fn read(mut stream: RecvStream, connection: Connection, known: Rc<ClientStreams>) {
     let violation = match number(&mut stream).await {
         Ok(CONTROL) => match known.opens(0) {
             Ok(()) => read_control(&mut stream).await.unwrap_or_else(ended),

@@ -4,7 +4,7 @@
 //! before it is stored. `connection` serves one connection, and `stream` one request.
 
 pub(in crate::proxy) mod connection;
-mod control;
+pub(in crate::proxy) mod control;
 pub(in crate::proxy) mod head;
 pub(in crate::proxy) mod response_stream;
 mod stream;

@@ -1,0 +1,9 @@
+//! Tokens and key sets of the filter `jwt`.
+//!
+//! The checks are in `src/proxy/fuzzing/jwt.rs`; `cargo test` runs them over the seeds.
+
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    tradewind::proxy::fuzzing::jwt::check(bytes);
+});
