@@ -5,7 +5,7 @@
 # Variables: see tests/docker/image. Uses the ports that docker-compose.yml publishes.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-command -v grpcurl >/dev/null || { echo "SKIPPED: grpcurl is not installed"; exit 0; }
+command -v grpcurl >/dev/null || { echo "SKIPPED: grpcurl is not installed"; [ "${CI:-}" != true ]; exit; }
 
 # shellcheck source=tests/docker/image
 . tests/docker/image

@@ -280,7 +280,7 @@ impl Pebble {
             command.arg("-help").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
         };
         if !runs("pebble") || !runs("pebble-challtestsrv") {
-            eprintln!("SKIPPED: pebble is not installed (apt-get install pebble)");
+            crate::harness::skip_without("pebble", "pebble");
             return None;
         }
         let home = tempfile::tempdir().unwrap();
@@ -391,7 +391,7 @@ fn the_example_for_dns_adds_and_removes_a_record() {
         command.arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
     };
     if !["named", "nsupdate", "dig"].into_iter().all(is_installed) {
-        eprintln!("SKIPPED: BIND is not installed (apt-get install bind9 bind9-dnsutils)");
+        crate::harness::skip_without("BIND", "bind9 bind9-dnsutils");
         return;
     }
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports(1)[0].port());

@@ -117,6 +117,13 @@ pub fn ok(arguments: &[&str]) -> String {
     text(&output.stdout)
 }
 
+/// Reports that a test is skipped because a tool is not installed. With `CI=true` the test fails.
+pub fn skip_without(tool: &str, packages: &str) {
+    let message = format!("{tool} is not installed (apt-get install {packages})");
+    assert!(!std::env::var("CI").is_ok_and(|value| value == "true"), "{message}");
+    eprintln!("SKIPPED: {message}");
+}
+
 /// Ports that nobody listens at. None is given twice, and none is one that the system gives to
 /// those who ask for any: between this and the listening other tests go on.
 pub fn free_ports(count: usize) -> Vec<SocketAddr> {

@@ -315,7 +315,7 @@ fn the_page_offers_only_what_its_reader_may_do() {
 #[test]
 fn prometheus_reads_a_fleet_with_certificates_by_the_documented_configuration() {
     if std::process::Command::new("prometheus").arg("--version").output().is_err() {
-        eprintln!("SKIPPED: Prometheus is not installed");
+        crate::harness::skip_without("Prometheus", "prometheus");
         return;
     }
     let cluster = Cluster::start();

@@ -105,7 +105,7 @@ const SERIES: [(&str, &str, &str, &str); 9] = [
 #[test]
 fn one_cause_raises_one_alert() {
     if Command::new("promtool").arg("--version").output().is_err() {
-        eprintln!("SKIPPED: promtool of Prometheus is not installed");
+        crate::harness::skip_without("promtool", "prometheus");
         return;
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/observability/alerts.yml");

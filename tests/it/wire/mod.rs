@@ -59,7 +59,7 @@ fn judge(cases: &[Case], start: fn(&[Case], &[TcpListener]) -> Proxy) {
 #[test]
 fn nginx_passes_most_cases() {
     let Some(path) = proxies::nginx_path() else {
-        eprintln!("SKIPPED: nginx is not installed, so the cases were not run against it");
+        crate::harness::skip_without("nginx", "nginx-light");
         return;
     };
     let version = proxies::nginx_version(&path);

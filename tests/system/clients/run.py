@@ -7,10 +7,12 @@
     tests/system/clients/run.py target/release/tradewind curl wrk     some of them
 
 Starts origins and two nodes of its own on free ports, and says of every claim whether it holds. A
-client that is not installed is named as SKIPPED; one that is there and fails fails the run. Not a
-benchmark, and not the suite of single duties, which is in `cargo test`.
+client that is not installed is named as SKIPPED, and fails the run with CI=true; one that is there
+and fails fails the run. Not a benchmark, and not the suite of single duties, which is in
+`cargo test`.
 """
 
+import os
 import sys
 import tempfile
 
@@ -39,6 +41,8 @@ def main(binary, wanted):
         if not nodes.ended_well():
             failed += 1
     print(f"clients: {passed} passed, {failed} failed, {skipped} skipped")
+    if skipped and os.environ.get("CI") == "true":
+        sys.exit("clients: with CI=true no client may be missing")
     sys.exit(1 if failed or not passed else 0)
 
 

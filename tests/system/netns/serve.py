@@ -66,7 +66,7 @@ def open_ports(machine):
 
 if not shutil.which("pebble"):
     print("SKIPPED: pebble is not installed")
-    sys.exit()
+    sys.exit(1 if os.environ.get("CI") == "true" else 0)
 assert documented("serve") == documented("site", "docs/SERVE.md")
 
 with machines(BINARY, (ONE, TWO), [NAMES] * 2) as (one, two):
