@@ -1,0 +1,139 @@
+# The commands for tests and benchmarks. `just` lists them.
+
+set positional-arguments
+
+binary := "target/release/tradewind"
+
+[private]
+list:
+    @{{ just_executable() }} --list --unsorted
+
+# Formatting, Clippy, the linters for scripts and the quick tests
+[group('checks')]
+check: lint test
+
+# Formatting, Clippy, ruff, mypy and shellcheck
+[group('checks')]
+lint:
+    cargo fmt --check
+    cargo clippy --all-targets -- -D warnings
+    .ci/lint
+
+# Unit tests, integration tests and simulations; `just test --test it tidy` checks the layers
+[group('checks')]
+test *arguments:
+    cargo test "$@"
+
+# Thousands of simulated nodes, and the shared store (needs etcd and etcdctl)
+[group('checks')]
+slow *filter:
+    cargo test --release -- --ignored "$@"
+
+# Runs the fuzz targets, all or the named ones (needs a C++ compiler)
+[group('checks')]
+fuzz seconds="300" *targets:
+    fuzz/run "$@"
+
+# Everything that a change must pass; installs missing tools as root
+[group('checks')]
+ci:
+    .ci/run
+
+# Everything that takes too long for each change; installs missing tools as root
+[group('checks')]
+nightly:
+    .ci/nightly
+
+# The README's tour
+[group('system tests')]
+tour: release
+    tests/readme.sh tour
+
+# curl, h2load, wrk, grpcio, Chromium and more (the script says how to install them)
+[group('system tests')]
+clients *names: release
+    PATH="$PWD/target/venv/bin:$PATH" tests/system/clients/run.py {{ binary }} "$@"
+
+# A gRPC client that uses only reflection (needs grpcio and grpcio-reflection)
+[group('system tests')]
+reflection: release
+    PATH="$PWD/target/venv/bin:$PATH" python3 tests/system/reflection.py {{ binary }}
+
+# `sync kubernetes` with a real API server (needs etcd, kube-apiserver and kubectl)
+[group('system tests')]
+kubernetes: release
+    tests/system/kubernetes.sh {{ binary }}
+
+# Two machines, set up with the README's commands
+[group('system tests in network namespaces, as root')]
+machines: release
+    tests/system/netns/machines.py {{ binary }}
+
+# No token and no rule crosses a link in clear text (needs tcpdump)
+[group('system tests in network namespaces, as root')]
+hosts: release
+    tests/system/netns/hosts.sh {{ binary }}
+
+# docs/SERVE.md on two machines (needs pebble)
+[group('system tests in network namespaces, as root')]
+serve: release
+    tests/system/netns/serve.py {{ binary }}
+
+# Several orchestrators while processes and links fail (needs etcd)
+[group('system tests in network namespaces, as root')]
+etcd seconds="60" *seed: release
+    tests/system/netns/etcd.py {{ binary }} "$@"
+
+# Changing and recovering the control plane as in docs/OPERATIONS.md (needs etcd and etcdctl)
+[group('system tests in network namespaces, as root')]
+procedures: release
+    tests/system/netns/procedures.py {{ binary }}
+
+# Relays between three regions; `--measure` makes it a benchmark (needs ethtool)
+[group('system tests in network namespaces, as root')]
+relays *arguments: release
+    tests/system/netns/relays.py {{ binary }} "$@"
+
+# The compose fleet while parts of it are stopped
+[group('system tests with a Docker daemon')]
+compose:
+    tests/docker/run.sh
+
+# The compose fleet with several orchestrators (needs etcd)
+[group('system tests with a Docker daemon')]
+compose-ha:
+    tests/docker/ha.sh
+
+# The README's commands for containers, and the examples of docs/API.md (needs grpcurl)
+[group('system tests with a Docker daemon')]
+containers:
+    tests/docker/readme.sh
+
+# `sync docker` with a Compose project (needs busybox-static)
+[group('system tests with a Docker daemon')]
+sync-docker: release
+    tests/docker/sync.sh {{ binary }}
+
+# `tradewind bench`; `just bench --help` lists its benchmarks
+[group('benchmarks')]
+bench *arguments: dist
+    target/dist/tradewind bench "$@"
+
+# A script in benches/: instructions, http2, compression or distance
+[group('benchmarks')]
+bench-script name *arguments: dist
+    shift; benches/{{ name }}.py "$@" target/dist/tradewind
+
+# HTTP/3 beside HTTP/2 (needs h2load)
+[group('benchmarks')]
+bench-http3:
+    cargo build --locked --release --bin tradewind --example http3_load
+    benches/http3.py {{ binary }}
+
+[private]
+release:
+    cargo build --locked --release
+
+[private]
+dist:
+    cargo build --locked --profile dist
