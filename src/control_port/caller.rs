@@ -7,7 +7,7 @@ use http::Method;
 
 use crate::identity::name::{Identity, Role};
 use crate::model::commit_note::CommitNote;
-use crate::model::marks::is_mark;
+use crate::model::record_kind::RecordKind;
 
 /// Who sent a request.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ impl Caller {
     /// Whether this caller may write a rule with this id.
     pub(crate) fn may_write(&self, id: &str) -> bool {
         match self {
-            _ if is_mark(id) => false,
+            _ if RecordKind::of(id) != RecordKind::Rule => false,
             Caller::Trusted => true,
             Caller::Known(identity) => identity.may_write(id),
             Caller::Expired(_) | Caller::Nobody => false,

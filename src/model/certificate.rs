@@ -189,6 +189,7 @@ const SHORT: Duration = Duration::from_secs(10 * 86_400);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::record_kind::RecordKind;
 
     const DAY: u64 = 86_400_000;
 
@@ -212,8 +213,7 @@ mod tests {
     fn ids_are_those_of_certificates_for_every_name() {
         let long = "a.".repeat(126);
         let ids = ["shop.example.com", "*.example.com", &long].map(name_id);
-        assert!(ids.iter().all(|id| marks::is_certificate(id.as_str())));
+        assert!(ids.iter().all(|id| id.kind() == RecordKind::Certificate));
         assert_ne!(name_id("a"), certificate_id("a"));
-        assert!(!marks::is_certificate("tradewind.certificate.shop"), "somebody's rule");
     }
 }

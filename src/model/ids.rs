@@ -6,6 +6,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::record_kind::RecordKind;
+
 macro_rules! text_ids {
     ($($(#[$doc:meta])+ $name:ident => $is_valid:expr,)+) => {$(
         $(#[$doc])+
@@ -44,6 +46,13 @@ text_ids! {
     },
     /// The id of one write, made by the writer or where it arrives: 1 to 128 visible characters.
     WriteId => |text| (1..=128).contains(&text.len()) && text.iter().all(u8::is_ascii_graphic),
+}
+
+impl RuleId {
+    /// What the record with this id stands for.
+    pub fn kind(&self) -> RecordKind {
+        RecordKind::of(self.as_str())
+    }
 }
 
 /// The version of one rule: 1, 2, 3 …, below 2^53, so that JSON numbers hold it exactly.

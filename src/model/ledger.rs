@@ -18,6 +18,7 @@ use super::limits;
 use super::marks;
 use super::moment::WallTime;
 use super::record::{Body, Record};
+use super::record_kind::RecordKind;
 use super::trust::Trust;
 
 /// The rules at one revision, with the head that vouches for them.
@@ -444,7 +445,7 @@ impl Ledger {
         let first = first.expect("the prefix and a digit are an id");
         let from = self.content.rules.range(first..).map(|(_, record)| record);
         let all = from.take_while(|record| record.id.as_str().starts_with(marks::CERTIFICATE));
-        all.filter(|record| marks::is_certificate(record.id.as_str()))
+        all.filter(|record| record.id.kind() == RecordKind::Certificate)
     }
 
     /// How many rules are live.

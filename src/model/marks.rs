@@ -10,23 +10,22 @@ use super::ids::RuleId;
 use super::key::PublicKey;
 use super::moment::{WallTime, millis};
 use super::record::Record;
+pub use super::record_kind::{CERTIFICATE, JOINED, REVOKED};
+use super::record_kind::{RETIRED_KEY, RecordKind};
 
-/// What the ids of revocations begin with.
-pub const REVOKED: &str = "tradewind.revoked.";
-/// The same for nodes that joined.
-pub const JOINED: &str = "tradewind.joined.";
-/// The same for certificates of the fleet, and what belongs to them; 32 hexadecimal digits follow.
-pub const CERTIFICATE: &str = "tradewind.certificate.";
+/// The longest lifetime of a credential, and some days more.
+const MAX_CREDENTIAL_AGE: Duration = Duration::from_secs(400 * 86_400);
 
-/// Whether an id names such a record, which only the orchestrator writes.
+/// Whether an id names a record that is not a rule.
+#[deprecated(note = "use `RecordKind::of`")]
 pub fn is_mark(id: &str) -> bool {
-    id.starts_with(REVOKED) || id.starts_with(JOINED) || is_certificate(id)
+    RecordKind::of(id) != RecordKind::Rule
 }
 
 /// Whether an id names a record about certificates.
+#[deprecated(note = "use `RecordKind::of`")]
 pub fn is_certificate(id: &str) -> bool {
-    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    id.strip_prefix(CERTIFICATE).is_some_and(|hash| hash.len() == 32 && hash.bytes().all(is_digit))
+    RecordKind::of(id) == RecordKind::Certificate
 }
 
 /// The id of the record that revokes what was issued to a person or a program before it was written.
@@ -34,7 +33,7 @@ pub fn revocation_of_person(name: &str) -> Option<RuleId> {
     RuleId::parse(&format!("{REVOKED}person.{name}"))
 }
 
-/// The same for a node.
+/// The id of the record that revokes what was issued to a node before it was written.
 pub fn revocation_of_node(name: &str) -> Option<RuleId> {
     RuleId::parse(&format!("{REVOKED}node.{name}"))
 }
@@ -47,12 +46,35 @@ pub fn retirement_of_key(key: &PublicKey) -> Option<RuleId> {
 
 /// Whether a credential that is older than this record may still be valid.
 pub fn is_needed(record: &Record, now: WallTime) -> bool {
-    let id = record.id.as_str();
-    // A key has no end.
-    let is_recent = record.created.0.saturating_add(millis(LONGEST)) > now.0;
-    is_mark(id) && !is_certificate(id) && (is_recent || id.starts_with(RETIRED_KEY))
+    match record.id.kind() {
+        RecordKind::Rule | RecordKind::Certificate => false,
+        // A cluster key does not expire.
+        RecordKind::RetiredKey => true,
+        RecordKind::Revocation | RecordKind::Join => {
+            record.created.0.saturating_add(millis(MAX_CREDENTIAL_AGE)) > now.0
+        }
+    }
 }
 
-const RETIRED_KEY: &str = "tradewind.revoked.key.";
-/// The longest life of a credential, and some days.
-const LONGEST: Duration = Duration::from_secs(400 * 86_400);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kind_of_a_record_follows_from_its_id() {
+        let id = |text: &str| RuleId::parse(text);
+        for (id, kind) in [
+            (id("shop"), RecordKind::Rule),
+            (id("tradewind.revoked"), RecordKind::Rule),
+            (id("tradewind.certificate.shop"), RecordKind::Rule),
+            (id(&format!("{CERTIFICATE}{}", "0".repeat(33))), RecordKind::Rule),
+            (id(&format!("{CERTIFICATE}{}", "0f".repeat(16))), RecordKind::Certificate),
+            (id("tradewind.joined.fra1"), RecordKind::Join),
+            (revocation_of_node("fra1"), RecordKind::Revocation),
+            (revocation_of_person("key"), RecordKind::Revocation),
+            (retirement_of_key(&PublicKey([7; 32])), RecordKind::RetiredKey),
+        ] {
+            assert_eq!(id.as_ref().unwrap().kind(), kind, "{id:?}");
+        }
+    }
+}

@@ -19,6 +19,7 @@ pub mod fingerprint;
 pub mod head;
 pub mod key;
 pub mod record;
+pub mod record_kind;
 pub mod trust;
 
 pub mod delta;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::ids::{Revision, RuleId, Version};
 use super::moment::WallTime;
+use super::record_kind::RecordKind;
 
 /// The newest version of one rule, live or retired.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +61,11 @@ impl Body {
 }
 
 impl Record {
+    /// Whether this record is a rule that has not been deleted.
+    pub fn is_live_rule(&self) -> bool {
+        !self.body.is_retired() && self.id.kind() == RecordKind::Rule
+    }
+
     /// What stands for this record in a ledger's lattice.
     pub fn element(&self) -> blake3::Hasher {
         let mut hasher = blake3::Hasher::new();

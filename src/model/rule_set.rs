@@ -10,10 +10,10 @@ use imbl::OrdMap;
 
 use super::ids::{NodeId, RuleId, Version};
 use super::ledger::Ledger;
-use super::marks::is_certificate;
 use super::moment::{Moment, WallTime};
 use super::overrides::{Override, OverrideSet};
 use super::record::{Body, Record};
+use super::record_kind::RecordKind;
 
 /// Everything a node holds about rules.
 #[derive(Clone, Debug, Default)]
@@ -120,7 +120,7 @@ impl RuleSet {
 
     /// What requests should be served by: the overlay, else the effective version, if it lives.
     pub fn serving(&self, id: &RuleId) -> Option<Serving> {
-        if is_certificate(id.as_str()) {
+        if id.kind() == RecordKind::Certificate {
             return None;
         }
         let effective = self.effective(id);
@@ -142,7 +142,7 @@ impl RuleSet {
             .chain(self.overrides.iter().map(|held| held.id.clone()))
             .chain(self.overlays.keys().cloned())
             .chain(self.file.keys().cloned())
-            .filter(|id| !is_certificate(id.as_str()))
+            .filter(|id| id.kind() != RecordKind::Certificate)
             .collect();
         ids.sort_unstable();
         ids.dedup();

@@ -5,8 +5,8 @@ use super::store::error::StoreError;
 use crate::engine::filed::{Filed, FiledKind};
 use crate::model::ids::Revision;
 use crate::model::limits;
-use crate::model::marks::is_mark;
 use crate::model::record::Record;
+use crate::model::record_kind::RecordKind;
 
 /// Which rules, and when.
 pub(crate) struct Since {
@@ -43,7 +43,7 @@ pub(crate) fn changed_since(
     let view = shared.published.load();
     let (mut changed, mut bytes) = (Vec::new(), 0);
     for current in view.ledger.records_from(&since.after, &since.prefix) {
-        if current.revision <= since.revision || is_mark(current.id.as_str()) {
+        if current.revision <= since.revision || current.id.kind() != RecordKind::Rule {
             continue;
         }
         let versions = shared.store.history(&current.id)?;

@@ -17,9 +17,7 @@ use crate::engine::node_state::{Observation, node_state};
 use crate::engine::overview::{Overview, Rules};
 use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
-use crate::model::marks::is_mark;
 use crate::model::moment::Moment;
-use crate::model::record::Record;
 use crate::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
 use crate::wire::rules::document::decode_rule_data;
 
@@ -63,8 +61,7 @@ impl Shared {
 /// The rules with traffic, and some others. Those that have not changed are taken from `before`.
 fn choose_rules(ledger: &Ledger, traffic: &FleetTraffic, before: &Rules, now: Moment) -> Rules {
     let mut chosen: BTreeSet<&RuleId> = traffic.rules(now);
-    let is_live = |record: &&Arc<Record>| !record.body.is_retired() && !is_mark(record.id.as_str());
-    let live = ledger.records().filter(is_live);
+    let live = ledger.records().filter(|record| record.is_live_rule());
     chosen.extend(live.take(RULES).map(|record| &record.id));
     let current = |id: &RuleId| {
         let record = ledger.record(id)?;

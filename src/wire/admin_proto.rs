@@ -18,8 +18,8 @@ use crate::engine::write_memory::{Remembered, WritePrint};
 use crate::model::delta::Delta;
 use crate::model::ids::{RuleId, Version, WriteId};
 use crate::model::limits;
-use crate::model::marks::is_certificate;
 use crate::model::record::{Body, Record};
+use crate::model::record_kind::RecordKind;
 use crate::schema::problems::{Findings, Flaw, Problem, ProblemCode, Problems};
 use crate::schema::read_state::ReadState;
 
@@ -214,7 +214,7 @@ pub(crate) fn watch_responses(
         Some(proto::WatchRulesResponse {
             rules: some
                 .iter()
-                .filter(|record| !is_certificate(record.id.as_str()))
+                .filter(|record| record.id.kind() != RecordKind::Certificate)
                 .map(|record| stored_rule(record))
                 .collect(),
             // Only what is complete has a position to go on from.

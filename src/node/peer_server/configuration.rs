@@ -23,9 +23,9 @@ use crate::model::delta::{Changes, Delta};
 use crate::model::exchange::PullFrame;
 use crate::model::head::Position;
 use crate::model::ids::{Epoch, NodeId, Revision, RuleId};
-use crate::model::marks::is_certificate;
 use crate::model::moment::Moment;
 use crate::model::record::Body as RuleBody;
+use crate::model::record_kind::RecordKind;
 use crate::model::rule_set::{Effective, Origin, Overlay, RuleSet};
 use crate::node::peers::client::PROTOBUF;
 use crate::schema::quantity::show_duration;
@@ -78,7 +78,7 @@ pub(super) async fn one(
 ) -> Response {
     let view = server.view.load_full();
     let set = &view.status.rule_set;
-    let Some(id) = RuleId::parse(&rule).filter(|id| !is_certificate(id.as_str())) else {
+    let Some(id) = RuleId::parse(&rule).filter(|id| id.kind() != RecordKind::Certificate) else {
         return problem::answer(&no_such_rule(&rule));
     };
     let now = server.clock.now();
@@ -258,7 +258,7 @@ fn whole_json(
     }
     let ids = if only.is_empty() { set.ids() } else { only.to_vec() };
     let mut rules = Map::new();
-    for id in ids.into_iter().filter(|id| !is_certificate(id.as_str())) {
+    for id in ids.into_iter().filter(|id| id.kind() != RecordKind::Certificate) {
         match set.effective(&id).filter(|effective| !effective.body.is_retired()) {
             Some(effective) => {
                 let entry = entry_json(set, &effective, here, now);

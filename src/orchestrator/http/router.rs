@@ -20,7 +20,6 @@ use super::explain::{Explainer, explain};
 use crate::control_port::access::{Access, refused};
 use crate::control_port::caller::{Caller, Port};
 use crate::control_port::{exposition, page, problem};
-use crate::model::marks::is_mark;
 use crate::orchestrator::metrics;
 use crate::orchestrator::service::fleet;
 use crate::orchestrator::shared::Shared;
@@ -143,7 +142,7 @@ async fn rules(
     let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
     let view = site.shared.published.load();
     let live = view.ledger.records_from(&query.after, &query.prefix);
-    let mut live = live.filter(|record| !record.body.is_retired() && !is_mark(record.id.as_str()));
+    let mut live = live.filter(|record| record.is_live_rule());
     let mut shown = Map::new();
     let mut last = None;
     for record in live.by_ref().take(limit) {

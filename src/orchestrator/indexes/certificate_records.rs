@@ -8,7 +8,7 @@ use crate::model::certificate::{AcmeAccount, CertificateRecord, FleetCertificate
 use crate::model::follow::Report;
 use crate::model::ids::NodeId;
 use crate::model::ledger::Ledger;
-use crate::model::marks::is_certificate;
+use crate::model::record_kind::RecordKind;
 use crate::wire::certificate_proto::decode;
 
 /// The records about certificates, as of the last question.
@@ -44,7 +44,7 @@ impl OlderNodes {
     /// Takes such rejections out of a report.
     pub(crate) fn hear(&self, node: &NodeId, report: &mut Report) {
         let before = report.rejected.len();
-        report.rejected.retain(|rejected| !is_certificate(rejected.id.as_str()));
+        report.rejected.retain(|rejected| rejected.id.kind() != RecordKind::Certificate);
         let mut older = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if report.rejected.len() < before {
             older.insert(node.clone());
@@ -62,8 +62,10 @@ impl CertificateRecords {
     pub(crate) fn of(&self, ledger: &Ledger) -> HeldCertificates {
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         index.follow(ledger, |record| {
-            let data = record.body.data().filter(|_| is_certificate(record.id.as_str()))?;
-            let (version, value) = (record.version.get(), decode(data).ok()??);
+            if record.id.kind() != RecordKind::Certificate {
+                return None;
+            }
+            let (version, value) = (record.version.get(), decode(record.body.data()?).ok()??);
             Some(Versioned { version, value })
         });
         let mut held = HeldCertificates::default();

@@ -8,8 +8,8 @@ use super::rules::check_hosts;
 use crate::identity::name::Identity;
 use crate::model::follow::{Settled, SettledOutcome};
 use crate::model::ids::{NodeId, RuleId};
-use crate::model::marks::is_mark;
 use crate::model::overrides::Override;
+use crate::model::record_kind::RecordKind;
 use crate::model::writer::may_write;
 use crate::orchestrator::shared::Shared;
 use crate::wire::rules::document::rule_to_proto;
@@ -25,7 +25,7 @@ pub(super) fn says_a_rule(offered: &Override) -> bool {
 pub(super) fn is_allowed_at(shared: &Shared, author: &NodeId, id: &RuleId) -> bool {
     let followers = shared.followers();
     let writes = followers.get(author).map_or(&[][..], |author| &author.hello.writes);
-    may_write(writes, id.as_str()) && !is_mark(id.as_str())
+    may_write(writes, id.as_str()) && id.kind() == RecordKind::Rule
 }
 
 /// Why the person who wrote a rule at a node may not write it for its hosts, if so.

@@ -26,8 +26,8 @@ use crate::model::delta::Changes;
 use crate::model::head::Position;
 use crate::model::ids::{Revision, RuleId};
 use crate::model::ledger::Ledger;
-use crate::model::marks::{is_certificate, is_mark};
 use crate::model::record::Record;
+use crate::model::record_kind::RecordKind;
 use crate::model::rule::HostPattern;
 use crate::orchestrator::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
 use crate::orchestrator::indexes::staged_rules::{Group, Staged};
@@ -201,7 +201,7 @@ impl RuleService for Rules {
         let id = read_id(&request.into_inner().id)?;
         let view = self.shared.published.load();
         match view.ledger.record(&id) {
-            Some(record) if !record.body.is_retired() && !is_mark(id.as_str()) => {
+            Some(record) if record.is_live_rule() => {
                 Ok(Response::new(GetRuleResponse { rule: Some(reader.rule(record)) }))
             }
             _ => Err(status::no_rule(&id)),
@@ -217,7 +217,7 @@ impl RuleService for Rules {
         };
         let view = self.shared.published.load();
         let live = view.ledger.records_from(&request.page_token, &request.prefix);
-        let live = live.filter(|record| !record.body.is_retired() && !is_mark(record.id.as_str()));
+        let live = live.filter(|record| record.is_live_rule());
         let mut live = live.peekable();
         let (mut rules, mut bytes, mut next_page_token) = (Vec::new(), 0, String::new());
         while let Some(record) = live.next() {
@@ -300,7 +300,7 @@ impl RuleService for Rules {
         let wanted = id.clone();
         let read = tokio::task::spawn_blocking(move || store.history(&wanted)).await;
         let entries = read_history(read)?;
-        if entries.is_empty() || is_certificate(id.as_str()) {
+        if entries.is_empty() || id.kind() == RecordKind::Certificate {
             return Err(status::no_rule(&id));
         }
         let mut page = history_page(&entries, after, request.page_size);

@@ -15,9 +15,9 @@ use crate::model::head::Position;
 use crate::model::ids::{Revision, RuleId};
 use crate::model::ledger::Ledger;
 use crate::model::limits;
-use crate::model::marks::is_mark;
 use crate::model::moment::WallTime;
 use crate::model::record::Record;
+use crate::model::record_kind::RecordKind;
 
 /// One commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +115,7 @@ impl RecentChanges {
         let since = now.0.saturating_sub(HOUR);
         let mut rules: Vec<&Arc<Record>> = ledger
             .records()
-            .filter(|record| record.changed.0 >= since && !is_mark(record.id.as_str()))
+            .filter(|record| record.changed.0 >= since && record.id.kind() == RecordKind::Rule)
             .collect();
         rules.sort_by_key(|record| Reverse(record.revision));
         let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
@@ -184,10 +184,9 @@ fn in_force(history: &[HistoryEntry]) -> Vec<(&HistoryEntry, u64)> {
     numbered.map(|(at, entry)| (*entry, before(at).unwrap_or(0))).collect()
 }
 
-/// None where it is gone, or no rule.
+/// The version of a record, unless the record is deleted or is not a rule.
 fn live_version(record: &Record) -> Option<u64> {
-    let is_live = !record.body.is_retired() && !is_mark(record.id.as_str());
-    is_live.then(|| record.version.get())
+    record.is_live_rule().then(|| record.version.get())
 }
 
 /// Milliseconds.
