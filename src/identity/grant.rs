@@ -1,8 +1,8 @@
 //! Tokens: what somebody may do, signed by the cluster key.
 //!
-//! A token is verified, not looked up, so none is stored. Its serial number is what a revocation
-//! names. Invariant: a token is never shown by `Debug`, and says where to use it and which cluster
-//! key is there, so that it is only sent to its own cluster.
+//! A token is verified, not looked up, so none is stored. A revocation names the holder, and ends
+//! all tokens that were issued to that holder before it. Invariant: `Debug` never shows a token. A
+//! token names its orchestrator and the cluster key, so that it is only sent to its own cluster.
 
 use std::time::Duration;
 
@@ -19,20 +19,20 @@ use crate::model::writer::{WriterCertificate, WriterKey};
 /// What a token says.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Grant {
-    /// What a revocation names; random.
+    /// A random number that distinguishes tokens of one holder. No check depends on it.
     pub(crate) serial: u64,
     /// Who may use it. The role of a node makes it a join token.
     pub(crate) identity: Identity,
-    /// Until when.
+    /// When the token expires.
     pub(crate) expires: WallTime,
-    /// For how long it was made; zero where it does not say.
+    /// The lifetime that the token was issued with; zero if the token does not state one.
     pub(crate) valid: Duration,
     /// The gRPC port of the orchestrator, `HOST:PORT`.
     pub(crate) address: String,
     /// The cluster key that signed it.
     pub(crate) key: PublicKey,
-    /// With which its holder signs rules that they write at nodes. None in tokens of earlier releases, and
-    /// in those that write nothing.
+    /// The key with which the holder signs rules that are written at nodes. Tokens of earlier
+    /// releases and tokens that cannot write have none.
     pub(crate) signing: Option<SigningKey>,
 }
 

@@ -12,12 +12,12 @@ pub(crate) mod containers;
 pub(crate) mod kubernetes;
 pub(crate) mod traefik;
 
+mod auth_services;
 mod draft;
 mod expression;
 mod fields;
 mod filters;
 mod labels;
-mod login_services;
 pub(crate) mod missing;
 mod shared_sites;
 mod weights;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::draft::Draft;
 use super::missing::Note;
-use super::{login_services, shared_sites};
+use super::{auth_services, shared_sites};
 use crate::schema::problems::Problems;
 use crate::wire::invisible::is_invisible;
 use crate::wire::rules::document::{ParsedRule, rule_to_yaml, rules_from_yaml_or_json};
@@ -44,7 +44,8 @@ impl Translation {
         shared_sites::gather(&mut self.drafts);
         let mut ids = BTreeSet::new();
         let mut rules = Vec::new();
-        let logins = login_services::name(&mut self.drafts, |name| id(prefix, name, &mut ids));
+        let logins =
+            auth_services::extract_rules(&mut self.drafts, |name| id(prefix, name, &mut ids));
         let others =
             self.drafts.into_iter().map(|draft| (id(prefix, &draft.name, &mut ids), draft));
         for (id, draft) in logins.into_iter().chain(others) {

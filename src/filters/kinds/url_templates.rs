@@ -59,7 +59,7 @@ fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, F
     };
     if !parts.iter().all(of_host) {
         let flaw = Flaw::new(format!("{} has a value that is no part of a host", quoted(template)));
-        return Err(flaw.hint("{host} and captured parts can be"));
+        return Err(flaw.hint("a host template can contain only {host} and captured parts"));
     }
     text::authority(&example(&parts, "a")).map_err(|flaw| wrong(template, &flaw))?;
     Ok(parts)

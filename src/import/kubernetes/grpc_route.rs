@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 
 use super::RouteState;
-use super::http_route::{rules, texts};
+use super::http_route::{add_text_conditions, rules};
 use super::objects::{Cluster, Object, list};
 use crate::import::expression::literal;
 use crate::import::translation::Translation;
@@ -35,6 +35,6 @@ fn alternative(one: &Value) -> Map<String, Value> {
         _ => Some(json!({ "regex": format!("/{}/{}", part(service), part(name)) })),
     };
     alternative.extend(path.map(|path| ("path".to_owned(), path)));
-    texts(&one["headers"], ("headers", "headerText"), &mut alternative);
+    add_text_conditions(&one["headers"], ("headers", "headerText"), &mut alternative);
     alternative
 }

@@ -24,7 +24,7 @@ pub(super) fn translate(route: &Object, cluster: &Cluster, all: &mut Translation
     })
 }
 
-/// The same for each kind of route; `matching` reads the conditions of a rule.
+/// Adds the rules of an HTTPRoute or a GRPCRoute; `matching` reads the conditions of one rule.
 pub(super) fn rules(
     route: &Object,
     cluster: &Cluster,
@@ -37,9 +37,10 @@ pub(super) fn rules(
     for (index, rule) in list(&route.spec()["rules"]).iter().enumerate() {
         let number = index + 1;
         let name = rule["name"].as_str().map_or(format!("{number:02}"), str::to_owned);
-        let kind = if scheme == "http" { "" } else { "grpc." };
+        // An HTTPRoute and a GRPCRoute may have the same name, but their rules need different ids.
+        let grpc_infix = if scheme == "http" { "" } else { "grpc." };
         let mut draft = Draft {
-            name: format!("{}.{kind}{name}", route.id()),
+            name: format!("{}.{grpc_infix}{name}", route.id()),
             source: format!("{}, rule {number}", route.source()),
             ..Draft::default()
         };
@@ -122,13 +123,13 @@ fn alternative(one: &Value) -> Map<String, Value> {
     if let Some(method) = one["method"].as_str() {
         alternative.insert("methods".to_owned(), json!([method]));
     }
-    texts(&one["headers"], ("headers", "headerText"), &mut alternative);
-    texts(&one["queryParams"], ("query", "queryText"), &mut alternative);
+    add_text_conditions(&one["headers"], ("headers", "headerText"), &mut alternative);
+    add_text_conditions(&one["queryParams"], ("query", "queryText"), &mut alternative);
     alternative
 }
 
 /// Adds conditions on headers or query parameters. Of those with one name the first counts.
-pub(super) fn texts(
+pub(super) fn add_text_conditions(
     conditions: &Value,
     (exact, other): (&str, &str),
     alternative: &mut Map<String, Value>,

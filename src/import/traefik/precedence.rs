@@ -1,4 +1,4 @@
-//! Where Traefik would ask another router first than rules do.
+//! Finds routers that Traefik would try in another order than the imported rules are tried.
 //!
 //! Traefik goes by `priority`, or else by the length of the expression; here the most specific rule takes
 //! a request. Mostly both agree.
@@ -18,10 +18,20 @@ pub(super) struct Ranked {
     pub(super) conditions: Vec<Conditions>,
 }
 
-/// How specific an alternative is for a host: the greatest takes a request.
-type Rank = ((u8, usize), (u8, usize), usize);
+/// How specific an alternative is for a host. The greatest rank takes a request, and the fields are
+/// compared in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// 0 for any host, 1 for a wildcard, 2 for an exact host.
+    host_kind: u8,
+    suffix_length: usize,
+    /// 0 for any path, else `REGEX`, `PREFIX` or `EXACT`.
+    path_kind: u8,
+    path_length: usize,
+    other_conditions: usize,
+}
 
-/// Pairs of routers of which Traefik asks the first one first, and rules the second one.
+/// Pairs of routers in which Traefik prefers the first, while the imported rules prefer the second.
 pub(super) fn differences(routers: &[Ranked]) -> Vec<(&Ranked, &Ranked)> {
     let mut found = Vec::new();
     for first in routers {
@@ -29,7 +39,7 @@ pub(super) fn differences(routers: &[Ranked]) -> Vec<(&Ranked, &Ranked)> {
             .iter()
             .filter(|later| later.priority < first.priority && later.has_tls == first.has_tls);
         found.extend(later.filter(|later| takes_first(later, first)).map(|later| (first, later)));
-        if found.len() > MOST {
+        if found.len() > MAX_PAIRS {
             break;
         }
     }
@@ -61,15 +71,17 @@ fn takes_first(one: &Ranked, other: &Ranked) -> bool {
 }
 
 fn rank(host: &str, alternative: &Alternative) -> Rank {
-    let host = match host.strip_prefix('*') {
+    let (host_kind, suffix_length) = match host.strip_prefix('*') {
         Some(suffix) => (1, suffix.len()),
         None if host.is_empty() => (0, 0),
         None => (2, 0),
     };
     let (kind, path) = path(alternative);
-    let length = if kind == REGEX { 0 } else { path.trim_end_matches('/').len() };
-    let others = alternative.keys().filter(|key| *key != "path" && *key != "scheme").count();
-    (host, (if length == 0 && kind == PREFIX { 0 } else { kind }, length), others)
+    let path_length = if kind == REGEX { 0 } else { path.trim_end_matches('/').len() };
+    let other_conditions =
+        alternative.keys().filter(|key| *key != "path" && *key != "scheme").count();
+    let path_kind = if path_length == 0 && kind == PREFIX { 0 } else { kind };
+    Rank { host_kind, suffix_length, path_kind, path_length, other_conditions }
 }
 
 const REGEX: u8 = 1;
@@ -106,8 +118,8 @@ fn share_path(one: &Alternative, other: &Alternative) -> bool {
     }
 }
 
-/// Pairs that are listed; nobody reads more.
-const MOST: usize = 1_000;
+/// How many pairs are reported; a longer list would not be read.
+const MAX_PAIRS: usize = 1_000;
 
 #[cfg(test)]
 mod tests {
