@@ -11,7 +11,7 @@ use rustls::pki_types::CertificateDer;
 use super::failed::{Failed, Retry};
 use super::issued::Issued;
 use super::keeper::Keeper;
-use super::names::{self, NameError, forget};
+use super::names::{self, NameError, forget_unneeded};
 use super::order;
 use super::permission::agrees;
 use super::rehearsal::rehearse;
@@ -23,20 +23,20 @@ use crate::model::certificate::{
 use crate::model::commit_note::CommitNote;
 use crate::model::moment::{WallTime, millis};
 use crate::orchestrator::acme_settings::AcmePace;
+use crate::orchestrator::command::DriverError;
 use crate::orchestrator::indexes::certificate_records::HeldName;
 
 /// Orders the certificate of a name, unless another orchestrator does. Gives how long the authority wants to
 /// be left alone, if it says so.
 pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
     if is_unwanted(keeper, name).await {
-        // Whoever changes it at the same time needs it.
-        let _ = forget(&keeper.shared, name, "").await;
+        forget_unneeded(keeper, name).await;
         return None;
     }
     let held = match claim(keeper, name).await {
         Ok(claimed) => claimed?,
-        Err(why) => {
-            tracing::debug!(name, why, "an order cannot begin");
+        Err(error) => {
+            tracing::debug!(name, %error, "an order cannot begin");
             tokio::time::sleep(keeper.authority.settings.pace.look).await;
             return None;
         }
@@ -72,7 +72,7 @@ async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
 }
 
 /// Says in the ledger that this orchestrator orders now; none if another one was faster.
-async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, String> {
+async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, DriverError> {
     let Some(held) = keeper.shared.certificates().names.remove(name) else { return Ok(None) };
     let now = keeper.shared.clock.wall();
     if keeper.due(&held.state.value) > now {
@@ -84,17 +84,16 @@ async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, String> 
     let state = ManagedName { order, ..held.state.value };
     let note = CommitNote::new("", &format!("orders a certificate for {name}"));
     let intent = put(&CertificateRecord::Name(state), held.state.version);
-    let written = write(&keeper.shared, vec![intent], note).await;
-    if !written.map_err(|error| error.to_string())? {
+    if !write(&keeper.shared, vec![intent], note).await? {
         return Ok(None);
     }
     Ok(keeper.shared.certificates().names.remove(name))
 }
 
 async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, Failed> {
-    let (shared, authority) = (&keeper.shared, &keeper.authority);
+    let authority = &keeper.authority;
     let settings = &authority.settings;
-    let account = authority.account(shared).await?;
+    let account = keeper.account().await?;
     let fail = |error: &Error| authority.failed(error, &account);
     let is_first = held.certificate.is_none();
     if is_first && !name.starts_with("*.") {
@@ -214,7 +213,7 @@ async fn revoke(keeper: &Keeper, name: &str, former: &HeldName) {
     let reason = Some(RevocationReason::KeyCompromise);
     let request = RevocationRequest { certificate: &certificate, reason };
     let revoked = async {
-        let account: Account = keeper.authority.account(&keeper.shared).await?;
+        let account: Account = keeper.account().await?;
         account.revoke(&request).await.map_err(|error| keeper.authority.failed(&error, &account))
     };
     match revoked.await {

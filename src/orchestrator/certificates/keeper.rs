@@ -1,15 +1,16 @@
-//! Follows the names of the fleet: begins attempts when they are due, asks the authority when certificates
-//! should be renewed, and takes in the hosts of rules.
+//! Reconciles the certificates of the fleet: begins orders when they are due, asks the CA when
+//! certificates should be renewed, and adds the hosts of rules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use instant_acme::Error;
-use tokio::task::{Id, JoinSet};
+use instant_acme::{Account, Error};
+use tokio::task::{Id, JoinError, JoinSet};
 
 use super::account::Authority;
 use super::attempt::attempt;
+use super::failed::Failed;
 use super::issued::identifier;
 use super::names::{RuleHosts, forget_unused};
 use super::writing::{put, write};
@@ -20,7 +21,20 @@ use crate::orchestrator::acme_settings::AcmeSettings;
 use crate::orchestrator::indexes::certificate_records::HeldName;
 use crate::orchestrator::shared::Shared;
 
-/// What an orchestrator that orders certificates has.
+/// How many orders may run at one time.
+const MAX_ATTEMPTS: usize = 4;
+/// The longest sleep while no order is due.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
+/// How long all names wait at most after the CA has reported a rate limit.
+const MAX_RATE_LIMIT_PAUSE: Duration = Duration::from_secs(300);
+/// The pause between two checks of what nodes have reported, and after a change of the ledger.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long nodes may take to activate a new name.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
+const HOUR: Duration = Duration::from_secs(3_600);
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// The state of an orchestrator that orders certificates.
 pub(crate) struct Keeper {
     pub(super) shared: Arc<Shared>,
     pub(super) authority: Authority,
@@ -33,7 +47,7 @@ pub(crate) fn check(settings: &AcmeSettings) -> Result<(), String> {
     Authority::new(settings.clone()).map(drop)
 }
 
-/// Runs until the orchestrator ends; without an authority there is nothing to do.
+/// Runs until the orchestrator ends; without ACME settings there is nothing to do.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let Some(settings) = shared.acme.clone() else { return };
     let authority = match Authority::new(settings) {
@@ -59,20 +73,21 @@ impl Keeper {
         let mut changed = self.shared.published.subscribe();
         let mut attempts: JoinSet<Option<Duration>> = JoinSet::new();
         let mut running: BTreeMap<Id, String> = BTreeMap::new();
-        let mut rests = WallTime(0);
+        let mut paused_until = WallTime(0);
         loop {
             changed.borrow_and_update();
             let now = self.shared.clock.wall();
-            let mut next = WallTime(now.0 + millis(SELDOM));
+            let mut next = WallTime(now.0 + millis(IDLE_INTERVAL));
             for (name, held) in self.names() {
                 let state = &held.state.value;
                 // An operator who asks again has corrected the cause.
                 let is_asked_for = state.failures > 0 && state.retry.0 == 0;
-                let due = self.due(state).max(if is_asked_for { WallTime(0) } else { rests });
+                let due =
+                    self.due(state).max(if is_asked_for { WallTime(0) } else { paused_until });
                 if running.values().any(|other| *other == name) {
                     continue;
                 }
-                if due > now || running.len() >= ATTEMPTS {
+                if due > now || running.len() >= MAX_ATTEMPTS {
                     next = next.min(due.max(WallTime(now.0 + 1_000)));
                     continue;
                 }
@@ -86,18 +101,14 @@ impl Keeper {
             let pause = Duration::from_millis(next.0.saturating_sub(now.0));
             tokio::select! {
                 Some(done) = attempts.join_next_with_id() => {
-                    let (id, wait) = match done {
-                        Ok(done) => done,
-                        Err(error) => (error.id(), None),
-                    };
-                    running.remove(&id);
-                    // A limit may be that of the account: others must not run into it, too.
+                    let wait = finish_attempt(done, &mut running);
+                    // A rate limit may apply to the account, so the other names wait, too.
                     if let Some(wait) = wait {
-                        rests = WallTime(now.0 + millis(wait.min(REST)));
+                        paused_until = WallTime(now.0 + millis(wait.min(MAX_RATE_LIMIT_PAUSE)));
                     }
                 }
                 // Rules may change many times a second.
-                () = at_most_each_second(&mut changed) => {}
+                () = changed_and_settled(&mut changed) => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
@@ -129,14 +140,16 @@ impl Keeper {
         };
         let reached = async {
             while !all_have_it() {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        // The rehearsal finds a node that matters.
-        let _ = tokio::time::timeout(REACH, reached).await;
+        if tokio::time::timeout(PROPAGATION_TIMEOUT, reached).await.is_err() {
+            // The rehearsal of the challenge fails if the name leads to one of these nodes.
+            tracing::debug!("an order goes on although some nodes lack the newest records");
+        }
     }
 
-    /// Asks the authority once a day when each certificate should be renewed (RFC 9773).
+    /// Asks the CA once a day when each certificate should be renewed (RFC 9773).
     async fn follow_windows(self: Arc<Keeper>) {
         let mut next: BTreeMap<String, WallTime> = BTreeMap::new();
         loop {
@@ -155,10 +168,10 @@ impl Keeper {
         }
     }
 
-    /// Takes over the time that the authority names; gives when to ask again.
+    /// Stores a renewal time within the window that the CA suggests; returns when to ask again.
     async fn ask_window(&self, name: &str, held: &HeldName) -> Option<Duration> {
         let leaf = held.certificate.as_ref()?.value.chain.first()?;
-        let account = self.authority.account(&self.shared).await.ok()?;
+        let account = self.account_or_log().await?;
         let (window, again) = match account.renewal_info(&identifier(leaf)?).await {
             Ok((information, again)) => (information.suggested_window, again),
             Err(Error::Unsupported(_)) => return None,
@@ -177,34 +190,52 @@ impl Keeper {
         tracing::info!(name, "the authority has another time for the next certificate");
         let state = CertificateRecord::Name(ManagedName { renew, ..state.clone() });
         let note = CommitNote::new("", &format!("another time for the next certificate of {name}"));
-        let written = write(&self.shared, vec![put(&state, held.state.version)], note).await;
-        // If it has changed meanwhile, the next look decides.
-        if matches!(written, Ok(true)) { Some(again) } else { Some(HOUR) }
+        match write(&self.shared, vec![put(&state, held.state.version)], note).await {
+            Ok(true) => Some(again),
+            // The record has changed meanwhile, so the CA is asked again soon.
+            Ok(false) => Some(HOUR),
+            Err(error) => {
+                tracing::warn!(name, %error, "the time of the next certificate cannot be stored");
+                Some(HOUR)
+            }
+        }
     }
 
-    /// Tells nodes whether to ask for certificates that clients want.
+    /// The ACME account, which is created if there is none.
+    pub(super) async fn account(&self) -> Result<Account, Failed> {
+        self.authority.account(&self.shared).await
+    }
+
+    /// The ACME account, for callers that have no name at which to record a failure.
+    pub(super) async fn account_or_log(&self) -> Option<Account> {
+        let log = |failed: &Failed| tracing::warn!(why = failed.why, "there is no ACME account");
+        self.account().await.inspect_err(log).ok()
+    }
+
+    /// Records in the account whether nodes should ask for certificates on demand.
     async fn offer_on_demand(self: Arc<Keeper>) {
         let wanted = self.authority.settings.ask.is_some();
         loop {
             if wanted {
-                // It says so itself, if it is made now.
-                let _ = self.authority.account(&self.shared).await;
+                // An account that is created now already has `on_demand` set.
+                self.account_or_log().await;
             }
             let held = self.shared.certificates().account;
             let Some(held) = held.filter(|held| held.value.on_demand != wanted) else {
-                // With another cause for it to be missing, the next start tells them.
+                // The account is right, or there is none and the first order will create it.
                 return std::future::pending().await;
             };
             let account = AcmeAccount { on_demand: wanted, ..held.value };
             let intent = put(&CertificateRecord::Account(account), held.version);
             let note = CommitNote::new("", "certificates on demand");
-            // It is tried again, whatever went wrong.
-            let _ = write(&self.shared, vec![intent], note).await;
+            if let Err(error) = write(&self.shared, vec![intent], note).await {
+                tracing::warn!(%error, "the setting for certificates on demand cannot be stored yet");
+            }
             tokio::time::sleep(self.authority.settings.pace.look).await;
         }
     }
 
-    /// Adds the hosts of rules that lead here, if that is wanted.
+    /// Adds the hosts of rules that lead to the fleet, if the settings ask for that.
     async fn follow_rules(self: Arc<Keeper>) {
         if !self.authority.settings.from_rules {
             return std::future::pending().await;
@@ -220,22 +251,29 @@ impl Keeper {
     }
 }
 
-async fn at_most_each_second(changed: &mut tokio::sync::watch::Receiver<()>) {
+/// Removes an attempt that has ended from `running`, and returns how long all names should wait.
+fn finish_attempt(
+    done: Result<(Id, Option<Duration>), JoinError>,
+    running: &mut BTreeMap<Id, String>,
+) -> Option<Duration> {
+    match done {
+        Ok((id, wait)) => {
+            running.remove(&id);
+            wait
+        }
+        Err(error) => {
+            let name = running.remove(&error.id());
+            tracing::error!(name, %error, "the task of an order has failed");
+            // The name is still due: without a pause, it would be ordered again at once.
+            Some(MAX_RATE_LIMIT_PAUSE)
+        }
+    }
+}
+
+/// Returns `POLL_INTERVAL` after the next change of the ledger.
+async fn changed_and_settled(changed: &mut tokio::sync::watch::Receiver<()>) {
     if changed.changed().await.is_err() {
         std::future::pending::<()>().await;
     }
-    tokio::time::sleep(LOOK).await;
+    tokio::time::sleep(POLL_INTERVAL).await;
 }
-
-/// Orders at one time.
-const ATTEMPTS: usize = 4;
-/// Between two looks while nothing is due.
-const SELDOM: Duration = Duration::from_secs(3_600);
-/// After the authority has said that there is a limit, for all names.
-const REST: Duration = Duration::from_secs(300);
-/// Between two looks at what nodes have reported, and after a change of the ledger.
-const LOOK: Duration = Duration::from_millis(200);
-/// How long nodes may take to have a new name.
-const REACH: Duration = Duration::from_secs(10);
-const HOUR: Duration = Duration::from_secs(3_600);
-const DAY: Duration = Duration::from_secs(86_400);

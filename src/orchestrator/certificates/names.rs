@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 use super::keeper::Keeper;
 use super::rehearsal::rehearse;
@@ -200,7 +200,7 @@ impl RuleHosts {
         if new.is_empty() {
             return hosts;
         }
-        let Ok(account) = keeper.authority.account(shared).await else { return hosts };
+        let Some(account) = keeper.account_or_log().await else { return hosts };
         keeper.reached_nodes().await;
         let (thumbprint, port) =
             (account.key_thumbprint().to_owned(), keeper.authority.settings.http_port);
@@ -211,7 +211,9 @@ impl RuleHosts {
         }
         let mut found = Vec::new();
         while let Some(looked) = looks.join_next().await {
-            let Ok((leads_here, host)) = looked else { continue };
+            let log =
+                |error: &JoinError| tracing::error!(%error, "the task of a rehearsal has failed");
+            let Ok((leads_here, host)) = looked.inspect_err(log) else { continue };
             if leads_here {
                 found.push(host);
                 continue;
@@ -236,9 +238,15 @@ pub(super) async fn forget_unused(keeper: &Keeper, hosts: &BTreeSet<String>) {
         let state = &held.state.value;
         let is_over = state.renew <= WallTime(now.0 + millis(DAY));
         if state.origin == NameOrigin::Rule && is_over && !hosts.contains(&name) {
-            // Whoever changes it at the same time needs it.
-            let _ = forget(&keeper.shared, &name, "").await;
+            forget_unneeded(keeper, &name).await;
         }
+    }
+}
+
+/// Forgets a name that is no longer needed. After a failure, the next check of the name tries again.
+pub(super) async fn forget_unneeded(keeper: &Keeper, name: &str) {
+    if let Err(error) = forget(&keeper.shared, name, "").await {
+        tracing::debug!(name, %error, "a name that is no longer needed cannot be removed yet");
     }
 }
 
