@@ -9,12 +9,12 @@ use super::author::NoteArguments;
 use super::connection::FleetArguments;
 use crate::console::client::Client;
 use crate::console::failure::Failure;
-use crate::console::output::say;
 use crate::console::runtime::Signals;
 use crate::model::moment::WallTime;
 use crate::sync::docker::Docker;
 use crate::sync::kubernetes::Kubernetes;
 use crate::sync::prefix::{Claim, Prefix, Source};
+use crate::telemetry::logs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SyncCommand {
@@ -78,6 +78,7 @@ pub(crate) struct SyncArguments {
 
 /// `tradewind sync …`: runs until it is ended.
 pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
+    logs::begin("info");
     let mut signals = Signals::new()?;
     let follow = async {
         match command {
@@ -109,7 +110,7 @@ impl SyncArguments {
         let claim = Claim { is_replica: self.replica, takes_over: self.take_over };
         let name = source.name.clone();
         let prefix = Prefix::new(client, &ids, source, claim)?;
-        say!("rules that begin with {ids} follow {name}");
+        tracing::info!("rules that begin with {ids} follow {name}");
         Ok((prefix, ids))
     }
 }

@@ -78,6 +78,14 @@ impl Failure {
         self.evidence.as_deref().unwrap_or(&self.cause)
     }
 
+    /// The cause and its evidence in one line, for the log of a process that goes on.
+    pub(crate) fn summary(&self) -> String {
+        match &self.evidence {
+            Some(evidence) => one_line(&format!("{}: {evidence}", self.cause)).to_string(),
+            None => one_line(&self.cause).to_string(),
+        }
+    }
+
     /// The exit code.
     pub(crate) fn code(&self) -> ExitCode {
         ExitCode::from(self.kind as u8)

@@ -1,4 +1,4 @@
-//! The running containers of a Docker daemon, as it tells of them over its socket.
+//! The running containers of a Docker daemon, as it reports them over its socket.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,7 +35,7 @@ impl Docker {
         Ok(Docker { api, network: None, published_at: None })
     }
 
-    /// What tells this daemon from others.
+    /// What distinguishes this daemon from others.
     pub(crate) async fn source(&self) -> Result<Source, Failure> {
         let info = self.api.get("/info").await.map_err(|refused| {
             Failure::failed("the Docker daemon does not answer")
@@ -54,15 +54,15 @@ impl Docker {
 
     /// Keeps the rules equal to the containers, until the prefix belongs to somebody else.
     pub(crate) async fn follow(&self, prefix: &mut Prefix, ids: &str) -> Failure {
-        let (mut pause, mut said) = (FIRST_PAUSE, String::new());
+        let (mut pause, mut logged) = (FIRST_PAUSE, String::new());
         loop {
             let why = match self.follow_events(prefix, ids, &mut pause).await {
                 Ended::Refused(failure) => return failure,
                 Ended::Failed(why) => why,
             };
-            if why != said {
-                eprintln!("warning: {why}; the rules stay as they are, and it is tried again");
-                said = why;
+            if why != logged {
+                tracing::warn!(why, "the rules stay as they are until the next attempt");
+                logged = why;
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
@@ -84,7 +84,7 @@ impl Docker {
                 Ok(_) => *pause = FIRST_PAUSE,
                 Err(NotWritten::Refused(failure)) => return Ended::Refused(failure),
                 Err(NotWritten::Failed(failure)) => {
-                    return Ended::Failed(NotWritten::told(&failure));
+                    return Ended::Failed(failure.summary());
                 }
             }
             if let Err(refused) = wait(&mut events).await {

@@ -12,7 +12,6 @@ use serde_json::json;
 use crate::console::client::{Client, Stored, Write};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
-use crate::console::output::say;
 use crate::import::translation::Import;
 use crate::model::ids::RuleId;
 use crate::wire::rules::document::{ParsedRule, rules_from_yaml_or_json};
@@ -22,7 +21,7 @@ use crate::wire::rules::document::{ParsedRule, rules_from_yaml_or_json};
 pub(crate) struct Source {
     /// `docker` or `kubernetes`.
     pub(crate) kind: &'static str,
-    /// What tells it from every other one of its kind.
+    /// What distinguishes the source from every other one of its kind.
     pub(crate) identity: String,
     /// For people.
     pub(crate) name: String,
@@ -44,8 +43,8 @@ pub(crate) struct Prefix {
     source: Source,
     mark: ParsedRule,
     takes_over: bool,
-    /// Notes that were printed: each is told once.
-    told: BTreeSet<String>,
+    /// The notes that were logged: each is logged once.
+    logged_notes: BTreeSet<String>,
     /// Ends with the process.
     _lock: Option<UnixListener>,
 }
@@ -57,13 +56,6 @@ pub(crate) enum NotWritten {
     Refused(Failure),
     /// The orchestrator did not take them this time.
     Failed(Failure),
-}
-
-impl NotWritten {
-    /// For a process that goes on: the cause in a line.
-    pub(super) fn told(failure: &Failure) -> String {
-        failure.to_string().trim_start_matches("error: ").replace('\n', "; ")
-    }
 }
 
 impl Prefix {
@@ -94,14 +86,14 @@ impl Prefix {
             source,
             mark: mark.remove(0),
             takes_over: claim.takes_over,
-            told: BTreeSet::new(),
+            logged_notes: BTreeSet::new(),
             _lock: lock,
         })
     }
 
     /// Makes the rules of the prefix equal to these, in one commit; none where they are.
     pub(crate) async fn keep(&mut self, import: &Import) -> Result<(), NotWritten> {
-        self.tell(import);
+        self.log_notes(import);
         for _ in 0..REPEATS {
             match self.write(import).await {
                 // Mostly a replica was faster: then there is nothing left to write.
@@ -145,7 +137,7 @@ impl Prefix {
         let applied = self.client.apply(&writes, false).await.map_err(NotWritten::Failed)?;
         for rule in applied.rules.iter().filter(|rule| rule.outcome != "unchanged") {
             let what = if rule.outcome == "retired" { "deleted" } else { "written" };
-            say!("{}   v{}   {what}", rule.id, rule.version);
+            tracing::info!(rule = rule.id, version = rule.version, "a rule was {what}");
         }
         self.takes_over = false;
         Ok(())
@@ -179,18 +171,18 @@ impl Prefix {
         Err(NotWritten::Refused(Failure::usage(cause).next(next)))
     }
 
-    /// Prints what the rules leave out, unless it was printed before.
-    fn tell(&mut self, import: &Import) {
+    /// Logs what the rules leave out, unless that was logged before.
+    fn log_notes(&mut self, import: &Import) {
         let mut now = BTreeSet::new();
         for (place, note) in import.all_notes() {
             let closed = if note.closes { " (until then the rule refuses everybody)" } else { "" };
             let text = format!("{place}: {}; instead: {}{closed}", note.what, note.instead);
-            if !self.told.contains(&text) && !now.contains(&text) {
-                eprintln!("not taken over: {}", one_line(&text));
+            if !self.logged_notes.contains(&text) && !now.contains(&text) {
+                tracing::warn!("not taken over: {}", one_line(&text));
             }
             now.insert(text);
         }
-        self.told = now;
+        self.logged_notes = now;
     }
 }
 

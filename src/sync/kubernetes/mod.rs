@@ -22,7 +22,7 @@ use crate::import::kubernetes::{Cluster, translate};
 use crate::import::translation::Translation;
 use crate::model::moment::WallTime;
 
-/// An API server, and the controller whose gateways and ingresses count.
+/// An API server, and the controller whose gateways and ingresses are followed.
 pub(crate) struct Kubernetes {
     api: Api,
     controller: String,
@@ -34,7 +34,7 @@ impl Kubernetes {
         Ok(Kubernetes { api: access::find(kubeconfig)?, controller: controller.to_owned() })
     }
 
-    /// What tells this cluster from others.
+    /// What distinguishes this cluster from others.
     pub(crate) async fn source(&self) -> Result<Source, Failure> {
         let found = self.api.get("/api/v1/namespaces/kube-system").await;
         let namespace = found.map_err(|refused| {
@@ -62,11 +62,11 @@ impl Kubernetes {
         let controller = Some(self.controller.clone());
         let mut cluster = Cluster::for_controller(controller);
         let mut listed = BTreeSet::new();
-        let (mut patience, mut said) = (COMPARE, String::new());
+        let (mut next_comparison, mut logged) = (COMPARE, String::new());
         // Since when nodes are awaited.
         let mut pending = None;
         loop {
-            if let Ok(Some(first)) = tokio::time::timeout(patience, changes.recv()).await {
+            if let Ok(Some(first)) = tokio::time::timeout(next_comparison, changes.recv()).await {
                 first.apply(&mut cluster, &mut listed);
                 // What belongs together comes together.
                 for _ in 0..MOST_TOGETHER {
@@ -82,7 +82,7 @@ impl Kubernetes {
             }
             let at = now().0;
             let is_late = pending.is_some_and(|since| at.saturating_sub(since) > PENDING_MS);
-            patience = match self.write(&cluster, prefix, ids, (&time(at), is_late)).await {
+            next_comparison = match self.write(&cluster, prefix, ids, (&time(at), is_late)).await {
                 Ok(true) => {
                     pending = None;
                     COMPARE
@@ -93,10 +93,10 @@ impl Kubernetes {
                 }
                 Err(NotWritten::Refused(failure)) => return failure,
                 Err(NotWritten::Failed(failure)) => {
-                    let why = NotWritten::told(&failure);
-                    if why != said {
-                        eprintln!("warning: {why}; it is tried again");
-                        said = why;
+                    let why = failure.summary();
+                    if why != logged {
+                        tracing::warn!(why, "rules or statuses cannot be written yet");
+                        logged = why;
                     }
                     RETRY
                 }

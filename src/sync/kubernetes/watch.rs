@@ -107,7 +107,8 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>)
             }
             Err(refused) => {
                 if refused.why != said {
-                    eprintln!("warning: {}s cannot be followed: {}", resource.kind, refused.why);
+                    let kind = resource.kind;
+                    tracing::warn!(kind, why = refused.why, "objects cannot be watched");
                     said = refused.why;
                 }
                 tokio::time::sleep(PAUSE).await;
