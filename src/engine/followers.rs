@@ -198,7 +198,7 @@ impl Followers {
 
     /// Another orchestrator says that a node follows it, since `age` ago. `None` where a younger
     /// stream is known.
-    pub fn relayed(
+    pub fn hello_via(
         &mut self,
         hello: Hello,
         via: Arc<str>,
@@ -216,6 +216,18 @@ impl Followers {
             (follower.via, follower.opened) = (Some(via), Some(opened));
         }
         Some(entry)
+    }
+
+    /// The former name of `hello_via`.
+    #[deprecated(note = "use `hello_via`")]
+    pub fn relayed(
+        &mut self,
+        hello: Hello,
+        via: Arc<str>,
+        age: Duration,
+        now: Moment,
+    ) -> Option<(StreamId, bool)> {
+        self.hello_via(hello, via, age, now)
     }
 
     /// A node reported. Gives the time since its position was published, if it is news.

@@ -1,4 +1,6 @@
-//! What orchestrators tell each other about their nodes, as protobuf.
+//! Node reports, which orchestrators send each other about their nodes, as protobuf.
+//!
+//! The messages have `Relay` in their released names, but have nothing to do with relays of regions.
 
 use std::time::Duration;
 
@@ -9,40 +11,42 @@ use crate::model::exchange::FromNode;
 use crate::model::ids::NodeId;
 use crate::model::moment::WallTime;
 
-/// What a node said to another orchestrator.
+/// A message that a node sent to its orchestrator, which passes it on to the others.
 #[derive(Clone, Debug)]
-pub(crate) struct Relayed {
+pub(crate) struct NodeReport {
     pub(crate) node: NodeId,
-    /// The number of its stream there.
+    /// The number of the node's stream at its orchestrator.
     pub(crate) stream: u64,
-    /// Since the stream was opened.
+    /// The time since the stream was opened.
     pub(crate) age: Duration,
     /// None where the stream has ended. Never a ledger or overrides.
     pub(crate) said: Option<FromNode>,
-    /// That of the sender's last beacon.
+    /// The tick of the sender's last beacon.
     pub(crate) tick: u64,
 }
 
-pub(crate) fn relay_message(relayed: &Relayed) -> proto::RelayResponse {
-    let said = relayed.said.as_ref().map(|said| follow_requests(said).swap_remove(0));
+pub(crate) fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
+    let said = report.said.as_ref().map(|said| follow_requests(said).swap_remove(0));
     proto::RelayResponse {
-        node: relayed.node.as_str().to_owned(),
-        stream: relayed.stream,
-        age_ms: u64::try_from(relayed.age.as_millis()).unwrap_or(u64::MAX),
+        node: report.node.as_str().to_owned(),
+        stream: report.stream,
+        age_ms: u64::try_from(report.age.as_millis()).unwrap_or(u64::MAX),
         said,
-        tick: relayed.tick,
+        tick: report.tick,
         state: None,
     }
 }
 
-/// How the sender is. Releases that do not know it pass over a message without a node.
+/// The state of the sender. Earlier releases ignore it, because the message names no node.
 pub(crate) fn state_message(time: WallTime, trouble: String) -> proto::RelayResponse {
     let state = proto::OrchestratorState { time_ms: time.0, trouble };
     proto::RelayResponse { state: Some(state), ..proto::RelayResponse::default() }
 }
 
-/// `None` for what a later release relays.
-pub(crate) fn read_relayed(message: &proto::RelayResponse) -> Result<Option<Relayed>, WireError> {
+/// `None` for a kind of message that only a later release sends.
+pub(crate) fn read_node_report(
+    message: &proto::RelayResponse,
+) -> Result<Option<NodeReport>, WireError> {
     let said = match &message.said {
         None => None,
         Some(said) => match NodeReader::default().push(said)? {
@@ -50,7 +54,7 @@ pub(crate) fn read_relayed(message: &proto::RelayResponse) -> Result<Option<Rela
             said => said,
         },
     };
-    Ok(Some(Relayed {
+    Ok(Some(NodeReport {
         node: field::node_id(&message.node)?,
         stream: message.stream,
         age: Duration::from_millis(message.age_ms),

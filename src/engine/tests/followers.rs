@@ -119,7 +119,7 @@ fn a_node_beside_the_orchestrator_is_reached_where_that_is() {
     assert_eq!(named(&followers, [10, 0, 0, 1]), [PeerAddr(([10, 0, 0, 1], 7500).into())]);
     assert_eq!(named(&followers, [127, 0, 0, 1]), [guess], "from the same machine");
     // To another orchestrator it says nothing.
-    followers.relayed(node, "http://10.0.0.9:7400".into(), Duration::ZERO, s(1)).unwrap();
+    followers.hello_via(node, "http://10.0.0.9:7400".into(), Duration::ZERO, s(1)).unwrap();
     assert_eq!(named(&followers, [10, 0, 0, 1]), [guess]);
 }
 

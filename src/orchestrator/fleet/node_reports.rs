@@ -1,7 +1,7 @@
-//! What the nodes of this orchestrator say, for the other orchestrators of the cluster.
+//! Passes the messages of this orchestrator's nodes on to the other orchestrators of the cluster.
 //!
-//! Keeps nothing: whoever begins to listen gets the last words from `Followers`, and whoever is too
-//! slow begins anew.
+//! Keeps nothing: a new listener gets the latest reports from `Followers`, and a listener that is
+//! too slow has to begin again.
 
 use std::sync::Arc;
 
@@ -11,38 +11,38 @@ use crate::engine::followers::StreamId;
 use crate::model::exchange::FromNode;
 use crate::model::ids::NodeId;
 
-/// What a node said over a stream; nothing where the stream has ended.
-pub(crate) type Word = (NodeId, StreamId, Option<FromNode>);
+/// A message of a node on a stream; none when the stream has ended.
+pub(crate) type NodeMessage = (NodeId, StreamId, Option<FromNode>);
 
-/// Where words go.
-pub(crate) struct Relay {
-    words: broadcast::Sender<Arc<Word>>,
+/// The channel from the sessions of nodes to the streams of other orchestrators.
+pub(crate) struct NodeReports {
+    messages: broadcast::Sender<Arc<NodeMessage>>,
 }
 
-impl Default for Relay {
-    fn default() -> Relay {
-        Relay { words: broadcast::Sender::new(WORDS) }
+impl Default for NodeReports {
+    fn default() -> NodeReports {
+        NodeReports { messages: broadcast::Sender::new(MAX_QUEUED_MESSAGES) }
     }
 }
 
-impl Relay {
-    /// Passes on what a node said, if anybody listens.
-    pub(crate) fn tell(
+impl NodeReports {
+    /// Passes on a message of a node, if another orchestrator listens.
+    pub(crate) fn send(
         &self,
         node: &NodeId,
         stream: StreamId,
         said: impl FnOnce() -> Option<FromNode>,
     ) {
-        if self.words.receiver_count() > 0 {
-            // Fails if the last one has just left.
-            let _ = self.words.send(Arc::new((node.clone(), stream, said())));
+        if self.messages.receiver_count() > 0 {
+            // Fails if the last listener has just left.
+            let _ = self.messages.send(Arc::new((node.clone(), stream, said())));
         }
     }
 
-    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<Word>> {
-        self.words.subscribe()
+    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<NodeMessage>> {
+        self.messages.subscribe()
     }
 }
 
-/// Words that wait for a slow orchestrator: a second of 8,000 nodes.
-const WORDS: usize = 16_384;
+/// Messages that wait for a slow orchestrator: a second of 8,000 nodes.
+const MAX_QUEUED_MESSAGES: usize = 16_384;

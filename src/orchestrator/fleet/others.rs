@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::watch;
 
-use super::node_reports::Relay;
+use super::node_reports::NodeReports;
 use crate::model::moment::WallTime;
 
-/// What is known about the other orchestrators, and what they are told.
+/// What is known about the other orchestrators, and what is sent to them.
 pub(crate) struct Others {
-    /// What nodes say here.
-    pub(crate) relay: Relay,
+    /// The messages of the nodes that are connected here.
+    pub(crate) node_reports: NodeReports,
     /// gRPC URLs of all orchestrators, this one included.
     pub(crate) members: watch::Sender<Vec<String>>,
-    /// That of this one, once it is known.
+    /// The URL of this orchestrator, once it is known.
     pub(crate) own_url: OnceLock<String>,
     /// Drawn at the start: an orchestrator recognises itself.
     pub(crate) process: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Others {
 impl Others {
     pub(crate) fn new(token: Option<String>) -> Others {
         Others {
-            relay: Relay::default(),
+            node_reports: NodeReports::default(),
             members: watch::Sender::default(),
             own_url: OnceLock::new(),
             process: rand::random(),

@@ -27,7 +27,7 @@ use crate::orchestrator::command::Command;
 use crate::orchestrator::connecting::{Connected, dial};
 use crate::orchestrator::shared::Shared;
 use crate::wire::field;
-use crate::wire::node_reports_proto::{Relayed, read_relayed};
+use crate::wire::node_reports_proto::{NodeReport, read_node_report};
 use crate::wire::proto::fleet_service_client::FleetServiceClient;
 use crate::wire::proto::relay_service_client::RelayServiceClient;
 use crate::wire::proto::{OrchestratorState, RelayRequest, SetDrainingRequest};
@@ -100,17 +100,19 @@ impl Heard {
             self.shared.with_credentials(RelayRequest { process: self.shared.others.process });
         let mut client = RelayServiceClient::new(channel);
         let answer = timeout(PATIENCE, client.relay(request)).await;
-        let mut words = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
+        let mut reports = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
         self.shared.colleagues().heard(&self.url, "");
-        while let Some(message) = words.message().await? {
+        while let Some(message) = reports.message().await? {
             if let Some(state) = &message.state {
                 self.take_state(state);
                 continue;
             }
-            match read_relayed(&message) {
-                Ok(Some(relayed)) => self.take(relayed).await,
+            match read_node_report(&message) {
+                Ok(Some(report)) => self.take(report).await,
                 Ok(None) => {}
-                Err(error) => tracing::debug!(%error, "another orchestrator relayed nonsense"),
+                Err(error) => {
+                    tracing::debug!(%error, "another orchestrator sent an invalid node report")
+                }
             }
         }
         Ok(())
@@ -122,13 +124,13 @@ impl Heard {
         shared.clocks().heard(&self.url, theirs, shared.clock.wall(), shared.clock.now());
     }
 
-    async fn take(&mut self, relayed: Relayed) {
-        let Relayed { node, stream, age, said, tick } = relayed;
+    async fn take(&mut self, report: NodeReport) {
+        let NodeReport { node, stream, age, said, tick } = report;
         self.shared.others.heard_tick(tick, self.shared.clock.wall());
         let now = self.shared.clock.now();
         if let Some(FromNode::Hello(hello)) = said {
             let via = self.url.clone();
-            let entry = self.shared.followers().relayed(*hello.clone(), via, age, now);
+            let entry = self.shared.followers().hello_via(*hello.clone(), via, age, now);
             let Some((own, is_new)) = entry else { return };
             self.streams.insert(node.clone(), (stream, own));
             if is_new {

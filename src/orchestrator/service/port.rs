@@ -51,7 +51,8 @@ pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, liste
     let identities =
         IdentityServiceServer::new(identities).max_decoding_message_size(IDENTITY_BYTES);
     let certificates = CertificateServiceServer::new(FleetCertificates { shared: shared.clone() });
-    let relaying = RelayServiceServer::new(node_reports::Relaying { shared: shared.clone() });
+    let reports =
+        RelayServiceServer::new(node_reports::NodeReportService { shared: shared.clone() });
     let tls = shared.tls.clone();
     let (health, health_service) = tonic_health::server::health_reporter();
     report_services(&health).await;
@@ -84,7 +85,7 @@ pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, liste
         .add_service(Authorized::new(follow, guard.clone()))
         .add_service(Authorized::new(identities, guard.clone()))
         .add_service(Authorized::new(certificates, guard.clone()))
-        .add_service(Authorized::new(relaying, guard.clone()))
+        .add_service(Authorized::new(reports, guard.clone()))
         .add_service(Authorized::new(reflection, guard.clone()))
         .add_service(Authorized::new(reflection_alpha, guard))
         .serve_with_incoming_shutdown(

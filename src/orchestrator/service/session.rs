@@ -67,7 +67,7 @@ struct Following {
     head: Option<SignedHead>,
     /// It knows limits that the fleet shares.
     shares_limits: bool,
-    /// It knows relays.
+    /// Whether the node's release can use relays.
     takes_relays: bool,
     /// Where it reaches this orchestrator.
     here: Option<IpAddr>,
@@ -199,7 +199,10 @@ impl Following {
             tracing::warn!(%node, "two nodes go by this name: give one of them another --id");
         }
         shared.refusals.forget(&node);
-        shared.others.relay.tell(&node, stream, || Some(FromNode::Hello(Box::new(hello.clone()))));
+        shared
+            .others
+            .node_reports
+            .send(&node, stream, || Some(FromNode::Hello(Box::new(hello.clone()))));
         let following = Following {
             shared: shared.clone(),
             node,
@@ -288,7 +291,7 @@ impl Following {
             FromNode::Report(_) | FromNode::Goodbye | FromNode::Traffic(_) | FromNode::Usage(_)
         );
         if is_for_others {
-            self.shared.others.relay.tell(&self.node, self.stream, || Some(said.clone()));
+            self.shared.others.node_reports.send(&self.node, self.stream, || Some(said.clone()));
         }
         match said {
             FromNode::Hello(_) => Err(Status::invalid_argument("hello comes once")),
@@ -566,7 +569,7 @@ impl Drop for Following {
     fn drop(&mut self) {
         self.shared.fetches.release(self.stream);
         self.shared.orders.close(self.stream);
-        self.shared.others.relay.tell(&self.node, self.stream, || None);
+        self.shared.others.node_reports.send(&self.node, self.stream, || None);
         self.shared.followers().gone(&self.node, self.stream, self.shared.clock.now());
     }
 }
