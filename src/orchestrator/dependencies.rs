@@ -1,6 +1,6 @@
 //! What this orchestrator needs to take writes: room on its disk, and the members of etcd.
 //!
-//! Looks every few seconds, and tells `check`, the page and the metrics. Whether writes are taken
+//! Checks every few seconds, for `check`, the dashboard and the metrics. Whether writes are taken
 //! is decided elsewhere.
 
 use std::collections::BTreeMap;
@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::etcd::address::EtcdOptions;
-use super::shared::Shared;
 use crate::engine::node_state::Severity;
 use crate::engine::problems::Problem;
 use crate::model::moment::Moment;
+use crate::telemetry::clock::Clock;
 
 /// What was found.
 pub(crate) struct Dependencies {
@@ -99,13 +100,17 @@ impl Dependencies {
     }
 }
 
-/// Looks until the orchestrator ends.
-pub(crate) async fn watch(shared: Arc<Shared>) {
+/// Checks the disk and etcd until the orchestrator ends.
+pub(crate) async fn watch(
+    dependencies: Arc<Dependencies>,
+    clock: Clock,
+    stopping: CancellationToken,
+) {
     loop {
-        shared.dependencies.look(shared.clock.now()).await;
+        dependencies.look(clock.now()).await;
         tokio::select! {
             () = tokio::time::sleep(LOOK) => {}
-            () = shared.stopping.cancelled() => return,
+            () = stopping.cancelled() => return,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! What rules said after an earlier revision, from their histories: for `tradewind rollback`.
 
-use super::shared::Shared;
+use super::records::Records;
 use super::store::error::StoreError;
 use crate::engine::filed::{Filed, FiledKind};
 use crate::model::ids::Revision;
@@ -36,17 +36,17 @@ pub(crate) enum Earlier {
 /// Rules that have changed since, by id: at most `most`, of about so many bytes. Also gives the id from
 /// which the next page goes on.
 pub(crate) fn changed_since(
-    shared: &Shared,
+    records: &Records,
     since: &Since,
     (most, most_bytes): (usize, usize),
 ) -> Result<(Vec<ChangedSince>, String), StoreError> {
-    let view = shared.published.load();
+    let view = records.view();
     let (mut changed, mut bytes) = (Vec::new(), 0);
     for current in view.ledger.records_from(&since.after, &since.prefix) {
         if current.revision <= since.revision || current.id.kind() != RecordKind::Rule {
             continue;
         }
-        let versions = shared.store.history(&current.id)?;
+        let versions = records.store.history(&current.id)?;
         let in_force =
             || versions.iter().map(|entry| &entry.filed).filter(|one| one.was_in_force());
         let next = since.revision.next();

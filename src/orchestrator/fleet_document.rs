@@ -1,98 +1,41 @@
 //! The fleet's document as this orchestrator knows it, made at most twice a second and only while
 //! somebody reads it.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
-
 use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::problems::problems_with;
 use super::shared::Shared;
 use super::store::recent_changes::RecentChange;
-use crate::engine::fleet_traffic::FleetTraffic;
 use crate::engine::followers::{Follower, Followers};
 use crate::engine::node_state::{Observation, node_state};
-use crate::engine::overview::{Overview, Rules};
-use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
 use crate::model::moment::Moment;
-use crate::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
-use crate::wire::rules::document::decode_rule_data;
+use crate::wire::fleet_document::{FleetFacts, NodeRow, fleet_document};
 
-/// The last document, and what the next one is made with.
-#[derive(Default)]
-pub(crate) struct FleetDocument {
-    /// With the time until which it serves all readers.
-    last: Mutex<Option<(Moment, Bytes)>>,
-    /// The rules that it lists: decoding them anew each second would cost more than the rest.
-    rules: Mutex<Rules>,
-}
-
-impl Shared {
-    /// The document as JSON text.
-    pub(crate) fn fleet_document(&self) -> Bytes {
-        let mut last = self.document.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = self.clock.now();
-        match &*last {
-            Some((until, text)) if now < *until => text.clone(),
-            _ => {
-                let text = Bytes::from(make(self, now).to_string());
-                let took = self.clock.now().since(now);
-                *last = Some((now + FRESH.max(took * REST), text.clone()));
-                text
-            }
-        }
-    }
-
-    /// The traffic of the rules that matter now.
-    pub(crate) fn overview(&self, now: Moment) -> (Overview, Rules) {
-        let view = self.published.load();
-        let mut kept = self.document.rules.lock().unwrap_or_else(PoisonError::into_inner);
-        *kept = choose_rules(&view.ledger, &self.traffic(), &kept, now);
-        let rules = kept.clone();
-        drop(kept);
-        let overview = Overview::new(&self.traffic(), &rules, now);
-        (overview, rules)
-    }
-}
-
-/// The rules with traffic, and some others. Those that have not changed are taken from `before`.
-fn choose_rules(ledger: &Ledger, traffic: &FleetTraffic, before: &Rules, now: Moment) -> Rules {
-    let mut chosen: BTreeSet<&RuleId> = traffic.rules(now);
-    let live = ledger.records().filter(|record| record.is_live_rule());
-    chosen.extend(live.take(RULES).map(|record| &record.id));
-    let current = |id: &RuleId| {
-        let record = ledger.record(id)?;
-        let held = before.get(id).filter(|(version, _)| *version == record.version);
-        let rule = match held {
-            Some((_, rule)) => rule.clone(),
-            None => Arc::new(decode_rule_data(record.body.data()?).ok()?),
-        };
-        Some((id.clone(), (record.version, rule)))
-    };
-    chosen.into_iter().filter_map(current).collect()
+/// The document as JSON text.
+pub(crate) fn text(shared: &Shared) -> Bytes {
+    shared.fleet.document.text(shared.clock, |now| make(shared, now))
 }
 
 fn make(shared: &Shared, now: Moment) -> Value {
-    let view = shared.published.load();
-    let (overview, rules) = shared.overview(now);
+    let view = shared.records.view();
+    let (overview, rules) = shared.fleet.overview(&view.ledger, now);
     let problems = problems_with(shared, &overview, &rules, now);
     let (nodes, changes) = {
-        let followers = shared.followers();
+        let followers = shared.fleet.followers();
         let position = view.ledger.position();
-        let seen = Observation::of(&followers, position, shared.beacon_interval, now);
-        let recent = shared.recent_changes();
+        let seen = shared.fleet.observe(&followers, position);
+        let recent = shared.records.recent_changes();
         let changes =
             recent.iter().take(CHANGES).map(|one| change(one, &followers, &view.ledger)).collect();
         (node_rows(&followers, &seen), changes)
     };
-    let never_matching = shared.never_matching.found();
-    let traffic = shared.traffic();
+    let never_matching = shared.records.never_matching.found();
+    let traffic = shared.fleet.traffic();
     let mut document = fleet_document(FleetFacts {
-        source: ("orchestrator", &shared.name),
-        cluster: shared.cluster.to_string(),
+        source: ("orchestrator", &shared.cluster.name),
+        cluster: shared.cluster.id.to_string(),
         position: view.ledger.position(),
         now,
         wall: shared.clock.wall(),
@@ -106,9 +49,9 @@ fn make(shared: &Shared, now: Moment) -> Value {
         changes,
     });
     // For the commands that start a fleet.
-    document["source"]["grpcPort"] = shared.grpc_addr.port().into();
-    document["rollouts"] = shared.rollouts.documents().into();
-    document["source"]["requires"] = shared.token.required().into();
+    document["source"]["grpcPort"] = shared.cluster.grpc_addr.port().into();
+    document["rollouts"] = shared.records.rollouts.documents().into();
+    document["source"]["requires"] = shared.cluster.token.required().into();
     document
 }
 
@@ -162,10 +105,5 @@ fn change(change: &RecentChange, followers: &Followers, ledger: &Ledger) -> Valu
     shown
 }
 
-/// How long a document serves all readers at least.
-const FRESH: Duration = Duration::from_millis(450);
-/// One that took long to make serves so many times longer: the page of a very large fleet takes a
-/// twentieth of a core, and is renewed less often.
-const REST: u32 = 20;
 /// Changes that are listed.
 const CHANGES: usize = 50;

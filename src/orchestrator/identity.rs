@@ -1,14 +1,18 @@
-//! The orchestrator's own certificate, and the credential of commands on its machine.
+//! The identity of the cluster, the orchestrator's own certificate, and the token of commands on its
+//! machine.
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::shared::Shared;
+use tokio_util::sync::CancellationToken;
+
 use super::store::key_file::ClusterKeys;
+use super::view::Published;
 use crate::control_port::token::{ClusterState, Token};
+use crate::engine::followers::Followers;
 use crate::identity::authority::{Authority, SKEW, Voucher};
 use crate::identity::grant::Grant;
 use crate::identity::name::{Identity, Role, revocation};
@@ -18,16 +22,18 @@ use crate::model::key::{PrivateKey, PublicKey};
 use crate::model::ledger::Ledger;
 use crate::model::marks::retirement_of_key;
 use crate::model::moment::{WallTime, millis};
+use crate::model::trust::Trust;
 use crate::storage::private_file;
+use crate::telemetry::clock::Clock;
 
-/// What an orchestrator with an authority has.
+/// What an orchestrator with a CA has.
 pub(crate) struct OwnIdentity {
     pub(crate) authority: Arc<Authority>,
     pub(crate) tls: Arc<ControlTls>,
 }
 
 impl OwnIdentity {
-    /// Opens the authority, or creates it; certifies this orchestrator; and writes the token that
+    /// Opens the CA, or creates it; certifies this orchestrator; and writes the token that
     /// commands on this machine use.
     pub(crate) fn open(
         (data, keys): (&Path, &Path),
@@ -86,59 +92,70 @@ fn identity(cluster: ClusterId, role: Role, name: &str, issued: WallTime) -> Ide
     Identity { cluster, role, name, region, writes, hosts: Vec::new(), issued }
 }
 
-/// What the ports of this orchestrator check credentials with.
-struct State {
-    shared: Weak<Shared>,
+/// The keys of the cluster, and what the ledger says about credentials that they signed.
+#[derive(Clone)]
+pub(crate) struct Verifier {
+    pub(crate) cluster: ClusterId,
+    pub(crate) trust: Trust,
+    pub(crate) current_key: PublicKey,
+    pub(crate) published: Arc<Published>,
 }
 
-impl ClusterState for State {
+impl ClusterState for Verifier {
     fn cluster(&self) -> ClusterId {
-        self.shared.upgrade().map_or(ClusterId([0; 32]), |shared| shared.cluster)
+        self.cluster
     }
 
     fn keys(&self) -> Vec<PublicKey> {
-        self.shared.upgrade().map_or_else(Vec::new, |shared| shared.counting_keys())
-    }
-
-    fn written(&self, id: &RuleId) -> Option<WallTime> {
-        let view = self.shared.upgrade()?.published.load();
-        view.ledger.record(id).map(|record| record.created)
-    }
-
-    /// Whoever speaks to it can renew a certificate.
-    fn heard(&self) -> WallTime {
-        WallTime(u64::MAX)
-    }
-}
-
-/// The credentials that count at the ports of this orchestrator.
-pub(crate) fn token(
-    token: Option<&str>,
-    own: Option<&OwnIdentity>,
-    shared: &Weak<Shared>,
-) -> Token {
-    let token = Token::new(token);
-    match own {
-        Some(_) => token.with_cluster(State { shared: shared.clone() }),
-        None => token,
-    }
-}
-
-impl Shared {
-    /// The cluster keys whose signatures count on credentials, the newest last.
-    pub(crate) fn counting_keys(&self) -> Vec<PublicKey> {
         let view = self.published.load();
         let is_retired = |key: &PublicKey| {
             retirement_of_key(key).is_some_and(|id| view.ledger.record(&id).is_some())
         };
         let keys = self.trust.keys().into_iter();
-        keys.filter(|key| *key == self.keys.key.public() || !is_retired(key)).collect()
+        keys.filter(|key| *key == self.current_key || !is_retired(key)).collect()
+    }
+
+    fn written(&self, id: &RuleId) -> Option<WallTime> {
+        self.published.load().ledger.record(id).map(|record| record.created)
+    }
+
+    /// A client that reaches an orchestrator can renew its certificate.
+    fn heard(&self) -> WallTime {
+        WallTime(u64::MAX)
+    }
+}
+
+/// The cluster's name and keys, and the credentials and addresses of this orchestrator.
+pub(crate) struct ClusterIdentity {
+    pub(crate) id: ClusterId,
+    pub(crate) name: String,
+    pub(crate) keys: ClusterKeys,
+    pub(crate) verifier: Verifier,
+    /// The credentials that are valid at the ports of this orchestrator.
+    pub(crate) token: Token,
+    /// Only a cluster with a CA has `tls` and `authority`.
+    pub(crate) tls: Option<Arc<ControlTls>>,
+    pub(crate) authority: Option<Arc<Authority>>,
+    /// Where other machines reach the gRPC port, `HOST:PORT`.
+    pub(crate) advertised: Option<String>,
+    pub(crate) grpc_addr: SocketAddr,
+    pub(crate) clock: Clock,
+}
+
+impl ClusterIdentity {
+    /// All keys that the cluster has had, and the links between them.
+    pub(crate) fn trust(&self) -> &Trust {
+        &self.verifier.trust
+    }
+
+    /// The cluster keys whose signatures on credentials are valid, the newest last.
+    pub(crate) fn valid_keys(&self) -> Vec<PublicKey> {
+        self.verifier.keys()
     }
 
     /// Nodes, people and programs whose certificates and tokens are of a former cluster key.
-    pub(crate) fn users_of_former_keys(&self) -> Vec<String> {
+    pub(crate) fn users_of_former_keys(&self, followers: &Followers) -> Vec<String> {
         let current = self.keys.key.public();
-        let followers = self.followers();
         let nodes = followers
             .iter()
             .filter(|node| node.hello.certified_by.is_some_and(|key| key != current));
@@ -148,43 +165,46 @@ impl Shared {
 
     /// What is issued now comes after every record of the ledger, and before the next one.
     pub(crate) fn issue_time(&self) -> WallTime {
-        issue_time(&self.published.load().ledger)
+        issue_time(&self.verifier.published.load().ledger)
     }
 }
 
-/// The same of a ledger that is not published yet.
+/// The time of credentials that are issued after all records of this ledger.
 pub(crate) fn issue_time(ledger: &Ledger) -> WallTime {
     WallTime(ledger.newest_time().0.saturating_add(1))
 }
 
 /// Renews the own certificate and the token for this machine each day, once the clock was corrected, and
 /// once the token was revoked, until the orchestrator ends.
-pub(crate) async fn renew(shared: Arc<Shared>, data: PathBuf) {
-    let (Some(authority), Some(tls)) = (&shared.authority, &shared.tls) else { return };
+pub(crate) async fn renew(
+    cluster: Arc<ClusterIdentity>,
+    data: PathBuf,
+    stopping: CancellationToken,
+) {
+    let (Some(authority), Some(tls)) = (&cluster.authority, &cluster.tls) else { return };
     let revocation = revocation(Role::Operator, LOCAL);
-    let mut issued = shared.issue_time();
+    let mut issued = cluster.issue_time();
     loop {
-        tls.trust(shared.counting_keys());
+        tls.trust(cluster.valid_keys());
         tokio::select! {
             () = tokio::time::sleep(LOOK) => {}
-            () = shared.stopping.cancelled() => return,
+            () = stopping.cancelled() => return,
         }
-        let now = shared.clock.wall();
-        let revoked = revocation.as_ref().and_then(|id| {
-            Some(shared.published.load().ledger.record(id)?.created).filter(|at| *at >= issued)
-        });
+        let now = cluster.clock.wall();
+        let revoked = revocation.as_ref().and_then(|id| cluster.verifier.written(id));
+        let revoked = revoked.filter(|at| *at >= issued);
         if revoked.is_none() && tls.validity().is_some_and(|validity| !is_due(validity, now)) {
             continue;
         }
-        let advertised = shared.advertised.as_deref().unwrap_or_default();
-        issued = shared.issue_time();
-        let renewed = own(authority, shared.cluster, advertised, issued)
+        let advertised = cluster.advertised.as_deref().unwrap_or_default();
+        issued = cluster.issue_time();
+        let renewed = own(authority, cluster.id, advertised, issued)
             .and_then(|own| tls.renew(own).map_err(io::Error::other));
         if let Err(error) = renewed {
             tracing::error!(%error, "the certificate of this orchestrator cannot be renewed");
         }
-        let (of, times) = ((shared.cluster, &shared.keys.key), (issued, now));
-        if let Err(error) = write_local_token(&data, shared.grpc_addr, of, times) {
+        let (of, times) = ((cluster.id, &cluster.keys.key), (issued, now));
+        if let Err(error) = write_local_token(&data, cluster.grpc_addr, of, times) {
             tracing::error!(%error, "the token for commands on this machine cannot be renewed");
         }
     }

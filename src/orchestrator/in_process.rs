@@ -15,7 +15,13 @@ use crate::model::key::PublicKey;
 impl Orchestrator {
     /// The first key of the cluster, from which a node can follow every rotation.
     pub(crate) fn first_key(&self) -> PublicKey {
-        self.shared().trust.anchors().first().copied().unwrap_or_else(|| self.public_key())
+        self.shared()
+            .cluster
+            .trust()
+            .anchors()
+            .first()
+            .copied()
+            .unwrap_or_else(|| self.public_key())
     }
 
     /// Issues a certificate for the node with this P-256 key. That writes nothing, so it also works while
@@ -27,15 +33,15 @@ impl Orchestrator {
         key: &[u8],
     ) -> Result<Vec<CertificateDer<'static>>, String> {
         let shared = self.shared();
-        let authority = shared.authority.as_ref().ok_or("the cluster has no CA")?;
+        let authority = shared.cluster.authority.as_ref().ok_or("the cluster has no CA")?;
         let identity = Identity {
-            cluster: shared.cluster,
+            cluster: shared.cluster.id,
             role: Role::Node,
             name: node.to_string(),
             region: region.to_owned(),
             writes: Vec::new(),
             hosts: Vec::new(),
-            issued: shared.issue_time(),
+            issued: shared.cluster.issue_time(),
         };
         authority.certify(&identity, key, &[], NODE_CERTIFICATE).map_err(|error| error.to_string())
     }
@@ -43,14 +49,13 @@ impl Orchestrator {
     /// Records that this node has joined, unless the ledger says so, so that no other gets its name.
     pub(crate) async fn record_join(&self, node: &Identity) -> Result<(), String> {
         let shared = self.shared();
-        let written =
-            |id: Option<RuleId>| Some(shared.published.load().ledger.record(&id?)?.created);
+        let written = |id: Option<RuleId>| Some(shared.records.view().ledger.record(&id?)?.created);
         if written(node.joining()) > written(node.revocation()) {
             return Ok(());
         }
         let note = CommitNote::new("", &format!("node {} joined", node.name));
         let write = Write { marks: node.joining().into_iter().collect(), note, ..Write::default() };
-        shared.write(write).await.map(drop).map_err(|error| error.to_string())
+        shared.records.write(write).await.map(drop).map_err(|error| error.to_string())
     }
 
     /// Orders certificates for these hosts of rules now, and renews them while a rule has the host.
@@ -59,7 +64,7 @@ impl Orchestrator {
         let (wildcards, exact): (Vec<String>, Vec<String>) =
             hosts.into_iter().partition(|host| host.starts_with('*'));
         for (hosts, origin) in [(exact, NameOrigin::Rule), (wildcards, NameOrigin::Operator)] {
-            let added = names::add(self.shared(), &hosts, origin, "").await;
+            let added = names::add(&self.shared().records, &hosts, origin, "").await;
             added.map_err(|error| error.to_string())?;
         }
         Ok(())

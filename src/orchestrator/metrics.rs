@@ -1,17 +1,13 @@
-//! The orchestrator's numbers. What its state says is read from there at each scrape.
+//! What an orchestrator counts. `http/metrics.rs` writes these numbers and those of its state.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::shared::Shared;
-use crate::engine::fence::Fence;
-use crate::engine::node_state::{NodeState, Observation, node_state};
-use crate::telemetry::histogram::{self, Count, FROM_A_MILLISECOND, Histogram};
-use crate::telemetry::metric_text::{own_expiry, samples, value};
+use crate::telemetry::histogram::{Count, FROM_A_MILLISECOND, Histogram};
 
 /// What is counted; the driver alone writes the counters.
 pub(crate) struct Metrics {
-    propagation: Mutex<Histogram<14>>,
+    pub(crate) propagation: Mutex<Histogram<14>>,
     pub(crate) commits: Count,
     pub(crate) frame_bytes: Count,
     pub(crate) refused_writes: Count,
@@ -35,79 +31,4 @@ impl Metrics {
     pub(crate) fn observe_propagation(&self, took: Duration) {
         self.propagation.lock().unwrap_or_else(PoisonError::into_inner).observe(took);
     }
-}
-
-/// All of them as text.
-pub(crate) fn text(shared: &Shared) -> String {
-    let (mut text, metrics, view) = (String::new(), &shared.metrics, shared.published.load());
-    let is_fenced = u8::from(view.fence.is_some() || shared.trouble().is_some());
-    let (states, followers) = {
-        let (head, followers) = (view.ledger.position(), shared.followers());
-        let seen = Observation::of(&followers, head, shared.beacon_interval, shared.clock.now());
-        let states: Vec<NodeState> =
-            followers.iter().map(|node| node_state(node, &seen).state).collect();
-        (states, followers.connected_here())
-    };
-    let nodes = NodeState::ALL.map(|state| {
-        let count = states.iter().filter(|one| **one == state).count();
-        (format!("state=\"{}\"", state.as_str()), count)
-    });
-    samples("tradewind_nodes", "gauge", "Nodes by their state.", nodes, &mut text);
-    for (name, help, reading) in [
-        ("tradewind_followers", "Nodes with an open stream.", followers as u64),
-        ("tradewind_ledger_revision", "The ledger's revision.", view.ledger.head().revision.0),
-        ("tradewind_live_rules", "Live rules in the ledger.", view.ledger.live_count() as u64),
-        ("tradewind_fenced", "1 while no writes are taken.", is_fenced.into()),
-    ] {
-        value(name, "gauge", help, reading, &mut text);
-    }
-    write_surroundings(shared, &mut text);
-    let Metrics { propagation, commits, frame_bytes, refused_writes, adopted, conflicts } = metrics;
-    let bytes = "Bytes of deltas, each counted once for all followers.";
-    let conflicting = "Overrides whose base the ledger had moved on from.";
-    for (name, help, count) in [
-        ("tradewind_commits_total", "Commits since the start.", commits),
-        ("tradewind_frame_bytes_total", bytes, frame_bytes),
-        ("tradewind_refused_writes_total", "Writes that were refused.", refused_writes),
-        ("tradewind_overrides_adopted_total", "Overrides adopted.", adopted),
-        ("tradewind_override_conflicts_total", conflicting, conflicts),
-    ] {
-        value(name, "counter", help, count.get(), &mut text);
-    }
-    let help = "From a commit to a node's report that it is active.";
-    let propagation = propagation.lock().unwrap_or_else(PoisonError::into_inner);
-    histogram::write("tradewind_propagation_seconds", help, &[("", &propagation)], &mut text);
-    text
-}
-
-/// What this orchestrator sees of its disk, of etcd and of the others.
-fn write_surroundings(shared: &Shared, text: &mut String) {
-    let now = shared.clock.now();
-    let has_failed = matches!(shared.published.load().fence, Some(Fence::StoreFailed(_)));
-    let is_failing = u8::from(has_failed || shared.dependencies.full_disk().is_some());
-    let help = "1 while the disk does not take the state, or is nearly full.";
-    value("tradewind_disk_failing", "gauge", help, is_failing, text);
-    if let Some(free) = shared.dependencies.free_bytes() {
-        value("tradewind_disk_free_bytes", "gauge", "Room for the data.", free, text);
-    }
-    let is_failing = u8::from(shared.trouble().is_some());
-    let help = "1 while etcd takes no writes.";
-    value("tradewind_store_failing", "gauge", help, is_failing, text);
-    let members = shared.dependencies.members().into_iter();
-    let members =
-        members.map(|(member, answers)| (format!("member={member:?}"), u8::from(answers)));
-    let help = "1 while a member of etcd takes connections.";
-    samples("tradewind_etcd_member_up", "gauge", help, members, text);
-    let silent = shared.colleagues().silent(now);
-    let help = "Other orchestrators that do not answer.";
-    value("tradewind_orchestrators_silent", "gauge", help, silent, text);
-    let difference = shared.clocks().largest(now).as_secs_f64();
-    let help = "The largest difference to the clock of a node or of another orchestrator.";
-    value("tradewind_clock_difference_seconds", "gauge", help, difference, text);
-    let own = shared.tls.as_ref().and_then(|tls| tls.validity());
-    own_expiry(own.map(|(_, expires)| expires), text);
-    let tokens = shared.token.ending().into_iter();
-    let tokens = tokens.map(|(holder, at)| (format!("holder={holder:?}"), at.0 / 1_000));
-    let help = "When a token expires that is in use and should be renewed, since 1970.";
-    samples("tradewind_token_expiry_timestamp_seconds", "gauge", help, tokens, text);
 }

@@ -5,13 +5,15 @@
 
 use std::net::IpAddr;
 
+use super::dependencies::Dependencies;
+use super::records::Records;
 use super::shared::Shared;
 use crate::engine::credentials::{former_key_problem, old_token_problems, peer_auth_problem};
 use crate::engine::expiry::{certificate_problems, token_problems};
 use crate::engine::fence::Fence;
 use crate::engine::filed::Filed;
 use crate::engine::fleet_certificates;
-use crate::engine::node_state::{Observation, Severity};
+use crate::engine::node_state::Severity;
 use crate::engine::overview::{Overview, Rules};
 use crate::engine::problems::{Problem, node_problems};
 use crate::engine::refused_clients::refused_clients;
@@ -22,7 +24,7 @@ use crate::model::moment::Moment;
 /// Everything that needs attention now, the worst first; at most `PROBLEMS`.
 pub(crate) fn problems(shared: &Shared) -> Vec<Problem> {
     let now = shared.clock.now();
-    let (overview, rules) = shared.overview(now);
+    let (overview, rules) = shared.fleet.overview(&shared.records.view().ledger, now);
     problems_with(shared, &overview, &rules, now)
 }
 
@@ -33,41 +35,45 @@ pub(crate) fn problems_with(
     rules: &Rules,
     now: Moment,
 ) -> Vec<Problem> {
-    let view = shared.published.load();
-    let trouble = shared.trouble();
+    let view = shared.records.view();
+    let trouble = shared.records.trouble();
     // The trouble says why they were not read.
     let is_told = |fence: &&Fence| trouble.is_none() || **fence != Fence::Unread;
     let mut problems: Vec<Problem> = view.fence.iter().filter(is_told).map(fenced).collect();
     match trouble {
-        Some(trouble) => problems.push(store_trouble(shared, trouble)),
+        Some(trouble) => problems.push(store_trouble(&shared.dependencies, trouble)),
         None => problems.extend(shared.dependencies.silent_members()),
     }
     problems.extend(shared.dependencies.full_disk().map(full_disk));
-    problems.extend(shared.colleagues().problems(now));
-    problems.extend(shared.clocks().problem(now));
+    problems.extend(shared.others.colleagues().problems(now));
+    problems.extend(shared.fleet.clocks().problem(now));
     {
-        let (followers, head) = (shared.followers(), view.ledger.position());
-        let seen = Observation::of(&followers, head, shared.beacon_interval, now);
+        let (followers, head) = (shared.fleet.followers(), view.ledger.position());
+        let seen = shared.fleet.observe(&followers, head);
         problems.extend(node_problems(&followers, &seen));
         problems.extend(peer_auth_problem(&followers));
     }
     {
-        let (traffic, wall) = (shared.traffic(), shared.clock.wall());
+        let (traffic, wall) = (shared.fleet.traffic(), shared.clock.wall());
         problems.extend(traffic_problems(overview, &traffic, rules, now));
         problems.extend(refused_clients(&traffic, now));
         let certificates = traffic.nodes(now).map(|(node, of)| (node, &*of.expiring));
         problems.extend(certificate_problems(certificates, wall));
-        problems.extend(token_problems(&shared.token.ending(), wall));
-        problems.extend(former_key_problem(&shared.users_of_former_keys()));
-        problems.extend(old_token_problems(&shared.token.users_of_old_tokens()));
+        problems.extend(token_problems(&shared.cluster.token.ending(), wall));
+        problems.extend(former_key_problem(
+            &shared.cluster.users_of_former_keys(&shared.fleet.followers()),
+        ));
+        problems.extend(old_token_problems(&shared.cluster.token.users_of_old_tokens()));
     }
     problems.extend(fleet_certificates(shared));
-    problems.extend(shared.never_matching.problems());
-    problems.extend(maintenance(shared));
-    problems.extend(shared.refusals.recent(now));
-    let has_authority = shared.authority.is_some();
-    problems.extend(shared.token.refused_lately().map(|from| without_token(from, has_authority)));
-    problems.extend(archived(shared));
+    problems.extend(shared.records.never_matching.problems());
+    problems.extend(maintenance(&shared.records));
+    problems.extend(shared.fleet.refusals.recent(now));
+    let has_authority = shared.cluster.authority.is_some();
+    problems.extend(
+        shared.cluster.token.refused_lately().map(|from| without_token(from, has_authority)),
+    );
+    problems.extend(archived(&shared.records));
     problems.sort_by_key(|problem| problem.severity);
     let more = problems.len().saturating_sub(PROBLEMS);
     if more > 0 {
@@ -80,7 +86,7 @@ pub(crate) fn problems_with(
 
 /// What is wrong with the certificates that are ordered for the fleet.
 fn fleet_certificates(shared: &Shared) -> Vec<Problem> {
-    let held = shared.certificates().names;
+    let held = shared.records.certificates().names;
     if held.is_empty() {
         return Vec::new();
     }
@@ -90,9 +96,9 @@ fn fleet_certificates(shared: &Shared) -> Vec<Problem> {
     });
     let (orders, now) = (shared.acme.is_some(), shared.clock.wall());
     let mut problems = fleet_certificates::certificate_problems(names, orders, now);
-    let older = shared.older_nodes.all();
+    let older = shared.fleet.older_nodes.all();
     let connected = |node: &&NodeId| {
-        shared.followers().get(node).is_some_and(|follower| follower.stream.is_some())
+        shared.fleet.followers().get(node).is_some_and(|follower| follower.stream.is_some())
     };
     let older: Vec<&NodeId> = older.iter().filter(connected).collect();
     problems.extend(fleet_certificates::older_nodes(&older));
@@ -109,24 +115,13 @@ fn fenced(fence: &Fence) -> Problem {
     Problem::new(Severity::Error, "fenced", text, next.to_owned())
 }
 
-impl Shared {
-    /// What is wrong with the machine of this orchestrator, for the others.
-    pub(crate) fn own_trouble(&self) -> Option<String> {
-        let failed = match &self.published.load().fence {
-            Some(fence @ Fence::StoreFailed(_)) => Some(fence.to_string()),
-            _ => None,
-        };
-        failed.or_else(|| self.dependencies.full_disk())
-    }
-}
-
 fn full_disk(why: String) -> Problem {
     let next = "make room: without it, writes are refused here".to_owned();
     Problem::new(Severity::Error, "disk_full", format!("this orchestrator: {why}"), next)
 }
 
-fn store_trouble(shared: &Shared, why: String) -> Problem {
-    let silent = shared.dependencies.members().into_iter().filter(|(_, answers)| !answers);
+fn store_trouble(dependencies: &Dependencies, why: String) -> Problem {
+    let silent = dependencies.members().into_iter().filter(|(_, answers)| !answers);
     let silent: Vec<String> = silent.map(|(member, _)| member).collect();
     let members = match silent.len() {
         0 => String::new(),
@@ -150,15 +145,15 @@ fn without_token(from: Option<IpAddr>, has_authority: bool) -> Problem {
 }
 
 /// Hosts whose rules do not serve.
-fn maintenance(shared: &Shared) -> Vec<Problem> {
-    let hosts = shared.hosts_in_maintenance();
+fn maintenance(records: &Records) -> Vec<Problem> {
+    let hosts = records.hosts_in_maintenance();
     let more = hosts.len().saturating_sub(NAMED);
     let next = || "tradewind maintenance list".to_owned();
     let notice = |text| Problem::new(Severity::Notice, "maintenance", text, next());
     let named = hosts.into_iter().take(NAMED).map(|(host, since)| {
         let host = if host == "*" { "'*'" } else { &host };
         Problem {
-            since: shared.clock.moment_at(since),
+            since: records.clock.moment_at(since),
             ..notice(format!("{host} is in maintenance"))
         }
     });
@@ -167,9 +162,9 @@ fn maintenance(shared: &Shared) -> Vec<Problem> {
 }
 
 /// Versions that lost in merges, until an operator has dealt with them.
-fn archived(shared: &Shared) -> Vec<Problem> {
+fn archived(records: &Records) -> Vec<Problem> {
     // The archive is small, and a store that fails says so elsewhere.
-    let (versions, total) = shared.store.archived(("", 0), NAMED).unwrap_or_default();
+    let (versions, total) = records.store.archived(("", 0), NAMED).unwrap_or_default();
     let notice = |text, next| Problem::new(Severity::Notice, "archived", text, next);
     let mut notices: Vec<Problem> = versions
         .iter()

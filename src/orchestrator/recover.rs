@@ -73,7 +73,7 @@ pub(crate) async fn recover(
     }
     let ((offers, failures), ()) =
         tokio::join!(pull_all(from, token), followers_answer(shared, from.is_empty()));
-    let outcome = shared.ask(|reply| Command::Recover(offers, request, reply)).await;
+    let outcome = shared.records.ask(|reply| Command::Recover(offers, request, reply)).await;
     let outcome = outcome.and_then(|outcome| outcome).map_err(Failure::Driver)?;
     let outcome = outcome.map_err(Failure::Recover)?;
     Ok(Done { outcome, failures })
@@ -81,16 +81,16 @@ pub(crate) async fn recover(
 
 /// Waits until nodes that can still connect have done so, and have sent what is new.
 async fn followers_answer(shared: &Shared, only_these: bool) {
-    if shared.published.load().fence.is_none() {
+    if shared.records.view().fence.is_none() {
         return;
     }
     if only_these {
         let start = Instant::from(shared.clock.instant(Moment::START));
-        sleep_until(start + shared.beacon_interval * RECONNECTED).await;
+        sleep_until(start + shared.fleet.beacon_interval * RECONNECTED).await;
     }
     let until = Instant::now() + if only_these { PATIENCE } else { SHORT_PATIENCE };
-    let mut freed = shared.fetches.subscribe();
-    while !shared.fetches.is_idle() {
+    let mut freed = shared.fleet.fetches.subscribe();
+    while !shared.fleet.fetches.is_idle() {
         if timeout_at(until, freed.changed()).await.is_err() {
             return;
         }

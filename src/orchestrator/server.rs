@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
@@ -24,22 +24,19 @@ use super::commit::log_tasks;
 use super::commit::log_writer::Sharing;
 use super::dependencies::{self, Dependencies};
 use super::etcd::address::EtcdOptions;
-use super::fleet::fetches::Fetches;
-use super::fleet::orders::Orders;
 use super::fleet::others::Others;
-use super::fleet::refusals::Refusals;
 use super::fleet::relays;
 use super::fleet::shared_limits;
-use super::fleet_document::FleetDocument;
+use super::fleet::state::FleetState;
 use super::http::router;
-use super::identity::{self, OwnIdentity};
-use super::indexes::certificate_records::{CertificateRecords, OlderNodes};
+use super::identity::{self, ClusterIdentity, OwnIdentity, Verifier};
+use super::indexes::certificate_records::CertificateRecords;
 use super::indexes::maintenance::Maintenance;
 use super::indexes::rollout_settings::RolloutSetting;
 use super::indexes::staged_rules::Rollouts;
 use super::metrics::Metrics;
-use super::never_matching::{self, NeverMatching};
 use super::opening::{self, Places, Start};
+use super::records::Records;
 use super::rollouts;
 use super::service::colleague::listen_to_all;
 use super::service::grpc_connection::BOUNDS;
@@ -53,6 +50,7 @@ use super::view::{Published, View};
 use crate::control_port::access::Access;
 use crate::control_port::background;
 use crate::control_port::connections;
+use crate::control_port::token::Token;
 use crate::engine::fence::Fence;
 use crate::engine::followers::Followers;
 use crate::engine::relays::announced;
@@ -194,40 +192,31 @@ impl Orchestrator {
         let shared = share(&options, (grpc_addr, clock), &places, changes, commands, opened)
             .map_err(OrchestratorError::Runtime)?;
         let sharing = log.clone().map(|(log, place)| {
-            let (runtime, commands) = (Handle::current(), shared.commands.clone());
-            Sharing::new(log, shared.keys.key.public(), place, runtime, commands)
+            let (runtime, commands) = (Handle::current(), shared.records.commands.clone());
+            Sharing::new(log, shared.cluster.keys.key.public(), place, runtime, commands)
         });
         let driver = Driver::spawn(shared.clone(), State::new(commits), sharing, tick, receiver)
             .map_err(OrchestratorError::Runtime)?;
-        let is_of_former_key = commits_end < shared.trust.first_epoch(&shared.keys.key.public());
+        let is_of_former_key =
+            commits_end < shared.cluster.trust().first_epoch(&shared.cluster.keys.key.public());
         if log.is_some() || is_of_former_key {
             // Nodes must not follow a copy that is not complete.
-            drop(shared.ask(Command::CatchUp).await);
+            drop(shared.records.ask(Command::CatchUp).await);
         }
-        let access = Access::new(shared.token.clone(), http_addr.ip(), Vec::new());
+        let access = Access::new(shared.cluster.token.clone(), http_addr.ip(), Vec::new());
         let following = log.map(|(log, _)| log_tasks::follow(shared.clone(), log));
-        let mut tasks = vec![
-            background::spawn(beat(shared.clone())),
-            background::spawn(rollouts::controller::carry_on(shared.clone())),
-            background::spawn(never_matching::follow(shared.clone())),
-            background::spawn(dependencies::watch(shared.clone())),
-            background::spawn(identity::renew(shared.clone(), places.data.clone())),
-            background::spawn(keeper::run(shared.clone())),
-            background::spawn(follow_relays(shared.clone())),
-            background::spawn(shared_limits::run(
-                shared.shared_limits.clone(),
-                shared.stopping.clone(),
-            )),
+        let mut tasks = spawn_tasks(&shared, places.data);
+        tasks.extend([
             background::spawn(serve_grpc(shared.clone(), options.token, grpc)),
             background::spawn(serve_http(shared.clone(), access, http)),
-        ];
+        ]);
         if let Some(following) = following {
             tasks.extend([
                 background::spawn(following),
                 background::spawn(listen_to_all(shared.clone())),
             ]);
         }
-        tracing::info!(%grpc_addr, %http_addr, cluster = %shared.cluster.short(), "serving");
+        tracing::info!(%grpc_addr, %http_addr, cluster = %shared.cluster.id.short(), "serving");
         Ok(Orchestrator { shared, grpc_addr, http_addr, driver: Some(driver), tasks })
     }
 
@@ -243,17 +232,17 @@ impl Orchestrator {
 
     /// The key that signs.
     pub fn public_key(&self) -> PublicKey {
-        self.shared.keys.key.public()
+        self.shared.cluster.keys.key.public()
     }
 
     /// The fleet.
     pub fn cluster(&self) -> ClusterId {
-        self.shared.cluster
+        self.shared.cluster.id
     }
 
     /// Why it accepts no writes, if so.
     pub fn fenced(&self) -> Option<String> {
-        self.shared.published.load().fence.as_ref().map(ToString::to_string)
+        self.shared.records.view().fence.as_ref().map(ToString::to_string)
     }
 
     /// The state that its tasks share.
@@ -270,7 +259,7 @@ impl Orchestrator {
                 drop(task.await);
             }
         }
-        drop(self.shared.commands.send(Command::Stop).await);
+        drop(self.shared.records.commands.send(Command::Stop).await);
         let (driver, tracer) = (self.driver.take(), self.shared.tracer.clone());
         let end = move || {
             if let Some(driver) = driver {
@@ -288,7 +277,7 @@ impl Drop for Orchestrator {
     /// Without `shutdown` everything ends, too, but without waiting for calls in progress.
     fn drop(&mut self) {
         self.shared.stopping.cancel();
-        drop(self.shared.commands.try_send(Command::Stop));
+        drop(self.shared.records.commands.try_send(Command::Stop));
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
@@ -317,47 +306,71 @@ fn share(
         OwnIdentity::open(directories, (at, grpc_addr), &keys, times)
     };
     let own = advertised.as_deref().map(open).transpose()?;
-    let token = options.token.as_deref();
-    Ok(Arc::new_cyclic(|weak| Shared {
-        grpc_addr,
-        published: Published::new(View::new(&commits)),
-        followers: Mutex::new(followers),
-        fetches: Fetches::default(),
-        refusals: Refusals::default(),
-        rollouts: Rollouts::new(options.rollouts.clone()),
-        changes,
-        maintenance: Maintenance::default(),
-        orders: Orders::default(),
-        never_matching: NeverMatching::default(),
-        metrics: Metrics::new(),
-        traffic: Mutex::default(),
-        clocks: Mutex::default(),
-        tracer,
-        token: identity::token(token, own.as_ref(), weak),
+    let published = Arc::new(Published::new(View::new(&commits)));
+    let verifier = Verifier {
+        cluster,
+        trust: commits.trust().clone(),
+        current_key: keys.key.public(),
+        published: published.clone(),
+    };
+    let token = Token::new(options.token.as_deref());
+    let cluster = ClusterIdentity {
+        id: cluster,
+        name: options.cluster.clone(),
+        keys,
+        token: if own.is_some() { token.with_cluster(verifier.clone()) } else { token },
+        verifier,
         tls: own.as_ref().map(|own| own.tls.clone()),
         authority: own.map(|own| own.authority),
         advertised,
-        document: FleetDocument::default(),
-        store: Arc::new(store),
-        cluster,
-        trust: commits.trust().clone(),
-        keys,
-        name: options.cluster.clone(),
-        commands,
+        grpc_addr,
         clock,
-        beacon_interval: options.beacon_interval,
-        watchers: Arc::new(Semaphore::new(WATCHERS)),
-        stopping: CancellationToken::new(),
-        trouble: Mutex::default(),
-        others: Others::new(options.token.clone()),
-        colleagues: Mutex::default(),
-        dependencies: Dependencies::new(&places.data, places.shared.as_ref()),
-        acme: options.acme.clone(),
+    };
+    let records = Records {
+        published,
+        store: Arc::new(store),
+        commands,
+        changes,
+        rollouts: Rollouts::new(options.rollouts.clone()),
+        maintenance: Maintenance::default(),
         certificate_records: CertificateRecords::default(),
-        older_nodes: OlderNodes::default(),
-        shared_limits: Arc::default(),
-        relays: Arc::default(),
+        never_matching: Arc::default(),
+        trouble: Mutex::default(),
+        clock,
+    };
+    Ok(Arc::new(Shared {
+        records: Arc::new(records),
+        fleet: Arc::new(FleetState::new(followers, options.beacon_interval, clock)),
+        cluster: Arc::new(cluster),
+        others: Others::new(options.token.clone()),
+        dependencies: Arc::new(Dependencies::new(&places.data, places.shared.as_ref())),
+        metrics: Metrics::new(),
+        tracer,
+        acme: options.acme.clone(),
+        clock,
+        stopping: CancellationToken::new(),
     }))
+}
+
+/// Starts the tasks that run in the background of every orchestrator.
+fn spawn_tasks(shared: &Arc<Shared>, data: PathBuf) -> Vec<JoinHandle<()>> {
+    let Shared { records, fleet, cluster, clock, .. } = &**shared;
+    let stopping = || shared.stopping.clone();
+    let never_matching = records.never_matching.clone();
+    vec![
+        background::spawn(beat(shared.clone())),
+        background::spawn(rollouts::controller::carry_on(
+            records.clone(),
+            fleet.clone(),
+            stopping(),
+        )),
+        background::spawn(never_matching.follow(records.published.clone(), stopping())),
+        background::spawn(dependencies::watch(shared.dependencies.clone(), *clock, stopping())),
+        background::spawn(identity::renew(cluster.clone(), data, stopping())),
+        background::spawn(keeper::run(shared.clone())),
+        background::spawn(follow_relays(fleet.clone(), stopping())),
+        background::spawn(shared_limits::run(fleet.shared_limits.clone(), stopping())),
+    ]
 }
 
 fn check(options: &OrchestratorOptions) -> Result<(), OrchestratorError> {
@@ -410,9 +423,9 @@ fn start_tracer(
 }
 
 /// Tells nodes where the relays of other regions are.
-async fn follow_relays(shared: Arc<Shared>) {
-    let relays = || announced(&shared.followers(), shared.clock.now());
-    relays::run(shared.relays.clone(), relays, shared.stopping.clone()).await;
+async fn follow_relays(fleet: Arc<FleetState>, stopping: CancellationToken) {
+    let relays = || announced(&fleet.followers(), fleet.clock.now());
+    relays::run(fleet.relays.clone(), relays, stopping).await;
 }
 
 /// Uses an inherited socket of this address, or opens one.
@@ -435,21 +448,21 @@ fn address(listener: &TcpListener) -> Result<SocketAddr, OrchestratorError> {
 
 /// Makes the driver send beacons.
 async fn beat(shared: Arc<Shared>) {
-    let mut ticks = interval(shared.beacon_interval);
+    let mut ticks = interval(shared.fleet.beacon_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = shared.stopping.cancelled() => return,
         }
-        if shared.commands.send(Command::Beat).await.is_err() {
+        if shared.records.commands.send(Command::Beat).await.is_err() {
             return;
         }
     }
 }
 
 async fn serve_http(shared: Arc<Shared>, access: Access, listener: TcpListener) {
-    let (stopping, tls) = (shared.stopping.clone(), shared.tls.clone());
+    let (stopping, tls) = (shared.stopping.clone(), shared.cluster.tls.clone());
     let router = router::router(shared, access);
     let (end, ended) = watch::channel(false);
     let mut serving = std::pin::pin!(connections::serve(listener, router, BOUNDS, tls, ended));
@@ -480,7 +493,5 @@ impl fmt::Debug for OrchestratorOptions {
 const BACKLOG: u32 = 4_096;
 /// Commands in the driver's queue; beyond it callers wait.
 const COMMANDS: usize = 1_024;
-/// Calls of WatchRules at one time.
-const WATCHERS: usize = 1_024;
 /// How long calls in progress may take at shutdown.
 const DRAIN: Duration = Duration::from_secs(5);

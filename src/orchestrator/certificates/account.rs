@@ -14,8 +14,9 @@ use crate::identity::sealing::SealingKey;
 use crate::model::certificate::{AcmeAccount, CertificateRecord};
 use crate::model::commit_note::CommitNote;
 use crate::orchestrator::acme_settings::AcmeSettings;
+use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::indexes::certificate_records::Versioned;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::records::Records;
 
 /// The authority, and the account there.
 pub(super) struct Authority {
@@ -34,10 +35,14 @@ impl Authority {
     }
 
     /// The account, which is made if there is none.
-    pub(super) async fn account(&self, shared: &Shared) -> Result<Account, Failed> {
+    pub(super) async fn account(
+        &self,
+        records: &Records,
+        cluster: &ClusterIdentity,
+    ) -> Result<Account, Failed> {
         let mut open = self.open.lock().await;
         loop {
-            let held = shared.certificates().account;
+            let held = records.certificates().account;
             let known = held.as_ref().filter(|held| self.is_usable(&held.value));
             let is_open = |account: &&Account| {
                 known.is_some_and(|known| known.value.thumbprint == account.key_thumbprint())
@@ -46,13 +51,13 @@ impl Authority {
                 return Ok(account.clone());
             }
             let secret = known.and_then(|known| {
-                let key = SealingKey::for_account(&shared.keys.key);
+                let key = SealingKey::for_account(&cluster.keys.key);
                 key.open(&known.value.credentials, ABOUT).ok()
             });
             // One that cannot be opened was made with an earlier cluster key.
             let account = match secret {
                 Some(secret) => Some(self.restore(&secret).await?),
-                None => self.create(shared, held).await?,
+                None => self.create(records, cluster, held).await?,
             };
             if account.is_some() {
                 *open = account;
@@ -88,7 +93,8 @@ impl Authority {
     /// Makes an account, unless another orchestrator was faster.
     async fn create(
         &self,
-        shared: &Shared,
+        records: &Records,
+        cluster: &ClusterIdentity,
         held: Option<Versioned<AcmeAccount>>,
     ) -> Result<Option<Account>, Failed> {
         let AcmeSettings { directory, contacts, external_account, .. } = &self.settings;
@@ -108,30 +114,30 @@ impl Authority {
             created.map_err(|error| Failed::at_authority(&error, self.client.wait()))?;
         let sealed = serde_json::to_vec(&credentials).map_err(|error| error.to_string());
         let sealed = sealed.and_then(|secret| {
-            let key = SealingKey::for_account(&shared.keys.key);
+            let key = SealingKey::for_account(&cluster.keys.key);
             key.seal(&secret, ABOUT).map_err(|error| error.to_string())
         });
         let generation = held.as_ref().map_or(0, |held| held.value.generation);
-        let own_key = SealingKey::for_account(&shared.keys.key).id();
+        let own_key = SealingKey::for_account(&cluster.keys.key).id();
         let is_of_former_key =
             held.as_ref().is_some_and(|held| held.value.credentials.key != own_key);
         let record = CertificateRecord::Account(AcmeAccount {
             thumbprint: account.key_thumbprint().to_owned(),
             directory: directory.clone(),
             generation,
-            next_key: SealingKey::for_certificates(&shared.keys.key, generation).id(),
+            next_key: SealingKey::for_certificates(&cluster.keys.key, generation).id(),
             on_demand: self.settings.ask.is_some(),
             credentials: sealed.map_err(Failed::late)?,
         });
         let version = held.map_or(0, |held| held.version);
         let note = CommitNote::new("", "opened an account at the certificate authority");
-        let written = write(shared, vec![put(&record, version)], note).await;
+        let written = write(records, vec![put(&record, version)], note).await;
         let written = written.map_err(|error| Failed::early(error.to_string()))?;
         if written {
             tracing::info!(%directory, "opened an account at the certificate authority");
             if is_of_former_key {
                 let who = "who knows the former cluster key";
-                let replaced = replace_all(shared, "", who).await;
+                let replaced = replace_all(records, cluster, "", who).await;
                 replaced.map_err(|error| Failed::early(error.to_string()))?;
             }
         }

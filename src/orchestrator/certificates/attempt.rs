@@ -61,7 +61,7 @@ pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
 
 /// Whether the application does not want a name any more that a client had asked for.
 async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
-    let held = keeper.shared.certificates().names.remove(name);
+    let held = keeper.records.certificates().names.remove(name);
     let is_renewal = held.is_some_and(|held| {
         held.state.value.origin == NameOrigin::Demand && held.certificate.is_some()
     });
@@ -73,8 +73,8 @@ async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
 
 /// Says in the ledger that this orchestrator orders now; none if another one was faster.
 async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, DriverError> {
-    let Some(held) = keeper.shared.certificates().names.remove(name) else { return Ok(None) };
-    let now = keeper.shared.clock.wall();
+    let Some(held) = keeper.records.certificates().names.remove(name) else { return Ok(None) };
+    let now = keeper.records.clock.wall();
     if keeper.due(&held.state.value) > now {
         return Ok(None);
     }
@@ -84,10 +84,10 @@ async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, DriverEr
     let state = ManagedName { order, ..held.state.value };
     let note = CommitNote::new("", &format!("orders a certificate for {name}"));
     let intent = put(&CertificateRecord::Name(state), held.state.version);
-    if !write(&keeper.shared, vec![intent], note).await? {
+    if !write(&keeper.records, vec![intent], note).await? {
         return Ok(None);
     }
-    Ok(keeper.shared.certificates().names.remove(name))
+    Ok(keeper.records.certificates().names.remove(name))
 }
 
 async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, Failed> {
@@ -129,8 +129,8 @@ async fn note_order(keeper: &Keeper, name: &str, url: &str) {
 }
 
 async fn note_failure(keeper: &Keeper, name: &str, failed: &Failed) {
-    let (now, pace) = (keeper.shared.clock.wall(), keeper.authority.settings.pace);
-    let held = keeper.shared.certificates().names.remove(name);
+    let (now, pace) = (keeper.records.clock.wall(), keeper.authority.settings.pace);
+    let held = keeper.records.certificates().names.remove(name);
     let ends = held.and_then(|held| Some(held.certificate?.value.ends));
     change(keeper, name, &format!("there is no new certificate for {name}"), |state| {
         let failures = state.failures.saturating_add(1);
@@ -148,7 +148,7 @@ async fn change(
     why: &str,
     changed: impl Fn(&ManagedName) -> ManagedName,
 ) {
-    let written = names::change(&keeper.shared, name, CommitNote::new("", why), |held| {
+    let written = names::change(&keeper.records, name, CommitNote::new("", why), |held| {
         let state = CertificateRecord::Name(changed(&held.state.value));
         vec![put(&state, held.state.version)]
     });
@@ -159,12 +159,11 @@ async fn change(
 
 /// Writes the certificate, from where nodes take it.
 async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
-    let shared = &keeper.shared;
     for _ in 0..ATTEMPTS {
-        let mut held = shared.certificates();
+        let mut held = keeper.records.certificates();
         // Somebody may have removed the name meanwhile.
         let (Some(former), Some(account)) = (held.names.remove(name), held.account) else { return };
-        let key = SealingKey::for_certificates(&shared.keys.key, account.value.generation);
+        let key = SealingKey::for_certificates(&keeper.cluster.keys.key, account.value.generation);
         let Ok(key) = key.seal(&issued.key, name) else {
             return tracing::error!(name, "the private key of a certificate cannot be encrypted");
         };
@@ -190,7 +189,7 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
             put(&CertificateRecord::Name(state), former.state.version),
         ];
         let note = CommitNote::new("", &format!("a new certificate for {name}"));
-        match write(shared, intents, note).await {
+        match write(&keeper.records, intents, note).await {
             Ok(false) => {}
             Ok(true) => {
                 tracing::info!(name, "the fleet has a new certificate");

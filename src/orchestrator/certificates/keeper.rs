@@ -18,7 +18,10 @@ use crate::model::certificate::{AcmeAccount, CertificateRecord, ManagedName};
 use crate::model::commit_note::CommitNote;
 use crate::model::moment::{WallTime, millis};
 use crate::orchestrator::acme_settings::AcmeSettings;
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::indexes::certificate_records::HeldName;
+use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 
 /// How many orders may run at one time.
@@ -36,7 +39,9 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// The state of an orchestrator that orders certificates.
 pub(crate) struct Keeper {
-    pub(super) shared: Arc<Shared>,
+    pub(super) records: Arc<Records>,
+    pub(super) fleet: Arc<FleetState>,
+    pub(super) cluster: Arc<ClusterIdentity>,
     pub(super) authority: Authority,
     /// How the ledger names this orchestrator.
     pub(super) own: String,
@@ -55,28 +60,33 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         // The settings were checked before the start; the file has changed since.
         Err(why) => return tracing::error!(why, "no certificates are ordered"),
     };
-    let own = shared.advertised.clone().unwrap_or_default();
-    let keeper = Arc::new(Keeper { shared, authority, own });
-    let stopping = keeper.shared.stopping.clone();
+    let own = shared.cluster.advertised.clone().unwrap_or_default();
+    let keeper = Arc::new(Keeper {
+        records: shared.records.clone(),
+        fleet: shared.fleet.clone(),
+        cluster: shared.cluster.clone(),
+        authority,
+        own,
+    });
     tokio::select! {
         () = keeper.clone().order_all() => {}
         () = keeper.clone().follow_windows() => {}
         () = keeper.clone().follow_rules() => {}
         () = keeper.clone().offer_on_demand() => {}
-        () = stopping.cancelled() => {}
+        () = shared.stopping.cancelled() => {}
     }
 }
 
 impl Keeper {
     /// Begins attempts when they are due.
     async fn order_all(self: Arc<Keeper>) {
-        let mut changed = self.shared.published.subscribe();
+        let mut changed = self.records.published.subscribe();
         let mut attempts: JoinSet<Option<Duration>> = JoinSet::new();
         let mut running: BTreeMap<Id, String> = BTreeMap::new();
         let mut paused_until = WallTime(0);
         loop {
             changed.borrow_and_update();
-            let now = self.shared.clock.wall();
+            let now = self.records.clock.wall();
             let mut next = WallTime(now.0 + millis(IDLE_INTERVAL));
             for (name, held) in self.names() {
                 let state = &held.state.value;
@@ -116,9 +126,8 @@ impl Keeper {
 
     /// The names with their certificates; none while nothing can be written.
     fn names(&self) -> BTreeMap<String, HeldName> {
-        let can_write =
-            self.shared.published.load().fence.is_none() && self.shared.trouble().is_none();
-        if can_write { self.shared.certificates().names } else { BTreeMap::new() }
+        let can_write = self.records.view().fence.is_none() && self.records.trouble().is_none();
+        if can_write { self.records.certificates().names } else { BTreeMap::new() }
     }
 
     /// When this orchestrator may order a certificate for a name.
@@ -130,9 +139,9 @@ impl Keeper {
 
     /// Waits until the connected nodes have the newest records; not for nodes that are stuck.
     pub(super) async fn reached_nodes(&self) {
-        let position = self.shared.published.load().ledger.position();
+        let position = self.records.view().ledger.position();
         let all_have_it = || {
-            let followers = self.shared.followers();
+            let followers = self.fleet.followers();
             let mut connected = followers.iter().filter(|follower| follower.stream.is_some());
             connected.all(|follower| {
                 follower.report.as_ref().is_some_and(|report| report.active >= Some(position))
@@ -157,7 +166,7 @@ impl Keeper {
             names.retain(|_, held| held.certificate.is_some());
             next.retain(|name, _| names.contains_key(name));
             for (name, held) in names {
-                let now = self.shared.clock.wall();
+                let now = self.records.clock.wall();
                 if next.get(&name).is_some_and(|at| *at > now) {
                     continue;
                 }
@@ -190,7 +199,7 @@ impl Keeper {
         tracing::info!(name, "the authority has another time for the next certificate");
         let state = CertificateRecord::Name(ManagedName { renew, ..state.clone() });
         let note = CommitNote::new("", &format!("another time for the next certificate of {name}"));
-        match write(&self.shared, vec![put(&state, held.state.version)], note).await {
+        match write(&self.records, vec![put(&state, held.state.version)], note).await {
             Ok(true) => Some(again),
             // The record has changed meanwhile, so the CA is asked again soon.
             Ok(false) => Some(HOUR),
@@ -203,7 +212,7 @@ impl Keeper {
 
     /// The ACME account, which is created if there is none.
     pub(super) async fn account(&self) -> Result<Account, Failed> {
-        self.authority.account(&self.shared).await
+        self.authority.account(&self.records, &self.cluster).await
     }
 
     /// The ACME account, for callers that have no name at which to record a failure.
@@ -220,7 +229,7 @@ impl Keeper {
                 // An account that is created now already has `on_demand` set.
                 self.account_or_log().await;
             }
-            let held = self.shared.certificates().account;
+            let held = self.records.certificates().account;
             let Some(held) = held.filter(|held| held.value.on_demand != wanted) else {
                 // The account is right, or there is none and the first order will create it.
                 return std::future::pending().await;
@@ -228,7 +237,7 @@ impl Keeper {
             let account = AcmeAccount { on_demand: wanted, ..held.value };
             let intent = put(&CertificateRecord::Account(account), held.version);
             let note = CommitNote::new("", "certificates on demand");
-            if let Err(error) = write(&self.shared, vec![intent], note).await {
+            if let Err(error) = write(&self.records, vec![intent], note).await {
                 tracing::warn!(%error, "the setting for certificates on demand cannot be stored yet");
             }
             tokio::time::sleep(self.authority.settings.pace.look).await;
@@ -242,7 +251,7 @@ impl Keeper {
         }
         let mut hosts = RuleHosts::default();
         loop {
-            if self.shared.published.load().fence.is_none() {
+            if self.records.view().fence.is_none() {
                 let found = hosts.look(&self).await;
                 forget_unused(&self, &found).await;
             }

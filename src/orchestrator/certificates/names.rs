@@ -16,9 +16,10 @@ use crate::model::limits;
 use crate::model::moment::{WallTime, millis};
 use crate::model::rule::HostPattern;
 use crate::orchestrator::command::DriverError;
+use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::indexes::certificate_records::HeldName;
 use crate::orchestrator::indexes::ledger_index::LedgerIndex;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::records::Records;
 use crate::schema::section::Normal;
 use crate::schema::text::host_pattern;
 use crate::wire::rules::document::hosts_of;
@@ -63,13 +64,13 @@ pub(crate) fn certifiable_name(text: &str) -> Result<String, String> {
 
 /// Adds names; gives those that were not there. Names that are there are tried again at once.
 pub(crate) async fn add(
-    shared: &Shared,
+    records: &Records,
     names: &[String],
     origin: NameOrigin,
     author: &str,
 ) -> Result<Vec<String>, NameError> {
     for _ in 0..ATTEMPTS {
-        let held = shared.certificates().names;
+        let held = records.certificates().names;
         let new: Vec<String> =
             names.iter().filter(|name| !held.contains_key(*name)).cloned().collect();
         if held.len() + new.len() > limits::MANAGED_NAMES {
@@ -91,7 +92,7 @@ pub(crate) async fn add(
             return Ok(new);
         }
         let note = CommitNote::new(author, &format!("certificates for {}", names.join(", ")));
-        if write(shared, intents, note).await.map_err(NameError::Driver)? {
+        if write(records, intents, note).await.map_err(NameError::Driver)? {
             return Ok(new);
         }
     }
@@ -99,9 +100,9 @@ pub(crate) async fn add(
 }
 
 /// Orders the next certificate of a name now.
-pub(crate) async fn renew(shared: &Shared, name: &str, author: &str) -> Result<(), NameError> {
+pub(crate) async fn renew(records: &Records, name: &str, author: &str) -> Result<(), NameError> {
     let note = CommitNote::new(author, &format!("renews the certificate for {name}"));
-    change(shared, name, note, |held| {
+    change(records, name, note, |held| {
         let (renew, retry, failure) = (WallTime(0), WallTime(0), String::new());
         let state = ManagedName { renew, retry, failure, ..held.state.value.clone() };
         vec![put(&CertificateRecord::Name(state), held.state.version)]
@@ -110,9 +111,9 @@ pub(crate) async fn renew(shared: &Shared, name: &str, author: &str) -> Result<(
 }
 
 /// Nodes stop serving the certificate of a name, and nobody renews it.
-pub(crate) async fn forget(shared: &Shared, name: &str, author: &str) -> Result<(), NameError> {
+pub(crate) async fn forget(records: &Records, name: &str, author: &str) -> Result<(), NameError> {
     let note = CommitNote::new(author, &format!("no certificates for {name} any more"));
-    change(shared, name, note, |held| {
+    change(records, name, note, |held| {
         let certificate = held.certificate.as_ref();
         let certificate = certificate.map(|one| remove(certificate_id(name), one.version));
         [remove(name_id(name), held.state.version)].into_iter().chain(certificate).collect()
@@ -122,15 +123,15 @@ pub(crate) async fn forget(shared: &Shared, name: &str, author: &str) -> Result<
 
 /// Replaces the records of a name, however often others do at the same time.
 pub(super) async fn change(
-    shared: &Shared,
+    records: &Records,
     name: &str,
     note: CommitNote,
     intents: impl Fn(&HeldName) -> Vec<crate::engine::write::Intent>,
 ) -> Result<(), NameError> {
     for _ in 0..ATTEMPTS {
-        let held = shared.certificates().names.remove(name);
+        let held = records.certificates().names.remove(name);
         let held = held.ok_or_else(|| NameError::Unknown(name.to_owned()))?;
-        if write(shared, intents(&held), note.clone()).await.map_err(NameError::Driver)? {
+        if write(records, intents(&held), note.clone()).await.map_err(NameError::Driver)? {
             return Ok(());
         }
     }
@@ -140,18 +141,19 @@ pub(super) async fn change(
 /// Replaces all certificates, because `who` has their private keys; gives how many there are. They are ordered
 /// one after another, within the limits of authorities.
 pub(crate) async fn replace_all(
-    shared: &Shared,
+    records: &Records,
+    cluster: &ClusterIdentity,
     author: &str,
     who: &str,
 ) -> Result<usize, NameError> {
     for _ in 0..ATTEMPTS {
-        let held = shared.certificates();
+        let held = records.certificates();
         let Some(account) = held.account else { return Ok(0) };
         let generation = account.value.generation + 1;
-        let next_key = SealingKey::for_certificates(&shared.keys.key, generation).id();
+        let next_key = SealingKey::for_certificates(&cluster.keys.key, generation).id();
         let changed = AcmeAccount { generation, next_key, ..account.value };
         let mut intents = vec![put(&CertificateRecord::Account(changed), account.version)];
-        let now = shared.clock.wall().0;
+        let now = records.clock.wall().0;
         let certified = held.names.into_values().filter(|held| held.certificate.is_some());
         for (before, held) in (0..).zip(certified) {
             let (renew, retry) = (WallTime(now + before * millis(APART)), WallTime(0));
@@ -160,7 +162,7 @@ pub(crate) async fn replace_all(
         }
         let count = intents.len() - 1;
         let note = CommitNote::new(author, &format!("replaces certificates whose keys {who} has"));
-        if write(shared, intents, note).await.map_err(NameError::Driver)? {
+        if write(records, intents, note).await.map_err(NameError::Driver)? {
             return Ok(count);
         }
     }
@@ -178,8 +180,7 @@ pub(super) struct RuleHosts {
 impl RuleHosts {
     /// Adds hosts of rules that lead to the fleet. Gives all hosts that rules name.
     pub(super) async fn look(&mut self, keeper: &Keeper) -> BTreeSet<String> {
-        let shared = &keeper.shared;
-        self.index.follow(&shared.published.load().ledger, |record| {
+        self.index.follow(&keeper.records.view().ledger, |record| {
             let exact = hosts_of(record.body.data()?).into_iter().filter_map(|host| match host {
                 HostPattern::Exact(host) => read_name(&host).ok(),
                 HostPattern::Suffix(_) => None,
@@ -188,7 +189,7 @@ impl RuleHosts {
         });
         let hosts: BTreeSet<String> = self.index.rules.values().flatten().cloned().collect();
         self.elsewhere.retain(|host, _| hosts.contains(host));
-        let (held, now) = (shared.certificates().names, shared.clock.wall());
+        let (held, now) = (keeper.records.certificates().names, keeper.records.clock.wall());
         let has_wildcard = |host: &str| {
             host.split_once('.').is_some_and(|(_, rest)| held.contains_key(&format!("*.{rest}")))
         };
@@ -223,7 +224,7 @@ impl RuleHosts {
             self.elsewhere.insert(host, (WallTime(now.0 + millis(pause)), looks + 1));
         }
         if !found.is_empty()
-            && let Err(error) = add(shared, &found, NameOrigin::Rule, "").await
+            && let Err(error) = add(&keeper.records, &found, NameOrigin::Rule, "").await
         {
             tracing::warn!(%error, "no certificates are ordered for the hosts of rules");
         }
@@ -233,8 +234,8 @@ impl RuleHosts {
 
 /// Forgets names that came from rules, once they are due for renewal and no rule has them any more.
 pub(super) async fn forget_unused(keeper: &Keeper, hosts: &BTreeSet<String>) {
-    let now = keeper.shared.clock.wall();
-    for (name, held) in keeper.shared.certificates().names {
+    let now = keeper.records.clock.wall();
+    for (name, held) in keeper.records.certificates().names {
         let state = &held.state.value;
         let is_over = state.renew <= WallTime(now.0 + millis(DAY));
         if state.origin == NameOrigin::Rule && is_over && !hosts.contains(&name) {
@@ -245,7 +246,7 @@ pub(super) async fn forget_unused(keeper: &Keeper, hosts: &BTreeSet<String>) {
 
 /// Forgets a name that is no longer needed. After a failure, the next check of the name tries again.
 pub(super) async fn forget_unneeded(keeper: &Keeper, name: &str) {
-    if let Err(error) = forget(&keeper.shared, name, "").await {
+    if let Err(error) = forget(&keeper.records, name, "").await {
         tracing::debug!(name, %error, "a name that is no longer needed cannot be removed yet");
     }
 }

@@ -7,7 +7,7 @@ use crate::model::commit_note::CommitNote;
 use crate::model::ids::RuleId;
 use crate::model::record::Body;
 use crate::orchestrator::command::DriverError;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::records::Records;
 use crate::wire::certificate_proto::encode;
 
 /// A record in place of the one with this version; 0 for a new one.
@@ -23,11 +23,11 @@ pub(crate) fn remove(id: RuleId, version: u64) -> Intent {
 
 /// One commit of all of these; `false` if one of the records has changed since it was read.
 pub(crate) async fn write(
-    shared: &Shared,
+    records: &Records,
     intents: Vec<Intent>,
     note: CommitNote,
 ) -> Result<bool, DriverError> {
-    match shared.write(Write { intents, note, ..Write::default() }).await {
+    match records.write(Write { intents, note, ..Write::default() }).await {
         Ok(_) => Ok(true),
         Err(DriverError::Write(WriteError::Faults(faults)))
             if matches!(faults.first().kind, FaultKind::Mismatch { .. } | FaultKind::NotFound) =>

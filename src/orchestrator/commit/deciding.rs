@@ -21,6 +21,7 @@ use crate::model::ledger::Ledger;
 use crate::model::limits;
 use crate::orchestrator::command::{Command, DriverError, Outcome, Reply, Request};
 use crate::orchestrator::expressions::Expressions;
+use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 use crate::orchestrator::store::Group;
 use crate::orchestrator::store::node_table::NodeChange;
@@ -131,7 +132,7 @@ impl State {
                 Reply::Done
             }
             Command::Forget(node, _) => {
-                let forgetting = shared.followers().may_forget(node);
+                let forgetting = shared.fleet.followers().may_forget(node);
                 if forgetting == Forgetting::Done {
                     self.commits.dismiss(node);
                     turn.is_dirty = true;
@@ -140,7 +141,7 @@ impl State {
                 Reply::Forget(Ok(forgetting))
             }
             Command::Discard(rule, number, _) => {
-                Reply::Discard(discard(rule, *number, shared, turn))
+                Reply::Discard(discard(rule, *number, &shared.records, turn))
             }
             Command::Saw(node, signed, _) => {
                 self.saw(node, signed, newest, turn);
@@ -218,7 +219,7 @@ impl State {
             return;
         }
         let before = self.commits.ledger().clone();
-        match self.commits.merge(offer, &shared.keys.key, shared.clock.wall()) {
+        match self.commits.merge(offer, &shared.cluster.keys.key, shared.clock.wall()) {
             Ok(filed) => {
                 let position = self.commits.ledger().position();
                 tracing::info!(from = ?offer.from, ?position, "merged the rules of a node");
@@ -248,7 +249,8 @@ impl State {
         let offers = offers.iter().chain(&self.offers).cloned().collect();
         let before = self.commits.clone();
         let now = shared.clock.wall();
-        let recovered = self.commits.recover(offers, request.consent, &shared.keys.key, now)?;
+        let recovered =
+            self.commits.recover(offers, request.consent, &shared.cluster.keys.key, now)?;
         let ledger = self.commits.ledger();
         let (position, rules) = (ledger.position(), ledger.live_count());
         if request.dry_run {
@@ -348,10 +350,10 @@ impl Turn {
 fn discard(
     rule: &RuleId,
     number: Option<u64>,
-    shared: &Shared,
+    records: &Records,
     turn: &mut Turn,
 ) -> Result<u64, DriverError> {
-    let archived = shared.store.archived_of(rule);
+    let archived = records.store.archived_of(rule);
     let archived = archived.map_err(|error| DriverError::Unavailable(error.to_string()))?;
     let named = archived.into_iter().filter(|one| number.is_none_or(|number| one.number == number));
     let before = turn.discarded.len();

@@ -64,8 +64,8 @@ impl Driver {
         commands: mpsc::Receiver<Command>,
     ) -> std::io::Result<Driver> {
         let revision = state.commits.ledger().head().revision.0;
-        let gate = Gate::after_start(revision, &shared.followers(), shared.clock.now());
-        let store = shared.store.clone();
+        let gate = Gate::after_start(revision, &shared.fleet.followers(), shared.clock.now());
+        let store = shared.records.store.clone();
         let state = Loop {
             shared,
             store,
@@ -242,10 +242,10 @@ impl Loop {
 
     fn decide(&self, commands: Vec<Command>, newest: Newest) -> Decided {
         let (mut after, mut turn) = (self.state.clone(), Turn::default());
-        turn.is_dirty = after.commits.begin_epoch_of_key(&self.shared.keys.key);
+        turn.is_dirty = after.commits.begin_epoch_of_key(&self.shared.cluster.keys.key);
         let mut decide = |command| after.decide(command, newest, &self.shared, &mut turn);
         let replies = commands.iter().map(&mut decide).collect();
-        after.commits.seal(&self.shared.keys.key);
+        after.commits.seal(&self.shared.cluster.keys.key);
         Decided { commands, replies, after, turn }
     }
 
@@ -276,7 +276,7 @@ impl Loop {
         // Writers do not wait until all followers are woken.
         commands.into_iter().zip(replies).for_each(|(command, reply)| command.answer(reply));
         if is_news {
-            self.shared.published.announce();
+            self.shared.records.published.announce();
         }
     }
 
@@ -286,9 +286,9 @@ impl Loop {
             sharing.place = place;
         }
         for node in &turn.dismissed {
-            let _ = self.shared.followers().forget(node);
+            let _ = self.shared.fleet.followers().forget(node);
         }
-        self.shared.changes.add(std::mem::take(&mut turn.changes));
+        self.shared.records.changes.add(std::mem::take(&mut turn.changes));
         self.publish(&turn, None)
     }
 
@@ -314,7 +314,7 @@ impl Loop {
     ) -> Result<(), StoreError> {
         let before = self.state.commits.ledger();
         let group = Group { place, ..turn.group(before, &after.commits) };
-        self.store.check_place(&self.shared.keys)?;
+        self.store.check_place(&self.shared.cluster.keys)?;
         self.store.write(&group)
     }
 
@@ -344,7 +344,7 @@ impl Loop {
         if self.shared.clock.now() < self.mend_at {
             return;
         }
-        match self.store.reopen(&self.shared.keys) {
+        match self.store.reopen(&self.shared.cluster.keys) {
             Ok(Held { mut commits, place, .. }) => {
                 self.broken = None;
                 if self.state.commits.fence() == Some(&Fence::Unread) {
@@ -376,7 +376,7 @@ impl Loop {
         let is_lost = self.state.commits.fence() == Some(&Fence::LostStore);
         let sharing = self.sharing.as_ref().filter(|sharing| !(sharing.is_gone && is_lost));
         let shared = sharing.and_then(|sharing| sharing.trouble.clone());
-        self.shared.set_trouble(self.broken.clone().or(shared));
+        self.shared.records.set_trouble(self.broken.clone().or(shared));
     }
 
     /// The next tick; a rise above what is reserved goes to disk first.
@@ -394,14 +394,14 @@ impl Loop {
             }
         }
         let head = self.state.commits.ledger().signed().head;
-        let beacon = Beacon::sign(head, self.tick, &self.shared.keys.key);
+        let beacon = Beacon::sign(head, self.tick, &self.shared.cluster.keys.key);
         self.show(Some(beacon));
     }
 
     /// Publishes the state as it is, where there is anything new.
     pub(crate) fn show(&self, beacon: Option<Beacon>) {
         if self.publish(&Turn::default(), beacon) {
-            self.shared.published.announce();
+            self.shared.records.published.announce();
         }
     }
 
@@ -413,7 +413,7 @@ impl Loop {
         metrics.commits.add(turn.commits);
         metrics.adopted.add(turn.adopted);
         metrics.conflicts.add(turn.conflicts);
-        let last = self.shared.published.load();
+        let last = self.shared.records.view();
         let moved = *last.ledger.signed() != *ledger.signed() || last.fence.as_ref() != fence;
         let is_news = moved || beacon.is_some() || turn.is_merged;
         // Every follower wakes for a view: there must be something in it. A copy that was opened
@@ -425,10 +425,10 @@ impl Loop {
         let (view, bytes) = last.advance(commits, beacon);
         metrics.frame_bytes.add(bytes as u64);
         let at = (turn.commits > 0).then_some(now);
-        self.shared.followers().propagation.committed(signed, at);
-        self.shared.published.store(view);
+        self.shared.fleet.followers().propagation.committed(signed, at);
+        self.shared.records.published.store(view);
         if turn.is_merged {
-            self.shared.fetches.clear();
+            self.shared.fleet.fetches.clear();
         }
         true
     }

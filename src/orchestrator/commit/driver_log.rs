@@ -177,7 +177,7 @@ impl Loop {
         }
         self.state = after;
         if self.adopt(turn, Some(place)) {
-            self.shared.published.announce();
+            self.shared.records.published.announce();
         }
         true
     }
@@ -185,7 +185,7 @@ impl Loop {
     /// No entry of the log leads on from the copy here: goes on from all that the log has, and adds to
     /// it what only the copy has.
     fn join(&mut self, whole: Whole) {
-        match LogReading::of(whole, &self.shared) {
+        match LogReading::of(whole, &self.shared.cluster) {
             Ok(reading) => self.join_reading(reading),
             Err(why) => self.lose_track(unfollowable(&why)),
         }
@@ -203,7 +203,7 @@ impl Loop {
             Ok(held) => held,
             Err(error) => return drop(self.break_off(&error)),
         };
-        match (reading.entry_of(copy, &held, &self.shared), &mut self.sharing) {
+        match (reading.entry_of(copy, &held, &self.shared.cluster), &mut self.sharing) {
             (Ok(entry), Some(sharing)) => sharing.join(reading, entry),
             (Err(why), _) => self.lose_track(unfollowable(&why)),
             (_, None) => {}
@@ -252,19 +252,19 @@ impl Loop {
         let last =
             Group { place, merged, ..Group::between(state.commits.ledger(), &state.commits) };
         let groups: Vec<Group<'_>> = groups.chain([last]).collect();
-        let stored = self.store.check_place(&self.shared.keys);
+        let stored = self.store.check_place(&self.shared.cluster.keys);
         if let Err(error) = stored.and_then(|()| self.store.write_all(&groups)) {
             self.break_off(&error);
         }
         self.state = state;
         let (ledger, now) = (self.state.commits.ledger(), self.shared.clock.wall());
         if let Ok(changes) = RecentChanges::read(&self.store, ledger, now) {
-            self.shared.changes.replace(changes);
+            self.shared.records.changes.replace(changes);
         }
         let dismissed = reading.groups.into_iter().flat_map(|group| group.turn.dismissed).collect();
         let turn = Turn { is_merged: true, dismissed, ..Turn::default() };
         if self.adopt(turn, place) {
-            self.shared.published.announce();
+            self.shared.records.published.announce();
         }
         if let (Some(sharing), Some(place)) = (&mut self.sharing, place) {
             sharing.reached(place);
@@ -284,7 +284,7 @@ impl Loop {
         }
         self.state = after;
         if self.adopt(turn, None) {
-            self.shared.published.announce();
+            self.shared.records.published.announce();
         }
         if let Some(sharing) = &mut self.sharing {
             sharing.begin(commands.into_iter().zip(replies).collect(), self.store.clone());

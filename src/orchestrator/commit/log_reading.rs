@@ -15,7 +15,7 @@ use crate::model::ledger::Ledger;
 use crate::model::record::Record;
 use crate::orchestrator::etcd::base::Whole;
 use crate::orchestrator::etcd::log::{Logged, Place};
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::store::history::is_same;
 use crate::wire::error::WireError;
 use crate::wire::log_proto::{decode_entries, decode_entry};
@@ -45,10 +45,10 @@ pub(crate) enum Unfollowable {
 }
 
 impl LogReading {
-    pub(crate) fn of(whole: Whole, shared: &Shared) -> Result<LogReading, Unfollowable> {
-        let ledger = Ledger::genesis(shared.cluster, |head| head.sign(&shared.keys.key));
+    pub(crate) fn of(whole: Whole, cluster: &ClusterIdentity) -> Result<LogReading, Unfollowable> {
+        let ledger = Ledger::genesis(cluster.id, |head| head.sign(&cluster.keys.key));
         let state = State::new(
-            Commits::new(ledger, shared.keys.key.public(), None).trusting(shared.trust.clone()),
+            Commits::new(ledger, cluster.keys.key.public(), None).trusting(cluster.trust().clone()),
         );
         let mut reading = LogReading { place: whole.end, state, groups: Vec::new() };
         reading.follow(LogEntry::default())?;
@@ -87,12 +87,12 @@ impl LogReading {
         &self,
         copy: &Commits,
         held: &[Filed],
-        shared: &Shared,
+        cluster: &ClusterIdentity,
     ) -> Result<LogEntry, Refusal> {
         let before = &self.state.commits;
         let mut after = before.clone();
-        let taken = after.merge_copy(copy, &shared.keys.key, shared.clock.wall())?;
-        after.seal(&shared.keys.key);
+        let taken = after.merge_copy(copy, &cluster.keys.key, cluster.clock.wall())?;
+        after.seal(&cluster.keys.key);
         let mut filed = self.lacking(copy.ledger(), held, after.ledger());
         filed.extend(taken.filed);
         let (answers, known) = (taken.answers, Some(after.known().clone()));

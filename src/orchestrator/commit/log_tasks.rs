@@ -14,42 +14,45 @@ use crate::control_port::background;
 use crate::control_port::own_address::OwnAddress;
 use crate::orchestrator::command::Command;
 use crate::orchestrator::etcd::log::{LogError, News, SharedLog};
+use crate::orchestrator::fleet::others::Others;
+use crate::orchestrator::identity::ClusterIdentity;
+use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 
 /// Runs until the orchestrator ends.
 pub(crate) async fn follow(shared: Arc<Shared>, log: Arc<SharedLog>) {
     tokio::select! {
-        () = watch(&shared, &log) => {}
+        () = watch(&shared.records, &log) => {}
         () = warn_of_old_revisions(&log) => {}
-        () = poll(&shared, &log) => {}
-        () = attend(&shared, &log) => {}
+        () = poll(&shared.records, &log) => {}
+        () = attend(&shared.cluster, &shared.others, &log) => {}
         () = shared.stopping.cancelled() => {}
     }
 }
 
 /// Reads how far the log goes, and whether it answers.
-async fn poll(shared: &Shared, log: &SharedLog) {
+async fn poll(records: &Records, log: &SharedLog) {
     let mut ticks = interval(POLL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let state = log.state().await;
-        if shared.commands.send(Command::Log(News::State(state))).await.is_err() {
+        if records.commands.send(Command::Log(News::State(state))).await.is_err() {
             return;
         }
     }
 }
 
 /// Keeps this orchestrator among the members.
-async fn attend(shared: &Shared, log: &Arc<SharedLog>) {
+async fn attend(cluster: &ClusterIdentity, others: &Others, log: &Arc<SharedLog>) {
     let url = loop {
-        match own_url(shared, log).await {
+        match own_url(cluster, log).await {
             Ok(url) => break url,
             Err(error) => tracing::debug!(%error, "the own address is not known yet"),
         }
         sleep(POLL).await;
     };
-    let url = shared.others.own_url.get_or_init(|| url);
+    let url = others.own_url.get_or_init(|| url);
     loop {
         match log.join(url).await {
             Ok(lease) => {
@@ -78,9 +81,9 @@ impl Drop for Leaving {
 }
 
 /// Where other machines reach the gRPC port.
-async fn own_url(shared: &Shared, log: &SharedLog) -> std::io::Result<String> {
-    let listen = shared.grpc_addr;
-    Ok(match &shared.advertised {
+async fn own_url(cluster: &ClusterIdentity, log: &SharedLog) -> std::io::Result<String> {
+    let listen = cluster.grpc_addr;
+    Ok(match &cluster.advertised {
         Some(advertised) => format!("http://{advertised}"),
         None if !listen.ip().is_unspecified() => format!("http://{listen}"),
         None => {
@@ -92,8 +95,8 @@ async fn own_url(shared: &Shared, log: &SharedLog) -> std::io::Result<String> {
     })
 }
 
-async fn watch(shared: &Shared, log: &SharedLog) {
-    while let Err(error) = watch_anew(shared, log).await {
+async fn watch(records: &Records, log: &SharedLog) {
+    while let Err(error) = watch_anew(records, log).await {
         tracing::debug!(%error, "a watch of the shared log ended");
         sleep(AGAIN).await;
     }
@@ -101,11 +104,11 @@ async fn watch(shared: &Shared, log: &SharedLog) {
 
 /// Watches from now on: older revisions may be compacted, and the driver reads what came before. `Ok`
 /// once there is no driver any more.
-async fn watch_anew(shared: &Shared, log: &SharedLog) -> Result<(), LogError> {
+async fn watch_anew(records: &Records, log: &SharedLog) -> Result<(), LogError> {
     let state = log.state().await?;
     let mut watch = log.watch(state.revision).await?;
     let mut news = News::State(Ok(state));
-    while shared.commands.send(Command::Log(news)).await.is_ok() {
+    while records.commands.send(Command::Log(news)).await.is_ok() {
         news = News::Entries(watch.next().await?);
     }
     Ok(())

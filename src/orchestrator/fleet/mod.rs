@@ -1,5 +1,6 @@
 //! What an orchestrator keeps in memory about its nodes and about the other orchestrators.
 
+mod document_cache;
 pub(super) mod fetches;
 pub(super) mod node_reports;
 pub(super) mod orders;
@@ -7,3 +8,4 @@ pub(super) mod others;
 pub(super) mod refusals;
 pub(super) mod relays;
 pub(super) mod shared_limits;
+pub(super) mod state;

@@ -2,12 +2,13 @@
 //!
 //! Empty and without effect where there is no shared log.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::sync::watch;
 
 use super::node_reports::NodeReports;
+use crate::engine::colleagues::Colleagues;
 use crate::model::moment::WallTime;
 
 /// What is known about the other orchestrators, and what is sent to them.
@@ -26,6 +27,7 @@ pub(crate) struct Others {
     pub(crate) tick: AtomicU64,
     /// The highest tick that was heard of: beacons of another orchestrator may have been ahead.
     seen: AtomicU64,
+    colleagues: Mutex<Colleagues>,
 }
 
 impl Others {
@@ -38,7 +40,13 @@ impl Others {
             token,
             tick: AtomicU64::new(0),
             seen: AtomicU64::new(0),
+            colleagues: Mutex::default(),
         }
+    }
+
+    /// Which of the other orchestrators answer, and the trouble that they report.
+    pub(crate) fn colleagues(&self) -> MutexGuard<'_, Colleagues> {
+        self.colleagues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Another orchestrator has sent a beacon with this tick: the next ones here are above it. Counts

@@ -20,6 +20,7 @@ use crate::control_port::problem;
 use crate::engine::write::{Intent, Write};
 use crate::model::commit_note::CommitNote;
 use crate::model::ids::{NodeId, RuleId};
+use crate::orchestrator::records::Records;
 use crate::orchestrator::service::fleet;
 use crate::orchestrator::shared::Shared;
 use crate::orchestrator::store::history::HistoryEntry;
@@ -67,7 +68,7 @@ async fn history(
     let Some(id) = query.ok().and_then(|Query(query)| RuleId::parse(&query.rule)) else {
         return problem::bad_query("give the id of a rule: ?rule=ID");
     };
-    let entries = match versions(&shared, &id).await {
+    let entries = match versions(&shared.records, &id).await {
         Ok(entries) => entries,
         Err(response) => return *response,
     };
@@ -90,8 +91,8 @@ async fn history(
     problem::json(StatusCode::OK, &json!({ "rule": id.to_string(), "versions": versions }))
 }
 
-async fn versions(shared: &Shared, id: &RuleId) -> Result<Vec<HistoryEntry>, Box<Response>> {
-    let (store, wanted) = (shared.store.clone(), id.clone());
+async fn versions(records: &Records, id: &RuleId) -> Result<Vec<HistoryEntry>, Box<Response>> {
+    let (store, wanted) = (records.store.clone(), id.clone());
     let read = tokio::task::spawn_blocking(move || store.history(&wanted)).await;
     read.ok().and_then(Result::ok).ok_or_else(|| {
         let detail = "the versions of this rule cannot be read from the store";
@@ -142,7 +143,7 @@ async fn rollback(
         let detail = format!("{caller} may not write rule {id}");
         return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
     }
-    let entries = match versions(&shared, &id).await {
+    let entries = match versions(&shared.records, &id).await {
         Ok(entries) => entries,
         Err(response) => return *response,
     };
@@ -160,7 +161,7 @@ async fn rollback(
     let author = caller.author().unwrap_or("page");
     let note = CommitNote::new(author, &format!("roll back to version {to}"));
     let write = Write { intents, note, ..Write::default() };
-    match shared.write(write).await {
+    match shared.records.write(write).await {
         Ok(answer) => {
             let version = answer.results.first().map(|result| result.version);
             problem::json(StatusCode::OK, &json!({ "version": version }))

@@ -19,7 +19,8 @@ use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
 use crate::model::rule::TargetAddress;
 use crate::model::traffic::share;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::records::Records;
 use crate::proxy::phases::explain::{Found, find, host_of};
 use crate::routing::table::{Route, Table};
 use crate::wire::rules::combined_settings::{Level, combined, settings_json};
@@ -28,14 +29,15 @@ use crate::wire::rules::document::{decode_rule_data, may_be_for_host};
 /// What the endpoint needs.
 #[derive(Clone)]
 pub(crate) struct Explainer {
-    shared: Arc<Shared>,
+    records: Arc<Records>,
+    fleet: Arc<FleetState>,
     /// Each request reads all rules: one at a time.
     turn: Arc<Semaphore>,
 }
 
 impl Explainer {
-    pub(crate) fn new(shared: Arc<Shared>) -> Explainer {
-        Explainer { shared, turn: Arc::new(Semaphore::new(1)) }
+    pub(crate) fn new(records: Arc<Records>, fleet: Arc<FleetState>) -> Explainer {
+        Explainer { records, fleet, turn: Arc::new(Semaphore::new(1)) }
     }
 }
 
@@ -49,8 +51,8 @@ pub(crate) async fn explain(
     };
     // The semaphore is never closed.
     let _turn = explainer.turn.acquire().await;
-    let shared = explainer.shared.clone();
-    match tokio::task::spawn_blocking(move || from_fleet(&shared, &request)).await {
+    let (records, fleet) = (explainer.records.clone(), explainer.fleet.clone());
+    match tokio::task::spawn_blocking(move || from_fleet(&records, &fleet, &request)).await {
         Ok(explained) => problem::json(StatusCode::OK, &explained),
         Err(_) => {
             let detail = "the rules could not be read";
@@ -60,25 +62,25 @@ pub(crate) async fn explain(
 }
 
 /// The rule of a request, with what the nodes do with it.
-fn from_fleet(shared: &Shared, request: &Request<()>) -> Value {
-    let ledger = shared.published.load().ledger.clone();
+fn from_fleet(records: &Records, fleet: &FleetState, request: &Request<()>) -> Value {
+    let ledger = records.view().ledger.clone();
     let mut explained = from_ledger(&ledger, request);
     let rule = explained["rule"].as_str().and_then(RuleId::parse);
-    let rejecting = rule.as_ref().map_or(0, |rule| rejecting(shared, rule));
+    let rejecting = rule.as_ref().map_or(0, |rule| rejecting(records, fleet, rule));
     if let (Some(why), 1..) = (explained["why"].as_str(), rejecting) {
         let why =
             format!("{why}; but {rejecting} nodes reject this version: see `tradewind status`");
         explained["why"] = why.into();
     }
-    explained["regions"] = rule.map_or_else(|| json!([]), |rule| regions(shared, &rule));
+    explained["regions"] = rule.map_or_else(|| json!([]), |rule| regions(records, fleet, &rule));
     explained
 }
 
 /// How many nodes do not have the newest version of a rule in force.
-fn rejecting(shared: &Shared, rule: &RuleId) -> usize {
-    let ledger = shared.published.load().ledger.clone();
+fn rejecting(records: &Records, fleet: &FleetState, rule: &RuleId) -> usize {
+    let ledger = records.view().ledger.clone();
     let Some(revision) = ledger.record(rule).map(|record| record.revision) else { return 0 };
-    let followers = shared.followers();
+    let followers = fleet.followers();
     let rejects = |follower: &&Follower| {
         follower.rejects(&ledger, revision).any(|rejected| rejected.id == *rule)
     };
@@ -89,12 +91,12 @@ fn rejecting(shared: &Shared, rule: &RuleId) -> usize {
 type Flow<'a> = (&'a TargetAddress, u64, Option<f64>);
 
 /// Where requests of a rule go, by the region of the nodes.
-fn regions(shared: &Shared, rule: &RuleId) -> Value {
-    let view = shared.published.load();
+fn regions(records: &Records, fleet: &FleetState, rule: &RuleId) -> Value {
+    let view = records.view();
     let record = view.ledger.record(rule);
     let decoded = record.and_then(|record| decode_rule_data(record.body.data()?).ok());
     let (Some(record), Some(decoded)) = (record, decoded) else { return json!([]) };
-    let (sums, _) = shared.traffic().recent(shared.clock.now());
+    let (sums, _) = fleet.traffic().recent(records.clock.now());
     // The sums are in the order of the regions.
     let mut regions: Vec<(String, Vec<Flow<'_>>)> = Vec::new();
     let flows = sums

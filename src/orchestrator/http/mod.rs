@@ -2,4 +2,5 @@
 
 mod dashboard_actions;
 mod explain;
+mod metrics;
 pub(super) mod router;

@@ -17,10 +17,11 @@ use serde_json::{Map, Value, json};
 
 use super::dashboard_actions;
 use super::explain::{Explainer, explain};
+use super::metrics;
 use crate::control_port::access::{Access, refused};
 use crate::control_port::caller::{Caller, Port};
 use crate::control_port::{exposition, page, problem};
-use crate::orchestrator::metrics;
+use crate::orchestrator::fleet_document;
 use crate::orchestrator::service::fleet;
 use crate::orchestrator::shared::Shared;
 use crate::wire::fleet_proto::NodePage;
@@ -37,8 +38,8 @@ struct Site {
 /// All endpoints of the HTTP port.
 pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
     let documented = shared.clone();
-    let page = page::router(access.clone(), Arc::new(move || documented.fleet_document()));
-    let explainer = Explainer::new(shared.clone());
+    let page = page::router(access.clone(), Arc::new(move || fleet_document::text(&documented)));
+    let explainer = Explainer::new(shared.records.clone(), shared.fleet.clone());
     let actions = dashboard_actions::router(shared.clone());
     let site = Site { shared, access };
     let guarded = Router::new()
@@ -97,7 +98,7 @@ async fn live() -> &'static str {
 }
 
 async fn ready(State(site): State<Site>) -> Response {
-    match &site.shared.published.load().fence {
+    match &site.shared.records.view().fence {
         _ if site.shared.stopping.is_cancelled() => {
             (StatusCode::SERVICE_UNAVAILABLE, "shutting down\n").into_response()
         }
@@ -108,13 +109,13 @@ async fn ready(State(site): State<Site>) -> Response {
 }
 
 async fn version(State(site): State<Site>) -> Response {
-    let cluster = site.shared.cluster.to_string();
+    let cluster = site.shared.cluster.id.to_string();
     let body = json!({
         "version": env!("CARGO_PKG_VERSION"),
         "role": "orchestrator",
         "cluster": cluster,
-        "name": site.shared.name,
-        "key": site.shared.keys.key.public().to_string(),
+        "name": site.shared.cluster.name,
+        "key": site.shared.cluster.keys.key.public().to_string(),
     });
     axum::Json(body).into_response()
 }
@@ -140,7 +141,7 @@ async fn rules(
         return problem::bad_query("the query takes prefix, after and limit");
     };
     let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
-    let view = site.shared.published.load();
+    let view = site.shared.records.view();
     let live = view.ledger.records_from(&query.after, &query.prefix);
     let mut live = live.filter(|record| record.is_live_rule());
     let mut shown = Map::new();
@@ -177,7 +178,7 @@ async fn rules(
 
 async fn nodes(State(site): State<Site>) -> Response {
     let table = fleet::nodes(&site.shared, &NodePage::ALL, None);
-    let position = site.shared.published.load().ledger.position();
+    let position = site.shared.records.view().ledger.position();
     let rows = table.nodes.into_iter().map(|node| {
         let report = node.report.as_ref();
         let active = report.and_then(|report| report.active.as_ref());
@@ -228,7 +229,12 @@ async fn propagation(
     let Ok(Query(query)) = query else {
         return problem::bad_query("the query takes rule and revision");
     };
-    let spread = match fleet::propagation(&site.shared, query.revision, &query.rule) {
+    let spread = match fleet::propagation(
+        &site.shared.records,
+        &site.shared.fleet,
+        query.revision,
+        &query.rule,
+    ) {
         Ok(spread) => spread,
         Err(status) if status.code() == tonic::Code::NotFound => {
             return problem::response(StatusCode::NOT_FOUND, "not_found", status.message());

@@ -4,5 +4,6 @@
 pub(super) mod certificate_records;
 pub(super) mod ledger_index;
 pub(super) mod maintenance;
+pub(super) mod never_matching;
 pub(super) mod rollout_settings;
 pub(super) mod staged_rules;

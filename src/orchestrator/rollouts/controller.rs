@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
 
 use super::status::{Status, documents, under_way};
 use crate::engine::rollout::decision::{Decision, Situation};
 use crate::engine::rollout::stages::{Member, Step};
-use crate::engine::write::{Answer, Intent, Write};
+use crate::engine::write::{Intent, Write};
 use crate::engine::write_error::{FaultKind, WriteError};
 use crate::model::commit_note::CommitNote;
 use crate::model::ids::{NodeId, RuleId, WriteId};
@@ -20,13 +21,18 @@ use crate::model::moment::Moment;
 use crate::model::record::Body;
 use crate::model::rollout::Rollout;
 use crate::model::rule::NodeSelector;
-use crate::orchestrator::command::{Command, DriverError};
+use crate::orchestrator::command::DriverError;
+use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::indexes::staged_rules::{Group, Staged};
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::records::Records;
 use crate::wire::rules::rollout_proto::{StagedData, encode};
 
 /// Runs until the orchestrator ends.
-pub(crate) async fn carry_on(shared: Arc<Shared>) {
+pub(crate) async fn carry_on(
+    records: Arc<Records>,
+    fleet: Arc<FleetState>,
+    stopping: CancellationToken,
+) {
     let mut ticks = interval(LOOK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Rollouts that could not be written, and until when they rest.
@@ -34,12 +40,12 @@ pub(crate) async fn carry_on(shared: Arc<Shared>) {
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            () = shared.stopping.cancelled() => return,
+            () = stopping.cancelled() => return,
         }
-        let now = shared.clock.now();
+        let now = records.clock.now();
         resting.retain(|_, until| now < *until);
-        let under_way = under_way(&shared, now);
-        shared.rollouts.set_documents(documents(&under_way));
+        let under_way = under_way(&records, &fleet, now);
+        records.rollouts.set_documents(documents(&under_way));
         for Status { group, decision, .. } in under_way {
             let id = &group.rollout().id;
             if resting.contains_key(id) {
@@ -47,7 +53,7 @@ pub(crate) async fn carry_on(shared: Arc<Shared>) {
             }
             let Some(write) = next_write(&group, decision) else { continue };
             let message = write.note.message().to_owned();
-            match shared.write(write).await {
+            match records.write(write).await {
                 Ok(_) => tracing::info!("{message}"),
                 // Somebody else was first.
                 Err(error) if is_overtaken(&error) => {}
@@ -60,45 +66,14 @@ pub(crate) async fn carry_on(shared: Arc<Shared>) {
     }
 }
 
-impl Shared {
-    /// One write through the driver.
-    pub(crate) async fn write(&self, write: Write) -> Result<Answer, DriverError> {
-        self.ask(|reply| Command::Write(write, reply)).await.and_then(|answer| answer)
-    }
-
-    /// The rollouts of the newest commit.
-    pub(crate) fn rollouts_under_way(&self) -> Vec<Group> {
-        self.rollouts.groups(&self.published.load().ledger, self.clock.now())
-    }
-
-    /// The connected nodes that know rollouts and are meant by one of these selectors.
-    pub(crate) fn members(&self, selectors: &[NodeSelector]) -> Vec<Member> {
-        let connected: Vec<(NodeId, String)> = {
-            let followers = self.followers();
-            let connected = followers.iter().filter(|follower| follower.stream.is_some());
-            let is_meant = |region: &str, labels| {
-                selectors.is_empty() || selectors.iter().any(|one| one.selects(region, labels))
-            };
-            let meant = connected.filter(|one| is_meant(&one.hello.region, &one.hello.labels));
-            meant.map(|one| (one.hello.node.clone(), one.hello.region.clone())).collect()
-        };
-        let traffic = self.traffic();
-        let member = |(node, region): (NodeId, String)| {
-            let requests = traffic.rollouts.requests(&node)?;
-            Some(Member { node, region, requests })
-        };
-        connected.into_iter().filter_map(member).collect()
-    }
-}
-
 /// What is known of a rollout.
-pub(crate) fn situation(shared: &Shared, group: &Group, now: Moment) -> Situation {
+pub(crate) fn situation(fleet: &FleetState, group: &Group, now: Moment) -> Situation {
     let selectors: Vec<NodeSelector> =
         group.0.iter().flat_map(|staged| staged.nodes.clone()).collect();
-    let members = shared.members(&selectors);
+    let members = fleet.members(&selectors);
     let rollout = group.rollout();
     let regions: BTreeMap<NodeId, String> = {
-        let followers = shared.followers();
+        let followers = fleet.followers();
         followers.iter().map(|one| (one.hello.node.clone(), one.hello.region.clone())).collect()
     };
     // A node that uses another version than it should says nothing about this stage.
@@ -107,22 +82,26 @@ pub(crate) fn situation(shared: &Shared, group: &Group, now: Moment) -> Situatio
         (rollout.includes(node, region) == uses_new).then_some(region.as_str())
     };
     let rules: Vec<_> = {
-        let traffic = shared.traffic();
+        let traffic = fleet.traffic();
         let figures = |one: &Arc<Staged>| {
             (one.id.clone(), traffic.rollouts.among(&one.id, one.version, region))
         };
         group.0.iter().map(figures).collect()
     };
     let began = group.0.iter().map(|staged| staged.since).max().unwrap_or(now);
-    let age = Duration::from_millis(shared.clock.wall().0.saturating_sub(rollout.began.0));
-    let rejected = rejected(shared, group, &members);
+    let age = Duration::from_millis(fleet.clock.wall().0.saturating_sub(rollout.began.0));
+    let rejected = rejected(fleet, group, &members);
     Situation { elapsed: now.since(began), age, rules, members, rejected }
 }
 
 /// New versions that their nodes could not activate.
-fn rejected(shared: &Shared, group: &Group, members: &[Member]) -> Vec<(NodeId, RuleId, String)> {
+fn rejected(
+    fleet: &FleetState,
+    group: &Group,
+    members: &[Member],
+) -> Vec<(NodeId, RuleId, String)> {
     let rollout = group.rollout();
-    let followers = shared.followers();
+    let followers = fleet.followers();
     let included = members.iter().filter(|one| rollout.includes(&one.node, &one.region));
     let reports =
         included.filter_map(|one| followers.get(&one.node)?.report.as_ref().zip(Some(one)));

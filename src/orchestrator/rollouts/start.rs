@@ -11,8 +11,9 @@ use crate::model::limits;
 use crate::model::record::Body;
 use crate::model::rollout::{Rollout, Scope, Stage, Unclear};
 use crate::model::rule::NodeSelector;
+use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::indexes::rollout_settings::stages_for;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::records::Records;
 use crate::wire::rules::document::decode_rule_data;
 use crate::wire::rules::rollout_proto::{StagedData, decode, encode, rollout_of};
 
@@ -44,9 +45,14 @@ pub(crate) enum TooLarge {
 }
 
 /// The write with the rules in their first stage, as the ledger stands now.
-pub(crate) fn plan(shared: &Shared, write: &Write, request: &Request) -> Result<Plan, TooLarge> {
-    let view = shared.published.load();
-    let settings = &shared.rollouts.settings;
+pub(crate) fn plan(
+    records: &Records,
+    fleet: &FleetState,
+    write: &Write,
+    request: &Request,
+) -> Result<Plan, TooLarge> {
+    let view = records.view();
+    let settings = &records.rollouts.settings;
     let chosen = |intent: &&Intent| {
         let is_set = || stages_for(settings, &intent.id).is_some();
         !intent.body.is_retired() && (!request.by_prefix || is_set())
@@ -74,11 +80,11 @@ pub(crate) fn plan(shared: &Shared, write: &Write, request: &Request) -> Result<
         paused: false,
         stage_time: request.stage_time,
         unclear: request.unclear,
-        began: shared.clock.wall(),
+        began: records.clock.wall(),
         author: write.note.author().to_owned(),
         message: write.note.message().to_owned(),
     };
-    let members = shared.members(&selectors(&view.ledger, &new));
+    let members = fleet.members(&selectors(&view.ledger, &new));
     if let Some(step) = next(&rollout, &members) {
         (rollout.begun, rollout.scope) = (step.begun, step.scope);
     }

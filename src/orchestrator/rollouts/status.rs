@@ -5,8 +5,9 @@ use serde_json::{Value, json};
 use super::controller::situation;
 use crate::engine::rollout::decision::{Decision, Situation, decide};
 use crate::model::moment::Moment;
+use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::indexes::staged_rules::Group;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::records::Records;
 
 /// A rollout under way.
 pub(crate) struct Status {
@@ -40,16 +41,16 @@ impl Status {
 }
 
 /// All rollouts under way.
-pub(crate) fn under_way(shared: &Shared, now: Moment) -> Vec<Status> {
+pub(crate) fn under_way(records: &Records, fleet: &FleetState, now: Moment) -> Vec<Status> {
     let status = |group: Group| {
-        let situation = situation(shared, &group, now);
+        let situation = situation(fleet, &group, now);
         let rollout = group.rollout();
         let decision = decide(rollout, &situation);
         let members = situation.members.iter();
         let included = members.filter(|one| rollout.includes(&one.node, &one.region)).count();
         Status { group, situation, decision, included }
     };
-    shared.rollouts_under_way().into_iter().map(status).collect()
+    records.rollouts_under_way().into_iter().map(status).collect()
 }
 
 /// The same for the document of the page.

@@ -12,10 +12,12 @@ use crate::control_port::caller::Caller;
 use crate::identity::sealing::SealingKey;
 use crate::model::certificate::NameOrigin;
 use crate::model::limits;
+use crate::orchestrator::acme_settings::AcmeSettings;
 use crate::orchestrator::certificates::names::{self, NameError, read_name};
 use crate::orchestrator::certificates::permission::agrees;
+use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::indexes::certificate_records::HeldName;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::records::Records;
 use crate::wire::proto::certificate_service_server::CertificateService;
 use crate::wire::proto::{
     AddCertificatesRequest, AddCertificatesResponse, CertificateStatus, GetSealingKeysRequest,
@@ -26,7 +28,10 @@ use crate::wire::proto::{
 
 /// Shows and changes the fleet's certificates.
 pub(crate) struct FleetCertificates {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) records: Arc<Records>,
+    pub(crate) cluster: Arc<ClusterIdentity>,
+    /// Where this orchestrator orders certificates; none if it does not.
+    pub(crate) acme: Option<AcmeSettings>,
 }
 
 #[tonic::async_trait]
@@ -35,8 +40,8 @@ impl CertificateService for FleetCertificates {
         &self,
         request: Request<AddCertificatesRequest>,
     ) -> Reply<AddCertificatesResponse> {
-        let (shared, author) = (&self.shared, author(&request));
-        if shared.acme.is_none() && shared.certificates().account.is_none() {
+        let author = author(&request);
+        if self.acme.is_none() && self.records.certificates().account.is_none() {
             let why = "this fleet orders no certificates";
             return Err(status::with_next(why, "start the orchestrator with --acme letsencrypt"));
         }
@@ -49,7 +54,7 @@ impl CertificateService for FleetCertificates {
         let mut names = names.map_err(|error| refused(&error))?;
         names.sort_unstable();
         names.dedup();
-        let has_no_hook = shared.acme.as_ref().is_some_and(|acme| acme.dns_hook.is_none());
+        let has_no_hook = self.acme.as_ref().is_some_and(|acme| acme.dns_hook.is_none());
         if let Some(name) = names.iter().find(|name| name.starts_with("*.") && has_no_hook) {
             let why = format!("{name}: certificate authorities verify wildcards by DNS");
             return Err(status::with_next(
@@ -57,7 +62,7 @@ impl CertificateService for FleetCertificates {
                 "start the orchestrator with --acme-dns-hook PROGRAM",
             ));
         }
-        let added = names::add(shared, &names, NameOrigin::Operator, &author).await;
+        let added = names::add(&self.records, &names, NameOrigin::Operator, &author).await;
         let added = added.map_err(|error| refused(&error))?;
         Ok(Response::new(AddCertificatesResponse { added }))
     }
@@ -66,7 +71,7 @@ impl CertificateService for FleetCertificates {
         &self,
         _: Request<ListCertificatesRequest>,
     ) -> Reply<ListCertificatesResponse> {
-        let certificates = self.shared.certificates().names.into_values().map(row).collect();
+        let certificates = self.records.certificates().names.into_values().map(row).collect();
         Ok(Response::new(ListCertificatesResponse { certificates }))
     }
 
@@ -76,7 +81,7 @@ impl CertificateService for FleetCertificates {
     ) -> Reply<RenewCertificateResponse> {
         let author = author(&request);
         let name = read_name(&request.get_ref().name).map_err(|error| refused(&error))?;
-        let renewed = names::renew(&self.shared, &name, &author).await;
+        let renewed = names::renew(&self.records, &name, &author).await;
         renewed.map_err(|error| refused(&error))?;
         Ok(Response::new(RenewCertificateResponse {}))
     }
@@ -87,7 +92,7 @@ impl CertificateService for FleetCertificates {
     ) -> Reply<RemoveCertificateResponse> {
         let author = author(&request);
         let name = read_name(&request.get_ref().name).map_err(|error| refused(&error))?;
-        let removed = names::forget(&self.shared, &name, &author).await;
+        let removed = names::forget(&self.records, &name, &author).await;
         removed.map_err(|error| refused(&error))?;
         Ok(Response::new(RemoveCertificateResponse {}))
     }
@@ -97,17 +102,17 @@ impl CertificateService for FleetCertificates {
         request: Request<RequestCertificateRequest>,
     ) -> Reply<RequestCertificateResponse> {
         let reply = |agreed| Ok(Response::new(RequestCertificateResponse { agreed }));
-        let ask = self.shared.acme.as_ref().and_then(|acme| acme.ask.as_deref());
+        let ask = self.acme.as_ref().and_then(|acme| acme.ask.as_deref());
         let name = read_name(&request.get_ref().name).ok().filter(|name| !name.starts_with("*."));
         let (Some(url), Some(name)) = (ask, name) else { return reply(false) };
-        if let Some(held) = self.shared.certificates().names.get(&name) {
+        if let Some(held) = self.records.certificates().names.get(&name) {
             // Its clients need not wait for what has failed.
             return reply(held.state.value.failure.is_empty());
         }
         if agrees(url, &name).await != Some(true) {
             return reply(false);
         }
-        let added = names::add(&self.shared, &[name], NameOrigin::Demand, "").await;
+        let added = names::add(&self.records, &[name], NameOrigin::Demand, "").await;
         added.map_err(|error| refused(&error))?;
         reply(true)
     }
@@ -118,11 +123,11 @@ impl CertificateService for FleetCertificates {
     ) -> Reply<GetSealingKeysResponse> {
         let connection = request.extensions().get::<GrpcConnectInfo>();
         let peer = connection.and_then(|connection| connection.peer.as_ref());
-        if !self.shared.token.is_certified_node(peer) {
+        if !self.cluster.token.is_certified_node(peer) {
             let detail = "only nodes that show their certificate get these keys";
             return Err(Status::permission_denied(detail));
         }
-        let held = self.shared.certificates();
+        let held = self.records.certificates();
         let Some(account) = held.account else {
             return Ok(Response::new(GetSealingKeysResponse::default()));
         };
@@ -132,7 +137,7 @@ impl CertificateService for FleetCertificates {
         let newest = account.value.generation;
         let generations = (newest.saturating_sub(GENERATIONS)..=newest).rev();
         let keys = generations
-            .map(|generation| SealingKey::for_certificates(&self.shared.keys.key, generation))
+            .map(|generation| SealingKey::for_certificates(&self.cluster.keys.key, generation))
             .filter(|key| needed.contains(&key.id()))
             .map(|key| Bytes::copy_from_slice(&key.bytes()));
         Ok(Response::new(GetSealingKeysResponse { keys: keys.collect() }))

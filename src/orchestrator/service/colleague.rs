@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tower::service_fn;
 
-use super::session::{take_report, take_summary};
+use super::session::take_report;
 use crate::control_port::background;
 use crate::engine::followers::StreamId;
 use crate::identity::stream;
@@ -25,6 +25,8 @@ use crate::model::ids::NodeId;
 use crate::model::moment::WallTime;
 use crate::orchestrator::command::Command;
 use crate::orchestrator::connecting::{Connected, dial};
+use crate::orchestrator::fleet::others::Others;
+use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::shared::Shared;
 use crate::wire::field;
 use crate::wire::node_reports_proto::{NodeReport, read_node_report};
@@ -42,7 +44,7 @@ pub(crate) async fn listen_to_all(shared: Arc<Shared>) {
         // Once it is known, it is among them, which wakes this task.
         let own = shared.others.own_url.get();
         let others = || named.iter().filter(|url| own.is_some_and(|own| own != *url));
-        shared.colleagues().named(others(), shared.clock.now());
+        shared.others.colleagues().named(others(), shared.clock.now());
         for url in others() {
             let listen = || Listener(background::spawn(listen_to(shared.clone(), url.clone())));
             listening.entry(url.clone()).or_insert_with(listen);
@@ -73,7 +75,7 @@ struct Heard {
 }
 
 async fn listen_to(shared: Arc<Shared>, url: String) {
-    let channel = channel(&shared, &url);
+    let channel = channel(&shared.cluster, &url);
     loop {
         let (shared, via) = (shared.clone(), Arc::from(url.as_str()));
         let mut heard = Heard { shared, url: via, streams: BTreeMap::new(), missing: None };
@@ -86,7 +88,7 @@ async fn listen_to(shared: Arc<Shared>, url: String) {
             Err(status) if status.code() == Code::FailedPrecondition => {}
             ended => {
                 tracing::debug!(%url, ?ended, "another orchestrator cannot be heard");
-                heard.shared.colleagues().lost(&url, heard.shared.clock.now());
+                heard.shared.others.colleagues().lost(&url, heard.shared.clock.now());
             }
         }
         drop(heard);
@@ -96,12 +98,15 @@ async fn listen_to(shared: Arc<Shared>, url: String) {
 
 impl Heard {
     async fn listen(&mut self, channel: Channel) -> Result<(), Status> {
-        let request =
-            self.shared.with_credentials(RelayRequest { process: self.shared.others.process });
+        let request = with_credentials(
+            &self.shared.cluster,
+            &self.shared.others,
+            RelayRequest { process: self.shared.others.process },
+        );
         let mut client = RelayServiceClient::new(channel);
         let answer = timeout(PATIENCE, client.relay(request)).await;
         let mut reports = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
-        self.shared.colleagues().heard(&self.url, "");
+        self.shared.others.colleagues().heard(&self.url, "");
         while let Some(message) = reports.message().await? {
             if let Some(state) = &message.state {
                 self.take_state(state);
@@ -120,8 +125,8 @@ impl Heard {
 
     fn take_state(&self, state: &OrchestratorState) {
         let (shared, theirs) = (&self.shared, WallTime(state.time_ms));
-        shared.colleagues().heard(&self.url, &field::reason(state.trouble.clone()));
-        shared.clocks().heard(&self.url, theirs, shared.clock.wall(), shared.clock.now());
+        shared.others.colleagues().heard(&self.url, &field::reason(state.trouble.clone()));
+        shared.fleet.clocks().heard(&self.url, theirs, shared.clock.wall(), shared.clock.now());
     }
 
     async fn take(&mut self, report: NodeReport) {
@@ -130,12 +135,12 @@ impl Heard {
         let now = self.shared.clock.now();
         if let Some(FromNode::Hello(hello)) = said {
             let via = self.url.clone();
-            let entry = self.shared.followers().hello_via(*hello.clone(), via, age, now);
+            let entry = self.shared.fleet.followers().hello_via(*hello.clone(), via, age, now);
             let Some((own, is_new)) = entry else { return };
             self.streams.insert(node.clone(), (stream, own));
             if is_new {
                 let greeted = Command::Greeted(node, Some(hello));
-                drop(self.shared.commands.send(greeted).await);
+                drop(self.shared.records.commands.send(greeted).await);
             }
             return;
         }
@@ -144,7 +149,7 @@ impl Heard {
         match said {
             None => {
                 self.streams.remove(&node);
-                self.shared.followers().gone(&node, own, now);
+                self.shared.fleet.followers().gone(&node, own, now);
             }
             Some(FromNode::Report(report)) => {
                 if let Some(active) = report.active {
@@ -154,18 +159,18 @@ impl Heard {
             }
             Some(FromNode::Traffic(summary)) => {
                 let region = {
-                    let mut followers = self.shared.followers();
+                    let mut followers = self.shared.fleet.followers();
                     followers.heard(&node, own, now);
                     followers.get(&node).map(|node| node.hello.region.clone())
                 };
                 let region = region.unwrap_or_default();
-                take_summary(&self.shared, &node, &region, &summary);
+                self.shared.fleet.take_summary(&node, &region, &summary);
             }
             Some(FromNode::Goodbye) => {
-                self.shared.followers().said_goodbye(&node, own, now);
-                drop(self.shared.commands.send(Command::ShutDown(node)).await);
+                self.shared.fleet.followers().said_goodbye(&node, own, now);
+                drop(self.shared.records.commands.send(Command::ShutDown(node)).await);
             }
-            Some(FromNode::Usage(reports)) => self.shared.shared_limits.heard(reports),
+            Some(FromNode::Usage(reports)) => self.shared.fleet.shared_limits.heard(reports),
             Some(FromNode::Hello(_) | FromNode::HandIn(_) | FromNode::Ledger(_)) => {}
         }
     }
@@ -175,8 +180,8 @@ impl Heard {
     /// Waits a moment until this orchestrator has a revision, too: a node may be faster, and what it
     /// says of an unknown revision does not count.
     async fn wait_for(&mut self, active: Position) {
-        let mut changed = self.shared.published.subscribe();
-        let is_here = || self.shared.published.load().ledger.position() >= active;
+        let mut changed = self.shared.records.published.subscribe();
+        let is_here = || self.shared.records.view().ledger.position() >= active;
         if is_here() || self.missing.is_some_and(|missing| missing >= active) {
             return;
         }
@@ -188,7 +193,7 @@ impl Heard {
 impl Drop for Heard {
     /// Whether the nodes still follow the other one is not known any more.
     fn drop(&mut self) {
-        let (now, mut followers) = (self.shared.clock.now(), self.shared.followers());
+        let (now, mut followers) = (self.shared.clock.now(), self.shared.fleet.followers());
         for (node, (_, own)) in &self.streams {
             followers.gone(node, *own, now);
         }
@@ -197,19 +202,20 @@ impl Drop for Heard {
 
 /// Has another orchestrator send an order to a node that follows it.
 pub(super) async fn order(
-    shared: &Shared,
+    cluster: &ClusterIdentity,
+    others: &Others,
     url: &str,
     node: &NodeId,
     draining: bool,
 ) -> Result<(), Status> {
-    let channel = channel(shared, url).ok_or_else(|| Status::internal("a malformed URL"))?;
+    let channel = channel(cluster, url).ok_or_else(|| Status::internal("a malformed URL"))?;
     let request = SetDrainingRequest { node: node.as_str().to_owned(), draining };
-    let request = shared.with_credentials(request);
+    let request = with_credentials(cluster, others, request);
     FleetServiceClient::new(channel).set_draining(request).await.map(drop)
 }
 
-fn channel(shared: &Shared, url: &str) -> Option<Channel> {
-    let tls = shared.tls.clone();
+fn channel(cluster: &ClusterIdentity, url: &str) -> Option<Channel> {
+    let tls = cluster.tls.clone();
     let connector = service_fn(move |uri| connect(tls.clone(), uri));
     let endpoint = Endpoint::from_shared(url.to_owned()).ok()?;
     let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(PATIENCE);
@@ -224,18 +230,16 @@ async fn connect(tls: Option<Arc<ControlTls>>, uri: http::Uri) -> Connected {
     }))
 }
 
-impl Shared {
-    /// A request to another orchestrator; with a certificate it needs no token.
-    fn with_credentials<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        let token = self.others.token.as_ref().filter(|_| self.tls.is_none());
-        let bearer: Option<MetadataValue<Ascii>> =
-            token.and_then(|token| format!("Bearer {token}").parse().ok());
-        if let Some(bearer) = bearer {
-            request.metadata_mut().insert("authorization", bearer);
-        }
-        request
+/// A request to another orchestrator; with a certificate it needs no token.
+fn with_credentials<T>(cluster: &ClusterIdentity, others: &Others, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    if cluster.tls.is_none()
+        && let Some(token) = &others.token
+        && let Ok(bearer) = format!("Bearer {token}").parse::<MetadataValue<Ascii>>()
+    {
+        request.metadata_mut().insert("authorization", bearer);
     }
+    request
 }
 
 /// By how much the shared log may reach one orchestrator later than the nodes of another.

@@ -12,6 +12,7 @@ use crate::engine::write::{Intent, Write};
 use crate::model::head::Position;
 use crate::model::ids::RuleId;
 use crate::orchestrator::command::{self, Command};
+use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::recover::{self, Done, Failure};
 use crate::orchestrator::shared::Shared;
 use crate::orchestrator::store::Store;
@@ -54,7 +55,7 @@ impl ControlService for Control {
             rules: outcome.rules as u64,
             orphaned: outcome.recovered.archived().count() as u64,
             failures: failures.into_iter().map(failure).collect(),
-            nodes: nodes(&self.shared, &outcome.recovered),
+            nodes: nodes(&self.shared.fleet, &outcome.recovered),
             changes: changes.collect(),
         }))
     }
@@ -102,7 +103,7 @@ impl ControlService for Control {
         let body = without_rollout(named.filed.record.body);
         let intents = vec![Intent { id: id.clone(), body, expected: None, version: None }];
         let write = Write { intents, note, ..Write::default() };
-        let answer = self.shared.write(write).await;
+        let answer = self.shared.records.write(write).await;
         let answer = answer.map_err(|error| status::refused(&error, WriteMethod::Put))?;
         self.discard(id, Some(named.number)).await?;
         let response = words::put_response(&answer);
@@ -125,7 +126,8 @@ impl ControlService for Control {
 impl Control {
     /// Takes archived versions out: one, or all of a rule. Gives how many.
     async fn discard(&self, rule: RuleId, number: Option<u64>) -> Result<u64, Status> {
-        let discarded = self.shared.ask(|reply| Command::Discard(rule, number, reply)).await;
+        let discarded =
+            self.shared.records.ask(|reply| Command::Discard(rule, number, reply)).await;
         let discarded = discarded.and_then(|discarded| discarded);
         discarded.map_err(|error| status::refused(&error, WriteMethod::Delete))
     }
@@ -135,7 +137,7 @@ impl Control {
         &self,
         work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, Status> {
-        let store = self.shared.store.clone();
+        let store = self.shared.records.store.clone();
         let done = tokio::task::spawn_blocking(move || work(&store)).await;
         done.map_err(|_| Status::internal("the archive cannot be read"))?.map_err(|error| {
             tracing::error!(%error, "the archive failed");
@@ -145,8 +147,8 @@ impl Control {
 }
 
 /// The nodes that are known, with those that hold rules they have not sent.
-fn nodes(shared: &Shared, recovered: &Recovered) -> Vec<RecoveryNode> {
-    let followers = shared.followers();
+fn nodes(fleet: &FleetState, recovered: &Recovered) -> Vec<RecoveryNode> {
+    let followers = fleet.followers();
     let mut nodes: Vec<RecoveryNode> = followers
         .iter()
         .map(|follower| {

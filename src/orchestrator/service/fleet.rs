@@ -11,15 +11,18 @@ use super::Reply;
 use super::grpc_connection::local_ip;
 use super::rules::read_id;
 use super::{colleague, status};
-use crate::engine::followers::{Followers, Forgetting, StreamId};
-use crate::engine::node_state::{Observation, Severity};
+use crate::engine::followers::{Forgetting, StreamId};
+use crate::engine::node_state::Severity;
 use crate::engine::problems::Problem;
 use crate::engine::times::TIMES;
 use crate::model::exchange::FromOrchestrator;
 use crate::model::head::Position;
 use crate::model::ids::{NodeId, Revision};
 use crate::orchestrator::command::Command;
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::fleet_document;
 use crate::orchestrator::problems::problems;
+use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 use crate::wire::fleet_proto::{self as words, NodePage};
 use crate::wire::proto::fleet_service_server::FleetService;
@@ -44,7 +47,7 @@ impl FleetService for Fleet {
 
     async fn get_fleet(&self, _: Request<GetFleetRequest>) -> Reply<GetFleetResponse> {
         let shared = self.shared.clone();
-        let made = tokio::task::spawn_blocking(move || shared.fleet_document()).await;
+        let made = tokio::task::spawn_blocking(move || fleet_document::text(&shared)).await;
         let made = made.map_err(|_| Status::internal("the document cannot be made"))?;
         // It is JSON, and so it is UTF-8.
         let document = String::from_utf8_lossy(&made).into_owned();
@@ -56,12 +59,13 @@ impl FleetService for Fleet {
         request: Request<GetPropagationRequest>,
     ) -> Reply<GetPropagationResponse> {
         let GetPropagationRequest { revision, rule } = request.into_inner();
-        propagation(&self.shared, revision, &rule).map(Response::new)
+        propagation(&self.shared.records, &self.shared.fleet, revision, &rule).map(Response::new)
     }
 
     async fn forget_node(&self, request: Request<ForgetNodeRequest>) -> Reply<ForgetNodeResponse> {
         let node = read_node(&request.into_inner().node)?;
-        let forgetting = self.shared.ask(|reply| Command::Forget(node.clone(), reply)).await;
+        let forgetting =
+            self.shared.records.ask(|reply| Command::Forget(node.clone(), reply)).await;
         match forgetting.and_then(|done| done).map_err(|error| status::failed(&error))? {
             Forgetting::Done => Ok(Response::new(ForgetNodeResponse {})),
             Forgetting::Unknown => Err(status::no_node(&node)),
@@ -84,18 +88,20 @@ impl FleetService for Fleet {
 
 /// Takes a node out of service or back in, and waits until it reports that.
 pub(crate) async fn drain(shared: &Shared, node: &NodeId, draining: bool) -> Result<(), Status> {
-    let stream = stream_for_orders(shared, node, draining)?;
+    let stream = stream_for_orders(&shared.fleet, node, draining)?;
     let order = follow_frames(&FromOrchestrator::Drain(draining));
     let reported = || {
-        let followers = shared.followers();
+        let followers = shared.fleet.followers();
         let report = followers.get(node).and_then(|follower| follower.report.as_ref());
         report.is_some_and(|report| report.draining == draining)
     };
-    let via = shared.followers().get(node).and_then(|follower| follower.via.clone());
+    let via = shared.fleet.followers().get(node).and_then(|follower| follower.via.clone());
     let done = async {
         let sent = match via {
-            Some(url) => colleague::order(shared, &url, node, draining).await.is_ok(),
-            None => shared.orders.send(stream, order).await,
+            Some(url) => colleague::order(&shared.cluster, &shared.others, &url, node, draining)
+                .await
+                .is_ok(),
+            None => shared.fleet.orders.send(stream, order).await,
         };
         while sent && !reported() {
             tokio::time::sleep(POLL).await;
@@ -113,8 +119,12 @@ pub(crate) async fn drain(shared: &Shared, node: &NodeId, draining: bool) -> Res
 }
 
 /// The stream over which a node takes this order.
-fn stream_for_orders(shared: &Shared, node: &NodeId, draining: bool) -> Result<StreamId, Status> {
-    let followers = shared.followers();
+fn stream_for_orders(
+    fleet: &FleetState,
+    node: &NodeId,
+    draining: bool,
+) -> Result<StreamId, Status> {
+    let followers = fleet.followers();
     let follower = followers.get(node).ok_or_else(|| status::no_node(node))?;
     let at_node = || {
         let at =
@@ -149,11 +159,11 @@ const POLL: Duration = Duration::from_millis(20);
 /// A page of the fleet table; the first one with everything that needs attention. `here` is where the
 /// caller reaches this orchestrator.
 pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> ListNodesResponse {
-    let view = shared.published.load();
+    let view = shared.records.view();
     let fenced = view.fence.as_ref().map_or_else(String::new, ToString::to_string);
     let found = if page.is_first() { problems(shared) } else { Vec::new() };
-    let followers = shared.followers();
-    let seen = observation(shared, &followers, view.ledger.position());
+    let followers = shared.fleet.followers();
+    let seen = shared.fleet.observe(&followers, view.ledger.position());
     let (mut nodes, next_page_token) = words::node_rows(&followers, page, &seen);
     for row in &mut nodes {
         let follower = NodeId::parse(&row.node).and_then(|node| followers.get(&node));
@@ -174,17 +184,14 @@ pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> L
     }
 }
 
-fn observation(shared: &Shared, followers: &Followers, head: Position) -> Observation {
-    Observation::of(followers, head, shared.beacon_interval, shared.clock.now())
-}
-
 /// How far a revision, or the newest version of a rule, has come.
 pub(crate) fn propagation(
-    shared: &Shared,
+    records: &Records,
+    fleet: &FleetState,
     revision: u64,
     rule: &str,
 ) -> Result<GetPropagationResponse, Status> {
-    let view = shared.published.load();
+    let view = records.view();
     let head = view.ledger.position();
     let revision = match (revision, rule) {
         (0, "") => head.revision,
@@ -201,7 +208,7 @@ pub(crate) fn propagation(
     let branches = view.ledger.branches().iter();
     let left = branches.rev().take_while(|branch| revision <= branch.revision).last();
     let epoch = left.map_or(head.epoch, |branch| branch.parent);
-    let (position, followers) = (Position { epoch, revision }, shared.followers());
-    let seen = observation(shared, &followers, head);
+    let (position, followers) = (Position { epoch, revision }, fleet.followers());
+    let seen = fleet.observe(&followers, head);
     Ok(words::propagation_response(&followers, &view.ledger, position, &seen))
 }

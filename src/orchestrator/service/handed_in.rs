@@ -11,7 +11,8 @@ use crate::model::ids::{NodeId, RuleId};
 use crate::model::overrides::Override;
 use crate::model::record_kind::RecordKind;
 use crate::model::writer::may_write;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::records::Records;
 use crate::wire::rules::document::rule_to_proto;
 
 /// Whether these are the bytes of a rule, of this release or a later one: only such bytes may
@@ -22,22 +23,22 @@ pub(super) fn says_a_rule(offered: &Override) -> bool {
 
 /// Whether a rule may have been written at a node, as its certificate says. It may come through another
 /// node, and the author may be gone. One that showed no certificate may write all.
-pub(super) fn is_allowed_at(shared: &Shared, author: &NodeId, id: &RuleId) -> bool {
-    let followers = shared.followers();
+pub(super) fn is_allowed_at(fleet: &FleetState, author: &NodeId, id: &RuleId) -> bool {
+    let followers = fleet.followers();
     let writes = followers.get(author).map_or(&[][..], |author| &author.hello.writes);
     may_write(writes, id.as_str()) && id.kind() == RecordKind::Rule
 }
 
 /// Why the person who wrote a rule at a node may not write it for its hosts, if so.
 pub(super) async fn refused_hosts(
-    shared: &Arc<Shared>,
+    records: &Arc<Records>,
     offered: &Override,
 ) -> Result<Option<String>, Status> {
     let Some((writer, data)) = offered.writer.as_ref().zip(offered.body.data()) else {
         return Ok(None);
     };
     let identity = Identity::from(&writer.certificate);
-    match check_hosts(shared, &identity, vec![data.clone()]).await {
+    match check_hosts(records, &identity, vec![data.clone()]).await {
         Ok(()) => Ok(None),
         Err(status) if status.code() == Code::PermissionDenied => {
             Ok(Some(status.message().to_owned()))

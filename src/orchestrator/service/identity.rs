@@ -27,7 +27,9 @@ use crate::model::moment::WallTime;
 use crate::model::rule::HostPattern;
 use crate::orchestrator::certificates::names::replace_all;
 use crate::orchestrator::command::DriverError;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::identity::ClusterIdentity;
+use crate::orchestrator::records::Records;
 use crate::schema::section::Normal;
 use crate::schema::text;
 use crate::wire::proto::identity_service_server::IdentityService;
@@ -39,14 +41,16 @@ use crate::wire::proto::{
 
 /// Issues what the authority certifies.
 pub(crate) struct Identities {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) records: Arc<Records>,
+    pub(crate) fleet: Arc<FleetState>,
+    pub(crate) cluster: Arc<ClusterIdentity>,
     /// When a refusal was logged last.
     pub(crate) logged: Mutex<Option<Instant>>,
 }
 
 impl Identities {
     fn authority(&self) -> Result<&Authority, Status> {
-        self.shared.authority.as_deref().ok_or_else(|| {
+        self.cluster.authority.as_deref().ok_or_else(|| {
             let detail = "this cluster has no authority: start the orchestrator with --advertise";
             Status::failed_precondition(detail)
         })
@@ -62,7 +66,7 @@ impl Identities {
     }
 
     fn written(&self, id: &RuleId) -> Option<WallTime> {
-        self.shared.published.load().ledger.record(id).map(|record| record.created)
+        self.records.view().ledger.record(id).map(|record| record.created)
     }
 
     /// Whether a certificate for this name counts.
@@ -75,7 +79,7 @@ impl Identities {
     /// Adds records that are no rules.
     async fn mark(&self, marks: Vec<RuleId>, why: &str, author: &str) -> Result<(), Status> {
         let write = Write { marks, note: CommitNote::new(author, why), ..Write::default() };
-        self.shared.write(write).await.map(drop).map_err(|error| status::failed(&error))
+        self.records.write(write).await.map(drop).map_err(|error| status::failed(&error))
     }
 
     fn certify(&self, identity: &Identity, key: &[u8]) -> Result<Vec<bytes::Bytes>, Status> {
@@ -96,8 +100,8 @@ impl Identities {
 impl IdentityService for Identities {
     async fn join(&self, request: Request<JoinRequest>) -> Reply<JoinResponse> {
         let JoinRequest { token, public_key } = request.into_inner();
-        let (shared, now) = (&self.shared, self.shared.clock.wall());
-        let grant = Grant::check(&token, (shared.cluster, &shared.counting_keys()), now);
+        let now = self.records.clock.wall();
+        let grant = Grant::check(&token, (self.cluster.id, &self.cluster.valid_keys()), now);
         let refuse = |why: &str| {
             self.log_refusal(why);
             Status::unauthenticated(why.to_owned())
@@ -117,7 +121,7 @@ impl IdentityService for Identities {
         let since = Some(grant.identity.issued);
         let note = CommitNote::new("", &format!("node {} joined", grant.identity.name));
         let write = Write { marks: vec![joined], unmarked_since: since, note, ..Write::default() };
-        match shared.write(write).await {
+        match self.records.write(write).await {
             Ok(_) => {}
             Err(DriverError::Write(WriteError::Marked)) => {
                 return Err(refuse(
@@ -127,7 +131,7 @@ impl IdentityService for Identities {
             }
             Err(error) => return Err(status::failed(&error)),
         }
-        let identity = Identity { issued: shared.issue_time(), ..grant.identity };
+        let identity = Identity { issued: self.cluster.issue_time(), ..grant.identity };
         let certificates = self.certify(&identity, &public_key)?;
         tracing::info!(node = %identity.name, region = %identity.region, "a node joined");
         Ok(Response::new(JoinResponse { certificates }))
@@ -139,27 +143,27 @@ impl IdentityService for Identities {
             Some(Caller::Known(identity) | Caller::Expired(identity)) => identity.clone(),
             _ => return Err(Status::permission_denied("only the holder renews a certificate")),
         };
-        let identity = Identity { issued: self.shared.issue_time(), ..identity };
+        let identity = Identity { issued: self.cluster.issue_time(), ..identity };
         let certificates = self.certify(&identity, &request.get_ref().public_key)?;
         Ok(Response::new(RenewResponse { certificates }))
     }
 
     async fn list_keys(&self, _: Request<ListKeysRequest>) -> Reply<ListKeysResponse> {
-        let (shared, counting) = (&self.shared, self.shared.counting_keys());
-        let state = |key: &PublicKey| match counting.contains(key) {
-            _ if *key == shared.keys.key.public() => "current",
+        let valid_keys = self.cluster.valid_keys();
+        let state = |key: &PublicKey| match valid_keys.contains(key) {
+            _ if *key == self.cluster.keys.key.public() => "current",
             true => "former",
             false => "retired",
         };
-        let keys = shared.trust.keys().into_iter();
+        let keys = self.cluster.trust().keys().into_iter();
         let keys = keys.map(|key| ClusterKey { key: key.to_string(), state: state(&key).into() });
-        let users_of_former_keys = shared.users_of_former_keys();
+        let users_of_former_keys = self.cluster.users_of_former_keys(&self.fleet.followers());
         Ok(Response::new(ListKeysResponse { keys: keys.collect(), users_of_former_keys }))
     }
 
     async fn retire_keys(&self, request: Request<RetireKeysRequest>) -> Reply<RetireKeysResponse> {
-        let current = self.shared.keys.key.public();
-        let former = self.shared.counting_keys().into_iter().filter(|key| *key != current);
+        let current = self.cluster.keys.key.public();
+        let former = self.cluster.valid_keys().into_iter().filter(|key| *key != current);
         let marks: Vec<RuleId> = former.filter_map(|key| retirement_of_key(&key)).collect();
         let retired = u32::try_from(marks.len()).unwrap_or(u32::MAX);
         if retired > 0 {
@@ -195,15 +199,15 @@ impl IdentityService for Identities {
         if valid.is_zero() || valid > LONGEST {
             return Err(Status::invalid_argument("a token is valid for 1 ms to a year"));
         }
-        let (shared, now) = (&self.shared, self.shared.clock.wall());
+        let now = self.records.clock.wall();
         let mut identity = Identity {
-            cluster: shared.cluster,
+            cluster: self.cluster.id,
             role,
             name: name.to_string(),
             region,
             writes: write,
             hosts,
-            issued: shared.issue_time(),
+            issued: self.cluster.issue_time(),
         };
         let is_taken = role == Role::Node && self.is_certified(&identity);
         if is_taken && !replace {
@@ -214,14 +218,16 @@ impl IdentityService for Identities {
         if is_taken {
             let id = identity.revocation().ok_or_else(|| Status::internal("no such name"))?;
             self.mark(vec![id], &format!("replaced node {name}"), &author).await?;
-            identity.issued = shared.issue_time();
+            identity.issued = self.cluster.issue_time();
         }
         let expires = WallTime(now.0.saturating_add(valid_ms));
-        let address = shared.advertised.clone().unwrap_or_default();
-        let key = shared.keys.key.public();
+        let address = self.cluster.advertised.clone().unwrap_or_default();
+        let key = self.cluster.keys.key.public();
         let (serial, signing) = (rand::random(), None);
         let grant = Grant { serial, identity, expires, valid, address, key, signing };
-        let token = grant.with_signing_key(rand::random(), &shared.keys.key).sign(&shared.keys.key);
+        let token = grant
+            .with_signing_key(rand::random(), &self.cluster.keys.key)
+            .sign(&self.cluster.keys.key);
         Ok(Response::new(CreateTokenResponse { token, expires_ms: expires.0 }))
     }
 
@@ -229,11 +235,11 @@ impl IdentityService for Identities {
         let author = author(&request);
         let name = NodeId::parse(&request.get_ref().name)
             .ok_or_else(|| Status::invalid_argument("the name is not [a-z0-9-]{1,63}"))?;
-        let is_node = self.shared.followers().get(&name).is_some();
+        let is_node = self.fleet.followers().get(&name).is_some();
         let ids = [Role::Node, Role::Reader].map(|role| revocation(role, name.as_str()));
         self.mark(ids.into_iter().flatten().collect(), &format!("revoked {name}"), &author).await?;
         let replaced = if is_node {
-            replace_all(&self.shared, &author, "a revoked node").await
+            replace_all(&self.records, &self.cluster, &author, "a revoked node").await
         } else {
             Ok(0)
         };

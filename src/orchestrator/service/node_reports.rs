@@ -13,10 +13,15 @@ use tonic::{Request, Response, Status};
 
 use super::Reply;
 use crate::control_port::background;
+use crate::engine::fence::Fence;
 use crate::engine::followers::StreamId;
 use crate::model::exchange::FromNode;
 use crate::model::ids::NodeId;
 use crate::model::moment::Moment;
+use crate::orchestrator::dependencies::Dependencies;
+use crate::orchestrator::fleet::others::Others;
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 use crate::wire::node_reports_proto::{NodeReport, node_report_message, state_message};
 use crate::wire::proto::relay_service_server::RelayService;
@@ -53,7 +58,7 @@ impl RelayService for NodeReportService {
 async fn send_reports(shared: &Shared, out: &Out) {
     // A message that arrives from now on may be in the list, too; it is then sent twice.
     let mut messages = shared.others.node_reports.listen();
-    let last = latest_reports(shared);
+    let last = latest_reports(&shared.fleet, &shared.others);
     for report in &last {
         if out.send(Ok(node_report_message(report))).await.is_err() {
             return;
@@ -65,7 +70,7 @@ async fn send_reports(shared: &Shared, out: &Out) {
         let message = tokio::select! {
             message = messages.recv() => message,
             _ = ticks.tick() => {
-                let trouble = shared.own_trouble().unwrap_or_default();
+                let trouble = own_trouble(&shared.records, &shared.dependencies).unwrap_or_default();
                 let state = state_message(shared.clock.wall(), trouble);
                 if out.send(Ok(state)).await.is_err() {
                     return;
@@ -82,38 +87,48 @@ async fn send_reports(shared: &Shared, out: &Out) {
             Err(RecvError::Closed) => return,
         };
         let (node, stream, said) = &*message;
-        let opened = shared.followers().get(node).and_then(|follower| follower.opened());
-        let report = node_report(shared, node, *stream, opened, said.clone());
+        let opened = shared.fleet.followers().get(node).and_then(|follower| follower.opened());
+        let report =
+            node_report(&shared.fleet, &shared.others, node, *stream, opened, said.clone());
         if out.send(Ok(node_report_message(&report))).await.is_err() {
             return;
         }
     }
 }
 
+/// What is wrong with the machine of this orchestrator.
+fn own_trouble(records: &Records, dependencies: &Dependencies) -> Option<String> {
+    match &records.view().fence {
+        Some(fence @ Fence::StoreFailed(_)) => Some(fence.to_string()),
+        _ => dependencies.full_disk(),
+    }
+}
+
 /// The hello and the latest report of each node that is connected here.
-fn latest_reports(shared: &Shared) -> Vec<NodeReport> {
-    let (mut reports, followers) = (Vec::new(), shared.followers());
+fn latest_reports(fleet: &FleetState, others: &Others) -> Vec<NodeReport> {
+    let (mut reports, followers) = (Vec::new(), fleet.followers());
     for follower in followers.iter().filter(|follower| follower.via.is_none()) {
         let Some(stream) = follower.stream else { continue };
         let report = follower.report.clone().map(|report| FromNode::Report(Box::new(report)));
         let hello = FromNode::Hello(Box::new(follower.hello.clone()));
         for said in [Some(hello), report].into_iter().flatten() {
             let node = &follower.hello.node;
-            reports.push(node_report(shared, node, stream, follower.opened(), Some(said)));
+            reports.push(node_report(fleet, others, node, stream, follower.opened(), Some(said)));
         }
     }
     reports
 }
 
 fn node_report(
-    shared: &Shared,
+    fleet: &FleetState,
+    others: &Others,
     node: &NodeId,
     stream: StreamId,
     opened: Option<Moment>,
     said: Option<FromNode>,
 ) -> NodeReport {
-    let age = opened.map(|opened| shared.clock.now().since(opened)).unwrap_or_default();
-    let tick = shared.others.tick.load(Relaxed);
+    let age = opened.map(|opened| fleet.clock.now().since(opened)).unwrap_or_default();
+    let tick = others.tick.load(Relaxed);
     NodeReport { node: node.clone(), stream: stream.number(), age, said, tick }
 }
 

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::server::HealthReporter;
 
@@ -21,6 +23,7 @@ use super::rollouts;
 use super::rules;
 use super::strict::Strict;
 use crate::model::limits;
+use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 use crate::wire::proto;
 use crate::wire::proto::certificate_service_server::CertificateServiceServer;
@@ -34,33 +37,16 @@ use crate::wire::proto::rule_service_server::RuleServiceServer;
 /// Serves until the orchestrator shuts down.
 pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, listener: TcpListener) {
     let stopping = shared.stopping.clone();
-    let guard = shared.token.clone();
-    let rules = RuleServiceServer::new(rules::Rules { shared: shared.clone() })
-        .max_decoding_message_size(limits::RULE_TEXT_BYTES)
-        .max_encoding_message_size(limits::RULE_TEXT_BYTES);
-    let fleet = FleetServiceServer::new(fleet::Fleet { shared: shared.clone() })
-        .max_encoding_message_size(limits::RULE_TEXT_BYTES);
-    let rollouts = RolloutServiceServer::new(rollouts::Rollouts { shared: shared.clone() })
-        .max_decoding_message_size(limits::RULE_TEXT_BYTES)
-        .max_encoding_message_size(limits::RULE_TEXT_BYTES);
-    let control = control::Control { shared: shared.clone(), token: token.map(Arc::from) };
-    let control = ControlServiceServer::new(control);
-    let follow = follow::FollowServer { shared: shared.clone() };
-    let identities = Identities { shared: shared.clone(), logged: Mutex::default() };
-    // Nodes join without credentials: their messages have to be small.
-    let identities =
-        IdentityServiceServer::new(identities).max_decoding_message_size(IDENTITY_BYTES);
-    let certificates = CertificateServiceServer::new(FleetCertificates { shared: shared.clone() });
-    let reports =
-        RelayServiceServer::new(node_reports::NodeReportService { shared: shared.clone() });
-    let tls = shared.tls.clone();
+    let guard = shared.cluster.token.clone();
+    let routes = own_services(&shared, token);
+    let tls = shared.cluster.tls.clone();
     let (health, health_service) = tonic_health::server::health_reporter();
     report_services(&health).await;
-    let mut changed = shared.published.subscribe();
-    report_writes(&shared, &health).await;
+    let mut changed = shared.records.published.subscribe();
+    report_writes(&shared.records, &health).await;
     let reporting = async move {
         while changed.changed().await.is_ok() {
-            report_writes(&shared, &health).await;
+            report_writes(&shared.records, &health).await;
         }
     };
     let (Ok(reflection), Ok(reflection_alpha)) =
@@ -77,15 +63,8 @@ pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, liste
         .max_concurrent_streams(STREAMS)
         .initial_stream_window_size(WINDOW)
         .http2_max_header_list_size(HEADER_BYTES)
+        .add_routes(routes)
         .add_service(health_service)
-        .add_service(Authorized::new(Strict::new(rules), guard.clone()))
-        .add_service(Authorized::new(Strict::new(rollouts), guard.clone()))
-        .add_service(Authorized::new(fleet, guard.clone()))
-        .add_service(Authorized::new(control, guard.clone()))
-        .add_service(Authorized::new(follow, guard.clone()))
-        .add_service(Authorized::new(identities, guard.clone()))
-        .add_service(Authorized::new(certificates, guard.clone()))
-        .add_service(Authorized::new(reports, guard.clone()))
         .add_service(Authorized::new(reflection, guard.clone()))
         .add_service(Authorized::new(reflection_alpha, guard))
         .serve_with_incoming_shutdown(
@@ -100,6 +79,58 @@ pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, liste
     if let Err(error) = served {
         tracing::error!(%error, "the gRPC server failed; gRPC is no longer served");
     }
+}
+
+/// The services of Tradewind itself, each behind the check of credentials.
+fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
+    let guard = shared.cluster.token.clone();
+    let rules = rules::Rules {
+        records: shared.records.clone(),
+        tracer: shared.tracer.clone(),
+        watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
+        stopping: shared.stopping.clone(),
+    };
+    let rollouts = rollouts::Rollouts {
+        records: shared.records.clone(),
+        fleet: shared.fleet.clone(),
+        rules: rules.clone(),
+    };
+    let rules = RuleServiceServer::new(rules)
+        .max_decoding_message_size(limits::RULE_TEXT_BYTES)
+        .max_encoding_message_size(limits::RULE_TEXT_BYTES);
+    let fleet = FleetServiceServer::new(fleet::Fleet { shared: shared.clone() })
+        .max_encoding_message_size(limits::RULE_TEXT_BYTES);
+    let rollouts = RolloutServiceServer::new(rollouts)
+        .max_decoding_message_size(limits::RULE_TEXT_BYTES)
+        .max_encoding_message_size(limits::RULE_TEXT_BYTES);
+    let control = control::Control { shared: shared.clone(), token: token.map(Arc::from) };
+    let control = ControlServiceServer::new(control);
+    let follow = follow::FollowServer { shared: shared.clone() };
+    let identities = Identities {
+        records: shared.records.clone(),
+        fleet: shared.fleet.clone(),
+        cluster: shared.cluster.clone(),
+        logged: Mutex::default(),
+    };
+    // Nodes join without credentials: their messages have to be small.
+    let identities =
+        IdentityServiceServer::new(identities).max_decoding_message_size(IDENTITY_BYTES);
+    let certificates = CertificateServiceServer::new(FleetCertificates {
+        records: shared.records.clone(),
+        cluster: shared.cluster.clone(),
+        acme: shared.acme.clone(),
+    });
+    let reports =
+        RelayServiceServer::new(node_reports::NodeReportService { shared: shared.clone() });
+    Routes::default()
+        .add_service(Authorized::new(Strict::new(rules), guard.clone()))
+        .add_service(Authorized::new(Strict::new(rollouts), guard.clone()))
+        .add_service(Authorized::new(fleet, guard.clone()))
+        .add_service(Authorized::new(control, guard.clone()))
+        .add_service(Authorized::new(follow, guard.clone()))
+        .add_service(Authorized::new(identities, guard.clone()))
+        .add_service(Authorized::new(certificates, guard.clone()))
+        .add_service(Authorized::new(reports, guard))
 }
 
 /// The descriptors that reflection offers.
@@ -120,14 +151,16 @@ async fn report_services(health: &HealthReporter) {
 
 /// Says over the health service whether rules can be written. Everything else works behind a fence,
 /// and `recover` and the nodes need it: the server as a whole stays in service.
-async fn report_writes(shared: &Shared, health: &HealthReporter) {
-    if shared.published.load().fence.is_none() {
+async fn report_writes(records: &Records, health: &HealthReporter) {
+    if records.view().fence.is_none() {
         health.set_serving::<RuleServiceServer<rules::Rules>>().await;
     } else {
         health.set_not_serving::<RuleServiceServer<rules::Rules>>().await;
     }
 }
 
+/// Calls of WatchRules at one time.
+const MAX_WATCHERS: usize = 1_024;
 /// Calls at one time on one connection.
 const STREAMS: u32 = 256;
 /// Bytes of a health request: the name of a service.

@@ -15,10 +15,11 @@ use crate::model::commit_note::CommitNote;
 use crate::model::limits;
 use crate::model::rollout::{Rollout, Stage, Unclear};
 use crate::model::traffic::{Figures, Requests};
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::records::Records;
 use crate::orchestrator::rollouts::controller::{old_body, with_rollout, write};
 use crate::orchestrator::rollouts::start::{self, Plan, TooLarge, plan};
 use crate::orchestrator::rollouts::status::{Status as RolloutState, under_way};
-use crate::orchestrator::shared::Shared;
 use crate::orchestrator::store::recent_changes::RecentChange;
 use crate::schema::quantity::parse_duration;
 use crate::wire::admin_proto as words;
@@ -33,13 +34,15 @@ use crate::wire::rules::rollout_proto::read_unclear;
 
 /// Writes rules in stages.
 pub(crate) struct Rollouts {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) records: Arc<Records>,
+    pub(crate) fleet: Arc<FleetState>,
+    pub(crate) rules: Rules,
 }
 
 #[tonic::async_trait]
 impl RolloutService for Rollouts {
     async fn stage_rules(&self, request: Request<StageRulesRequest>) -> Reply<StageRulesResponse> {
-        let rules = Rules { shared: self.shared.clone() };
+        let rules = &self.rules;
         let mut writer = rules.writer(&request);
         let read = |request: StageRulesRequest| {
             let wanted = read_request(&request);
@@ -53,8 +56,10 @@ impl RolloutService for Rollouts {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let (shared, asked, how) = (self.shared.clone(), write.clone(), wanted.clone());
-            let planning = tokio::task::spawn_blocking(move || plan(&shared, &asked, &how));
+            let (records, fleet) = (self.records.clone(), self.fleet.clone());
+            let (asked, how) = (write.clone(), wanted.clone());
+            let planning =
+                tokio::task::spawn_blocking(move || plan(&records, &fleet, &asked, &how));
             let planned = planning.await.map_err(|_| Status::internal("no stage can be made"))?;
             let Plan { write: planned, started } = planned.map_err(|error| too_large(&error))?;
             let once = Writer {
@@ -94,9 +99,9 @@ impl RolloutService for Rollouts {
         let said = note_from_headers(request.metadata().as_ref());
         let said = caller.as_ref().map_or(said.clone(), |caller| caller.sign(said));
         let ControlRolloutRequest { name, action } = request.into_inner();
-        let now = self.shared.clock.now();
-        let ledger = self.shared.published.load().ledger.clone();
-        let group = self.shared.rollouts.find(&ledger, &name, now);
+        let now = self.records.clock.now();
+        let ledger = self.records.view().ledger.clone();
+        let group = self.records.rollouts.find(&ledger, &name, now);
         let group =
             group.ok_or_else(|| Status::not_found(format!("there is no rollout {name:?}")))?;
         let refused = |caller: &Caller| {
@@ -123,7 +128,7 @@ impl RolloutService for Rollouts {
                 with_rollout(staged, |rollout| Rollout { paused, ..rollout.clone() })
             }),
         };
-        let answer = self.shared.write(write).await;
+        let answer = self.records.write(write).await;
         let answer = answer.map_err(|error| status::refused(&error, WriteMethod::Apply))?;
         let rollout = self.list(&group.rollout().id).into_iter().next();
         let position = Some((&answer.position).into());
@@ -135,7 +140,7 @@ impl Rollouts {
     /// A stage in a region that is misspelt would be passed over.
     fn refuse_unknown_regions(&self, stages: &[Stage]) -> Result<(), Status> {
         let known: BTreeSet<String> =
-            self.shared.followers().iter().map(|one| one.hello.region.clone()).collect();
+            self.fleet.followers().iter().map(|one| one.hello.region.clone()).collect();
         let is_unknown = |region: &str| !known.iter().any(|one| one.eq_ignore_ascii_case(region));
         for stage in stages {
             if let Stage::Region(region) = stage
@@ -151,11 +156,11 @@ impl Rollouts {
 
     /// Those under way, and those that ended in the last hour; the newest first.
     fn list(&self, name: &str) -> Vec<RolloutStatus> {
-        let now = self.shared.clock.now();
+        let now = self.records.clock.now();
         let mut listed: Vec<RolloutStatus> =
-            under_way(&self.shared, now).iter().map(running).collect();
+            under_way(&self.records, &self.fleet, now).iter().map(running).collect();
         listed.sort_by_key(|one| std::cmp::Reverse(one.began_ms));
-        let changes = self.shared.recent_changes();
+        let changes = self.records.recent_changes();
         listed.extend(changes.iter().filter_map(|change| ended(change)));
         let is_meant =
             |one: &RolloutStatus| one.id == name || one.rules.iter().any(|rule| rule == name);

@@ -6,10 +6,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinError;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
@@ -31,12 +32,12 @@ use crate::model::record_kind::RecordKind;
 use crate::model::rule::HostPattern;
 use crate::orchestrator::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
 use crate::orchestrator::indexes::staged_rules::{Group, Staged};
-use crate::orchestrator::never_matching;
-use crate::orchestrator::shared::Shared;
+use crate::orchestrator::records::Records;
 use crate::orchestrator::store::error::StoreError;
 use crate::orchestrator::store::history::{HistoryEntry, HistoryPlace};
 use crate::orchestrator::store::recent_changes::RecentChange;
 use crate::schema::problems::Problems;
+use crate::telemetry::tracer::Tracer;
 use crate::wire::admin_proto as words;
 use crate::wire::commit_note::note_from_headers;
 use crate::wire::proto::rule_service_server::RuleService;
@@ -53,8 +54,13 @@ use crate::wire::rules::rollout_proto::rollout_of;
 use crate::wire::rules::secrets::hide;
 
 /// Reads and writes the fleet's rules.
+#[derive(Clone)]
 pub(crate) struct Rules {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) records: Arc<Records>,
+    pub(crate) tracer: Option<Arc<Tracer>>,
+    /// Bounds the streams of changes for people and programs.
+    pub(crate) watchers: Arc<Semaphore>,
+    pub(crate) stopping: CancellationToken,
 }
 
 /// What a write says besides its rules.
@@ -82,24 +88,24 @@ impl Rules {
         }
         if let Some(Caller::Known(identity)) = &caller {
             let rules = write.intents.iter().filter_map(|intent| intent.body.data());
-            check_hosts(&self.shared, identity, rules.cloned().collect()).await?;
+            check_hosts(&self.records, identity, rules.cloned().collect()).await?;
         }
         let author = note.author().to_owned();
         let write = Write { note, ..write };
-        let rollouts = self.shared.rollouts_under_way();
-        let result = self.shared.write(write).await;
+        let rollouts = self.records.rollouts_under_way();
+        let result = self.records.write(write).await;
         let result = result.map_err(|error| status::refused(&error, method));
         if let Some(trace) = trace {
             trace.finish(method, &author, &result);
         }
         let mut response = words::apply_response(&result?);
-        note_ended_rollouts(&mut response, &rollouts, &self.shared.published.load().ledger);
+        note_ended_rollouts(&mut response, &rollouts, &self.records.view().ledger);
         Ok(response)
     }
 
     pub(super) fn writer<T>(&self, request: &Request<T>) -> Writer {
         let metadata = request.metadata();
-        let trace = WriteTrace::begin(&self.shared, metadata);
+        let trace = WriteTrace::begin(self.tracer.clone(), metadata);
         let caller = request.extensions().get::<Caller>().cloned();
         let said = note_from_headers(metadata.as_ref());
         let note = match &caller {
@@ -134,23 +140,23 @@ impl Reader {
 
 /// Refuses rules for hosts that their author may not have.
 pub(super) async fn check_hosts(
-    shared: &Arc<Shared>,
+    records: &Arc<Records>,
     identity: &Identity,
     rules: Vec<Bytes>,
 ) -> Result<(), Status> {
     if identity.hosts.is_empty() || rules.is_empty() {
         return Ok(());
     }
-    let (shared, identity) = (shared.clone(), identity.clone());
+    let (records, identity) = (records.clone(), identity.clone());
     // It may look at all rules.
     let looking = tokio::task::spawn_blocking(move || {
-        let view = shared.published.load();
+        let view = records.view();
         let live = view.ledger.records().filter(|record| !record.body.is_retired());
         let others = live.filter(|record| !identity.may_write(record.id.as_str()));
         let others = others.map(|one| (&one.id, one.body.data().map(hosts_of).unwrap_or_default()));
         // Read once for all rules of the write, and only if one of them needs it.
         let others = LazyCell::new(|| others.collect::<Vec<_>>());
-        // In a rollout the new version counts.
+        // In a rollout the new version applies.
         let newest = rules
             .iter()
             .map(|data| rollout_of(data).map_or_else(|| data.clone(), |rollout| rollout.next));
@@ -199,7 +205,7 @@ impl RuleService for Rules {
     async fn get_rule(&self, request: Request<GetRuleRequest>) -> Reply<GetRuleResponse> {
         let reader = Reader::of(&request);
         let id = read_id(&request.into_inner().id)?;
-        let view = self.shared.published.load();
+        let view = self.records.view();
         match view.ledger.record(&id) {
             Some(record) if record.is_live_rule() => {
                 Ok(Response::new(GetRuleResponse { rule: Some(reader.rule(record)) }))
@@ -215,7 +221,7 @@ impl RuleService for Rules {
             0 => PAGE,
             size => size.min(PAGE),
         };
-        let view = self.shared.published.load();
+        let view = self.records.view();
         let live = view.ledger.records_from(&request.page_token, &request.prefix);
         let live = live.filter(|record| record.is_live_rule());
         let mut live = live.peekable();
@@ -244,18 +250,19 @@ impl RuleService for Rules {
         let reader = Reader::of(&request);
         let after = request.into_inner().after.as_ref().map(Position::try_from).transpose();
         let after = after.map_err(status::malformed)?;
-        let permit = self.shared.watchers.clone().try_acquire_owned();
+        let permit = self.watchers.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| Status::resource_exhausted("too many clients watch the rules"))?;
-        let begin = after.unwrap_or_else(|| self.shared.published.load().ledger.position());
+        let begin = after.unwrap_or_else(|| self.records.view().ledger.position());
         let (tx, rx) = mpsc::channel(1);
-        let shared = self.shared.clone();
+        let records = self.records.clone();
+        let stopping = self.stopping.clone();
         background::spawn(async move {
             let _permit = permit;
             tokio::select! {
-                () = watch(&shared, begin, &reader, &tx) => {}
+                () = watch(&records, begin, &reader, &tx) => {}
                 () = tx.closed() => {}
-                () = shared.stopping.cancelled() => {}
+                () = stopping.cancelled() => {}
             }
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(rx))))
@@ -273,7 +280,8 @@ impl RuleService for Rules {
         request: Request<FindNeverMatchingRequest>,
     ) -> Reply<FindNeverMatchingResponse> {
         let wanted: BTreeSet<String> = request.into_inner().rules.into_iter().collect();
-        let found = never_matching::update(&self.shared).await;
+        let found =
+            self.records.never_matching.clone().refresh(self.records.published.clone()).await;
         let found = found.ok_or_else(|| Status::internal("the rules cannot be compared"))?;
         let is_wanted = |id: &RuleId| wanted.is_empty() || wanted.contains(id.as_str());
         let rules = found
@@ -296,7 +304,7 @@ impl RuleService for Rules {
                 Status::invalid_argument("page_token is not from an earlier response")
             })?),
         };
-        let store = self.shared.store.clone();
+        let store = self.records.store.clone();
         let wanted = id.clone();
         let read = tokio::task::spawn_blocking(move || store.history(&wanted)).await;
         let entries = read_history(read)?;
@@ -316,13 +324,13 @@ impl RuleService for Rules {
         let reader = Reader::of(&request);
         let ListRulesChangedSinceRequest { revision, prefix, next_only, page_token } =
             request.into_inner();
-        let newest = self.shared.published.load().ledger.head().revision.0;
+        let newest = self.records.view().ledger.head().revision.0;
         if revision > newest {
             return Err(Status::out_of_range(format!("the newest revision is {newest}")));
         }
         let since = Since { revision: Revision(revision), prefix, next_only, after: page_token };
-        let shared = self.shared.clone();
-        let read = move || changed_since(&shared, &since, (PAGE, PAGE_BYTES));
+        let records = self.records.clone();
+        let read = move || changed_since(&records, &since, (PAGE, PAGE_BYTES));
         let read = tokio::task::spawn_blocking(read).await;
         let (changed, next_page_token) = read_history(read)?;
         let mut rules: Vec<_> = changed.iter().map(earlier_rule).collect();
@@ -335,7 +343,7 @@ impl RuleService for Rules {
         &self,
         _: Request<ListRecentChangesRequest>,
     ) -> Reply<ListRecentChangesResponse> {
-        let changes = self.shared.recent_changes();
+        let changes = self.records.recent_changes();
         let changes = changes.iter().map(|change| change_message(change)).collect();
         Ok(Response::new(ListRecentChangesResponse { changes }))
     }
@@ -425,12 +433,12 @@ fn change_message(change: &RecentChange) -> proto::RecentChange {
 type Watched = Result<WatchRulesResponse, Status>;
 
 /// Sends every change after `begin`; changes are joined for a slow client.
-async fn watch(shared: &Shared, begin: Position, reader: &Reader, tx: &mpsc::Sender<Watched>) {
+async fn watch(records: &Records, begin: Position, reader: &Reader, tx: &mpsc::Sender<Watched>) {
     let mut cursor = begin;
-    let mut changed = shared.published.subscribe();
+    let mut changed = records.published.subscribe();
     loop {
         changed.borrow_and_update();
-        let view = shared.published.load();
+        let view = records.view();
         if let Changes::Delta(delta) = view.ledger.changes_since(Some(cursor)) {
             for mut message in words::watch_responses(&delta) {
                 message.rules.iter_mut().for_each(|rule| reader.hide(rule));

@@ -31,10 +31,10 @@ use crate::model::ids::NodeId;
 use crate::model::key::PublicKey;
 use crate::model::limits;
 use crate::model::overrides::{AuthorCertificate, Override};
-use crate::model::traffic::TrafficSummary;
 use crate::model::trust::Trust;
 use crate::orchestrator::command::Command;
 use crate::orchestrator::fleet::shared_limits::for_node;
+use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 use crate::orchestrator::view::{Frame, Next, View};
 use crate::wire::proto::FollowRequest;
@@ -117,7 +117,7 @@ impl Session {
         let hello = timeout(TIMES.open_stream, self.hello()).await;
         let mut hello = hello.map_err(|_| Status::deadline_exceeded("hello did not come"))??;
         if self.certified.as_ref().is_some_and(|own| own.name != hello.node.as_str()) {
-            self.shared.refusals.note(&hello.node, OTHER_NAME, self.shared.clock.now());
+            self.shared.fleet.refusals.note(&hello.node, OTHER_NAME, self.shared.clock.now());
             return Err(Status::permission_denied(OTHER_NAME));
         }
         (hello.writes, hello.certified_by) = (Vec::new(), self.certified_by);
@@ -130,8 +130,9 @@ impl Session {
             Following::admit(&self.shared, hello, self.here, &self.out, is_certified).await?
         };
         let (words, mut spoken) = mpsc::channel(1);
-        self.shared.orders.open(following.stream, words.clone());
-        let revoked = revoked(&self.shared, self.certified.as_ref().zip(self.certified_by));
+        self.shared.fleet.orders.open(following.stream, words.clone());
+        let certified = self.certified.as_ref().zip(self.certified_by);
+        let revoked = revoked(&self.shared, certified);
         tokio::select! {
             () = revoked => Err(Status::unauthenticated(REVOKED_CERTIFICATE)),
             ended = following.listen(&mut self.inbound, &mut self.reader, &words) => ended,
@@ -154,8 +155,8 @@ impl Session {
 /// Waits until a certificate is revoked.
 async fn revoked(shared: &Shared, certified: Option<(&Identity, PublicKey)>) {
     let Some((identity, key)) = certified else { return std::future::pending().await };
-    let mut changed = shared.published.subscribe();
-    while !shared.token.is_certificate_revoked(identity, &key) {
+    let mut changed = shared.records.published.subscribe();
+    while !shared.cluster.token.is_certificate_revoked(identity, &key) {
         if changed.changed().await.is_err() {
             return std::future::pending().await;
         }
@@ -170,16 +171,16 @@ impl Following {
         out: &Out,
         is_certified: bool,
     ) -> Result<Following, Status> {
-        if shared.followers().connected_here() >= BOUNDS.connections - OPERATORS {
-            shared.refusals.note(&hello.node, TOO_MANY, shared.clock.now());
+        if shared.fleet.followers().connected_here() >= BOUNDS.connections - OPERATORS {
+            shared.fleet.refusals.note(&hello.node, TOO_MANY, shared.clock.now());
             return Err(Status::resource_exhausted(TOO_MANY));
         }
         let (node, key, head) = (hello.node.clone(), hello.key, hello.head);
-        let trusted = trusted_key(&shared.trust, &hello, is_certified);
+        let trusted = trusted_key(shared.cluster.trust(), &hello, is_certified);
         shared.others.heard_tick(hello.beacon_tick, shared.clock.wall());
         let region = hello.region.clone();
-        if head.is_some_and(|signed| signed.head.cluster != shared.cluster) {
-            shared.refusals.note(&node, OTHER_CLUSTER, shared.clock.now());
+        if head.is_some_and(|signed| signed.head.cluster != shared.cluster.id) {
+            shared.fleet.refusals.note(&node, OTHER_CLUSTER, shared.clock.now());
             // It can say to whom it does not belong, or follow if it trusts nobody else yet.
             let welcome = FromOrchestrator::Welcome(Box::new(welcome(shared)));
             send(out, follow_frames(&welcome)).await?;
@@ -188,17 +189,17 @@ impl Following {
         let is_news = head.is_some_and(|signed| verdict(shared, &signed).is_news());
         if let Some(signed) = head.filter(|_| is_news) {
             // Before it counts as greeted: no write may slip between the two.
-            let seen = shared.ask(|reply| Command::Saw(node.clone(), signed, reply)).await;
+            let seen = shared.records.ask(|reply| Command::Saw(node.clone(), signed, reply)).await;
             seen.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
         }
-        let is_fenced = shared.published.load().fence.is_some();
-        let entry = shared.followers().hello(hello.clone(), shared.clock.now());
+        let is_fenced = shared.records.view().fence.is_some();
+        let entry = shared.fleet.followers().hello(hello.clone(), shared.clock.now());
         let (stream, is_new) =
             entry.ok_or_else(|| Status::resource_exhausted("too many nodes are connected"))?;
-        if shared.followers().is_contested(&node, shared.clock.now()) {
+        if shared.fleet.followers().is_contested(&node, shared.clock.now()) {
             tracing::warn!(%node, "two nodes go by this name: give one of them another --id");
         }
-        shared.refusals.forget(&node);
+        shared.fleet.refusals.forget(&node);
         shared
             .others
             .node_reports
@@ -217,22 +218,23 @@ impl Following {
         let shared = &following.shared;
         let news = is_new.then(|| Box::new(hello));
         let node = following.node.clone();
-        tell(shared, Command::Greeted(node.clone(), news)).await;
-        let peers = shared.followers().peers_for(&node, here);
-        let reconnect_spread = reconnect_spread(shared.followers().len());
-        let certificate = AuthorCertificate::sign(shared.cluster, node, key, &shared.keys.key);
+        notify_driver(&shared.records, Command::Greeted(node.clone(), news)).await;
+        let peers = shared.fleet.followers().peers_for(&node, here);
+        let reconnect_spread = reconnect_spread(shared.fleet.followers().len());
+        let certificate =
+            AuthorCertificate::sign(shared.cluster.id, node, key, &shared.cluster.keys.key);
         let welcome = FromOrchestrator::Welcome(Box::new(Welcome {
             certificate: Some(certificate),
             fenced: is_fenced,
             peers,
             reconnect_spread,
-            summary_interval: summary_interval(shared.followers().connected()),
+            summary_interval: summary_interval(shared.fleet.followers().connected()),
             orchestrators: shared.others.members.borrow().clone(),
             key: trusted,
             ..welcome(shared)
         }));
         send(out, follow_frames(&welcome)).await?;
-        for link in shared.trust.links_after(&trusted) {
+        for link in shared.cluster.trust().links_after(&trusted) {
             send(out, follow_frames(&FromOrchestrator::Link(*link))).await?;
         }
         Ok(following)
@@ -246,13 +248,13 @@ impl Following {
     ) -> Result<(), Status> {
         // What was handed in behind a fence, until the fence falls.
         let mut waiting: Vec<Override> = Vec::new();
-        let mut changed = self.shared.published.subscribe();
+        let mut changed = self.shared.records.published.subscribe();
         loop {
             tokio::select! {
                 message = inbound.message() => {
                     let Some(message) = message? else { return Ok(()) };
                     let now = self.shared.clock.now();
-                    self.shared.followers().heard(&self.node, self.stream, now);
+                    self.shared.fleet.followers().heard(&self.node, self.stream, now);
                     let is_ledger = matches!(message.kind, Some(Kind::Ledger(_)));
                     if is_ledger && self.fetching().is_none() {
                         return Err(Status::invalid_argument("nobody asked for the ledger"));
@@ -271,14 +273,14 @@ impl Following {
                 }
                 _ = self.fence_moves(&mut changed), if !waiting.is_empty() => {}
             }
-            if !waiting.is_empty() && self.shared.published.load().fence.is_none() {
+            if !waiting.is_empty() && self.shared.records.view().fence.is_none() {
                 self.settle(std::mem::take(&mut waiting), words).await?;
             }
         }
     }
 
     async fn fence_moves(&self, changed: &mut watch::Receiver<()>) {
-        while self.shared.published.load().fence.is_some() {
+        while self.shared.records.view().fence.is_some() {
             if changed.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -303,16 +305,16 @@ impl Following {
             FromNode::Ledger(delta) => self.take_ledger(delta).await,
             FromNode::Goodbye => {
                 let now = self.shared.clock.now();
-                self.shared.followers().said_goodbye(&self.node, self.stream, now);
-                tell(&self.shared, Command::ShutDown(self.node.clone())).await;
+                self.shared.fleet.followers().said_goodbye(&self.node, self.stream, now);
+                notify_driver(&self.shared.records, Command::ShutDown(self.node.clone())).await;
                 Ok(())
             }
             FromNode::Traffic(summary) => {
-                take_summary(&self.shared, &self.node, &self.region, &summary);
+                self.shared.fleet.take_summary(&self.node, &self.region, &summary);
                 Ok(())
             }
             FromNode::Usage(reports) => {
-                self.shared.shared_limits.heard(reports);
+                self.shared.fleet.shared_limits.heard(reports);
                 Ok(())
             }
         }
@@ -321,15 +323,15 @@ impl Following {
     async fn take_ledger(&self, delta: Delta) -> Result<(), Status> {
         let shared = self.shared.clone();
         let read = tokio::task::spawn_blocking(move || {
-            offered_ledger(&delta, shared.cluster, &shared.trust)
+            offered_ledger(&delta, shared.cluster.id, shared.cluster.trust())
         });
         let read = read.await.map_err(|_| Status::internal("reading the ledger failed"))?;
         let ledger = read.map_err(|why| Status::invalid_argument(format!("the ledger {why}")))?;
         let Some(asked) = self.fetching().take() else { return Ok(()) };
         let moved_on = *ledger.head() != asked;
-        self.shared.fetches.arrived(&asked);
+        self.shared.fleet.fetches.arrived(&asked);
         let offer = Box::new(Offer { from: Some(self.node.clone()), ledger });
-        tell(&self.shared, Command::Offer(offer, asked)).await;
+        notify_driver(&self.shared.records, Command::Offer(offer, asked)).await;
         // What it said in its hello is not true any more.
         if moved_on {
             Err(Status::aborted("the node has moved on: say hello again"))
@@ -344,18 +346,19 @@ impl Following {
         words: &mpsc::Sender<Vec<Bytes>>,
     ) -> Result<(), Status> {
         let (rules, others): (Vec<_>, Vec<_>) = overrides.into_iter().partition(says_a_rule);
-        let (rules, foreign): (Vec<_>, Vec<_>) =
-            rules.into_iter().partition(|one| is_allowed_at(&self.shared, &one.node, &one.id));
+        let (rules, foreign): (Vec<_>, Vec<_>) = rules
+            .into_iter()
+            .partition(|one| is_allowed_at(&self.shared.fleet, &one.node, &one.id));
         let mut settled: Vec<Settled> = others.iter().map(no_rule).collect();
         settled.extend(foreign.iter().map(|one| {
             let why = format!("its certificate does not allow it to write rule {}", one.id);
-            self.shared.refusals.note(&one.node, why.clone(), self.shared.clock.now());
+            self.shared.fleet.refusals.note(&one.node, why.clone(), self.shared.clock.now());
             let mark = one.mark();
             Settled { mark, outcome: SettledOutcome::Refused, why }
         }));
         let mut allowed = Vec::with_capacity(rules.len());
         for rule in rules {
-            match refused_hosts(&self.shared, &rule).await? {
+            match refused_hosts(&self.shared.records, &rule).await? {
                 Some(why) => {
                     let mark = rule.mark();
                     settled.push(Settled { mark, outcome: SettledOutcome::Refused, why });
@@ -365,7 +368,7 @@ impl Following {
         }
         let rules = allowed;
         if !rules.is_empty() {
-            let adopted = self.shared.ask(|reply| Command::HandIn(rules, reply)).await;
+            let adopted = self.shared.records.ask(|reply| Command::HandIn(rules, reply)).await;
             // Without an answer the node has to hand in again, on another stream.
             let adopted = adopted.map_err(|_| Status::unavailable("hand in again"))?;
             if adopted.is_empty() {
@@ -383,17 +386,18 @@ impl Following {
         out: &Out,
         spoken: &mut mpsc::Receiver<Vec<Bytes>>,
     ) -> Result<(), Status> {
-        let mut changed = self.shared.published.subscribe();
-        let mut freed = self.shared.fetches.subscribe();
+        let mut changed = self.shared.records.published.subscribe();
+        let mut freed = self.shared.fleet.fetches.subscribe();
         let mut members = self.shared.others.members.subscribe();
-        let mut usage = self.shared.shared_limits.listen();
-        let mut relays = self.shared.relays.listen();
+        let mut usage = self.shared.fleet.shared_limits.listen();
+        let mut relays = self.shared.fleet.relays.listen();
         let mut progress = Progress { at: self.head, cursor: None, tick: 0 };
         loop {
             changed.borrow_and_update();
             freed.borrow_and_update();
-            let view = self.shared.published.load();
-            if !self.shared.followers().may_stay(&self.node, self.stream, self.shared.clock.now()) {
+            let view = self.shared.records.view();
+            let now = self.shared.clock.now();
+            if !self.shared.fleet.followers().may_stay(&self.node, self.stream, now) {
                 return Err(Status::aborted("this node has opened another stream"));
             }
             if !self.place(&view, &mut progress) {
@@ -420,7 +424,7 @@ impl Following {
                 }
                 // One that is too slow misses some.
                 Ok(sums) = usage.recv(), if self.shares_limits => {
-                    let nodes = self.shared.followers().connected();
+                    let nodes = self.shared.fleet.followers().connected();
                     if let Some(usage) = for_node(&sums, &self.node, nodes) {
                         send(out, follow_frames(&usage)).await?;
                     }
@@ -437,7 +441,7 @@ impl Following {
             return true;
         }
         let verdict = progress.at.map(|signed| {
-            (signed, judge_head(&signed, &view.ledger, &self.shared.trust, &view.known))
+            (signed, judge_head(&signed, &view.ledger, self.shared.cluster.trust(), &view.known))
         });
         progress.cursor = match verdict {
             Some((signed, HeadVerdict::Behind)) => Some(Some(signed.position())),
@@ -450,13 +454,14 @@ impl Following {
     /// Asks for the follower's ledger, unless another one is asked for the same.
     async fn fetch(&self, view: &View, out: &Out) -> Result<(), Status> {
         let Some(signed) = self.head else { return Ok(()) };
-        if self.fetching().is_some() || !self.shared.fetches.claim(&signed.head, self.stream) {
+        if self.fetching().is_some() || !self.shared.fleet.fetches.claim(&signed.head, self.stream)
+        {
             return Ok(());
         }
         *self.fetching() = Some(signed.head);
         if view.fence.is_none() {
             let node = self.node.clone();
-            drop(self.shared.ask(|reply| Command::Saw(node, signed, reply)).await);
+            drop(self.shared.records.ask(|reply| Command::Saw(node, signed, reply)).await);
         }
         send(out, follow_frames(&FromOrchestrator::LedgerRequest)).await
     }
@@ -496,7 +501,7 @@ impl Following {
     async fn send_large(&self, frame: &Frame, tick: &mut u64, out: &Out) -> Result<(), Status> {
         for part in &frame.parts {
             send(out, [part.clone()]).await?;
-            self.beacon(&self.shared.published.load(), tick, out).await?;
+            self.beacon(&self.shared.records.view(), tick, out).await?;
         }
         Ok(())
     }
@@ -526,11 +531,11 @@ fn trusted_key(trust: &Trust, hello: &Hello, is_certified: bool) -> PublicKey {
 /// What every node is told, also one of another cluster.
 fn welcome(shared: &Shared) -> Welcome {
     Welcome {
-        cluster: shared.cluster,
-        key: shared.keys.key.public(),
+        cluster: shared.cluster.id,
+        key: shared.cluster.keys.key.public(),
         certificate: None,
-        fenced: shared.published.load().fence.is_some(),
-        beacon_interval: shared.beacon_interval,
+        fenced: shared.records.view().fence.is_some(),
+        beacon_interval: shared.fleet.beacon_interval,
         peers: Vec::new(),
         takes_goodbye: true,
         reconnect_spread: Duration::ZERO,
@@ -541,20 +546,11 @@ fn welcome(shared: &Shared) -> Welcome {
 
 /// Takes a report, which a node may have sent to another orchestrator.
 pub(super) fn take_report(shared: &Shared, node: &NodeId, stream: StreamId, mut report: Report) {
-    shared.older_nodes.hear(node, &mut report);
-    let (head, now) = (shared.published.load().ledger.position(), shared.clock.now());
-    if let Some(took) = shared.followers().report(node, stream, report, head, now) {
+    shared.fleet.older_nodes.hear(node, &mut report);
+    let (head, now) = (shared.records.view().ledger.position(), shared.clock.now());
+    if let Some(took) = shared.fleet.followers().report(node, stream, report, head, now) {
         shared.metrics.observe_propagation(took);
     }
-}
-
-/// Takes a summary, which a node may have sent to another orchestrator.
-pub(super) fn take_summary(shared: &Shared, node: &NodeId, region: &str, summary: &TrafficSummary) {
-    let now = shared.clock.now();
-    if summary.made.0 > 0 {
-        shared.clocks().heard(node.as_str(), summary.made, shared.clock.wall(), now);
-    }
-    shared.traffic().heard(node, region, summary, now);
 }
 
 /// How often a node that connects as one of so many sends a summary of its traffic: every second for
@@ -567,22 +563,22 @@ fn summary_interval(connected: usize) -> Duration {
 impl Drop for Following {
     /// However the stream ends, even when nobody polls it any more: the node is gone.
     fn drop(&mut self) {
-        self.shared.fetches.release(self.stream);
-        self.shared.orders.close(self.stream);
+        self.shared.fleet.fetches.release(self.stream);
+        self.shared.fleet.orders.close(self.stream);
         self.shared.others.node_reports.send(&self.node, self.stream, || None);
-        self.shared.followers().gone(&self.node, self.stream, self.shared.clock.now());
+        self.shared.fleet.followers().gone(&self.node, self.stream, self.shared.clock.now());
     }
 }
 
 /// What a follower's head says of this orchestrator.
 fn verdict(shared: &Shared, signed: &SignedHead) -> HeadVerdict {
-    let view = shared.published.load();
-    judge_head(signed, &view.ledger, &shared.trust, &view.known)
+    let view = shared.records.view();
+    judge_head(signed, &view.ledger, shared.cluster.trust(), &view.known)
 }
 
-async fn tell(shared: &Shared, command: Command) {
+async fn notify_driver(records: &Records, command: Command) {
     // A driver that is gone ends the stream by other ways.
-    drop(shared.commands.send(command).await);
+    drop(records.commands.send(command).await);
 }
 
 async fn send(out: &Out, frames: impl IntoIterator<Item = Bytes>) -> Result<(), Status> {

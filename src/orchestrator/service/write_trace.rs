@@ -10,7 +10,6 @@ use super::status::WriteMethod;
 use crate::engine::write::Answer;
 use crate::model::moment::Moment;
 use crate::model::span::{Span, SpanKind, SpanValue, TraceContext};
-use crate::orchestrator::shared::Shared;
 use crate::telemetry::tracer::Tracer;
 
 /// A write in progress.
@@ -22,8 +21,8 @@ pub(super) struct WriteTrace {
 
 impl WriteTrace {
     /// None where this write is not recorded.
-    pub(super) fn begin(shared: &Shared, metadata: &MetadataMap) -> Option<WriteTrace> {
-        let tracer = shared.tracer.clone()?;
+    pub(super) fn begin(tracer: Option<Arc<Tracer>>, metadata: &MetadataMap) -> Option<WriteTrace> {
+        let tracer = tracer?;
         let received = metadata.get("traceparent").map(|value| value.as_bytes());
         let context = tracer.begin(received, rand::rng().random());
         let begun = tracer.clock().now();

@@ -252,7 +252,7 @@ async fn a_write_whose_caller_gave_up_while_it_waited_is_not_made() {
     let orchestrator = start(home.path()).await;
     let (reply, answer) = oneshot::channel();
     let write = Command::Write(write_from_put(put("a", 9002)).unwrap(), reply);
-    orchestrator.shared().commands.send(write).await.unwrap();
+    orchestrator.shared().records.commands.send(write).await.unwrap();
     drop(answer);
     let _node = Node::join(&orchestrator, "n1", ledger).await;
     let written = rules(&orchestrator).await.put_rule(put("a", 9003)).await.unwrap().into_inner();

@@ -72,7 +72,7 @@ async fn nodes(orchestrator: &Orchestrator, count: usize) -> Vec<Node> {
         nodes.push(node);
     }
     eventually(async {
-        while orchestrator.shared().members(&[]).len() < count {
+        while orchestrator.shared().fleet.members(&[]).len() < count {
             tokio::task::yield_now().await;
         }
     })
@@ -222,7 +222,7 @@ async fn settings_decide_which_rules_are_rolled_out_unasked() {
     let state = state(&mut service, "shop-a").await;
     assert_eq!(state.stages, ["node", "fra"]);
     assert_eq!(state.detail, "no connected node takes part in rollouts");
-    let ledger = orchestrator.shared().published.load().ledger.clone();
+    let ledger = orchestrator.shared().records.view().ledger.clone();
     let in_stages: BTreeMap<&str, bool> = ledger
         .records()
         .map(|record| (record.id.as_str(), rollout_of(record.body.data().unwrap()).is_some()))
@@ -307,15 +307,19 @@ async fn of_two_orchestrators_that_carry_a_rollout_on_one_writes_each_stage() {
     rules(&orchestrator).await.put_rule(put("shop", 1)).await.unwrap();
     service.stage_rules(staged("shop", 2)).await.unwrap();
     let shared = orchestrator.shared();
-    let group = shared.rollouts_under_way().remove(0);
+    let group = shared.records.rollouts_under_way().remove(0);
     let next = |staged: &Staged| Body::Live(staged.data.rollout.next.clone());
     let [first, second] = [(), ()].map(|()| write(&group, CommitNote::default(), next));
     let reverted = write(&group, CommitNote::default(), old_body);
     assert_eq!(first.write_id, second.write_id);
     assert_ne!(first.write_id, reverted.write_id);
-    let done = shared.write(first).await.unwrap();
-    assert_eq!(shared.write(second).await.unwrap(), done, "the same decision is written once");
-    assert!(shared.write(reverted).await.is_err(), "another one comes too late");
-    assert!(shared.rollouts_under_way().is_empty());
+    let done = shared.records.write(first).await.unwrap();
+    assert_eq!(
+        shared.records.write(second).await.unwrap(),
+        done,
+        "the same decision is written once"
+    );
+    assert!(shared.records.write(reverted).await.is_err(), "another one comes too late");
+    assert!(shared.records.rollouts_under_way().is_empty());
     orchestrator.shutdown().await;
 }

@@ -185,7 +185,7 @@ async fn etcd_takes_ten_thousand_rules_at_once_and_fills_empty_directories() {
     // What an orchestrator begins with after the entries were removed.
     let log = etcd.log();
     let rebase = async || {
-        let (place, entries) = one.shared().store.entries().unwrap();
+        let (place, entries) = one.shared().records.store.entries().unwrap();
         log.rebase(place.unwrap(), join_entries(&entries).into()).await.unwrap();
         place.unwrap()
     };
@@ -384,7 +384,7 @@ async fn etcd_with_a_damaged_log_is_told_once_and_serves_no_empty_rules() {
     let one = etcd.orchestrator("one").await;
     let mut client = rules(&one).await.max_encoding_message_size(64 << 20);
     client.apply_rules(many((0..10_000).map(|number| format!("r{number}")), 9001)).await.unwrap();
-    let (log, store) = (etcd.log(), &one.shared().store);
+    let (log, store) = (etcd.log(), &one.shared().records.store);
     let (place, entries) = store.entries().unwrap();
     log.rebase(place.unwrap(), join_entries(&entries).into()).await.unwrap();
     log.remove("log/").await;
@@ -397,7 +397,7 @@ async fn etcd_with_a_damaged_log_is_told_once_and_serves_no_empty_rules() {
     // The remedy of the message.
     log.remove("").await;
     let gone = async {
-        while one.shared().trouble().is_none() {
+        while one.shared().records.trouble().is_none() {
             tokio::task::yield_now().await;
         }
     };
@@ -464,12 +464,12 @@ async fn etcd_lets_one_orchestrator_order_a_certificate_and_the_next_go_on() {
         Orchestrator::start(options).await.unwrap()
     };
     let (one, two) = (start("one").await, start("two").await);
-    add(one.shared(), &[NAME.to_owned()], NameOrigin::Operator, "").await.unwrap();
+    add(&one.shared().records, &[NAME.to_owned()], NameOrigin::Operator, "").await.unwrap();
     let held = until(one.shared(), NAME, "the order", |state, _| {
         state.order.as_ref().is_some_and(|order| !order.url.is_empty())
     });
     let by = held.await.state.value.order.map(|order| order.by);
-    let is_by_one = one.shared().advertised == by;
+    let is_by_one = one.shared().cluster.advertised == by;
     let (orders, other) = if is_by_one { (one, two) } else { (two, one) };
     // Without a word to anybody.
     drop(orders);

@@ -56,7 +56,7 @@ pub(in crate::orchestrator) async fn until(
 ) -> HeldName {
     let waiting = async {
         loop {
-            let held = shared.certificates().names.remove(name);
+            let held = shared.records.certificates().names.remove(name);
             let holds = |held: &HeldName| {
                 claim(&held.state.value, held.certificate.as_ref().map(|one| &one.value))
             };
@@ -70,7 +70,7 @@ pub(in crate::orchestrator) async fn until(
 }
 
 async fn add_name(shared: &Shared) {
-    add(shared, &[NAME.to_owned()], NameOrigin::Operator, "").await.unwrap();
+    add(&shared.records, &[NAME.to_owned()], NameOrigin::Operator, "").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -91,9 +91,9 @@ async fn a_certificate_is_renewed_when_the_authority_says() {
     assert_eq!(orders[0].profile.as_deref(), Some("shortlived"));
     assert_eq!((&orders[0].replaces, orders[1].replaces.is_some()), (&None, true));
     assert_eq!(authority.state().accounts, 1);
-    let ledger = &shared.published.load().ledger;
+    let ledger = &shared.records.view().ledger;
     assert_eq!((ledger.live_count(), ledger.certificates().count()), (0, 3), "they are no rules");
-    assert!(shared.recent_changes().is_empty());
+    assert!(shared.records.recent_changes().is_empty());
     orchestrator.shutdown().await;
 }
 
@@ -114,10 +114,10 @@ async fn a_refusal_is_told_and_its_time_respected() {
     let problem = crate::orchestrator::problems::problems(shared).remove(0);
     assert_eq!(problem.kind, "certificate_missing");
     // Who has corrected the cause does not wait.
-    renew(shared, NAME, "").await.unwrap();
+    renew(&shared.records, NAME, "").await.unwrap();
     until(shared, NAME, "the certificate", |_, certificate| certificate.is_some()).await;
-    forget(shared, NAME, "").await.unwrap();
-    assert!(shared.certificates().names.is_empty());
+    forget(&shared.records, NAME, "").await.unwrap();
+    assert!(shared.records.certificates().names.is_empty());
     orchestrator.shutdown().await;
 }
 
@@ -146,13 +146,13 @@ async fn what_a_revoked_node_knew_is_replaced() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let orchestrator = start(home.path(), &authority).await;
     let shared = orchestrator.shared();
-    assert_eq!(replace_all(shared, "", "a node").await.unwrap(), 0);
+    assert_eq!(replace_all(&shared.records, &shared.cluster, "", "a node").await.unwrap(), 0);
     add_name(shared).await;
     let certified = |state: &ManagedName, certificate: Option<&FleetCertificate>| {
         certificate.is_some() && state.renew > WallTime(0)
     };
     let before = until(shared, NAME, "the certificate", certified).await.certificate.unwrap();
-    assert_eq!(replace_all(shared, "", "a node").await.unwrap(), 1);
+    assert_eq!(replace_all(&shared.records, &shared.cluster, "", "a node").await.unwrap(), 1);
     let is_new = |state: &ManagedName, certificate: Option<&FleetCertificate>| {
         !state.revoke && certificate.is_some_and(|one| one.key.key != before.value.key.key)
     };

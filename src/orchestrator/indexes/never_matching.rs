@@ -6,14 +6,15 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
+use tokio_util::sync::CancellationToken;
 
-use super::shared::Shared;
 use crate::engine::node_state::Severity;
 use crate::engine::problems::Problem;
 use crate::model::head::Position;
 use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
 use crate::model::record::Record;
+use crate::orchestrator::view::Published;
 use crate::routing::shadowing::Shadowing;
 use crate::wire::rules::document::decode_rule_data;
 
@@ -51,8 +52,30 @@ impl NeverMatching {
         self.found().iter().take(NAMED).map(problem).collect()
     }
 
+    /// Follows the ledger until the orchestrator ends.
+    pub(crate) async fn follow(
+        self: Arc<Self>,
+        published: Arc<Published>,
+        stopping: CancellationToken,
+    ) {
+        let mut changed = published.subscribe();
+        while self.clone().refresh(published.clone()).await.is_some() {
+            tokio::select! {
+                changed = changed.changed() => if changed.is_err() { return },
+                () = stopping.cancelled() => return,
+            }
+        }
+    }
+
+    /// Catches up with the newest commit, on a thread that may take its time.
+    pub(crate) async fn refresh(self: Arc<Self>, published: Arc<Published>) -> Option<Arc<Pairs>> {
+        let updated = tokio::task::spawn_blocking(move || self.update(&published.load().ledger));
+        let log = |error: &tokio::task::JoinError| tracing::error!(%error, "the search for shadowed rules has failed");
+        updated.await.inspect_err(log).ok()
+    }
+
     /// Takes in what has changed, and gives what is found now; may take a second.
-    pub(crate) fn update(&self, ledger: &Ledger) -> Arc<Pairs> {
+    fn update(&self, ledger: &Ledger) -> Arc<Pairs> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let position = ledger.position();
         // A reader may come with an older view than the last one.
@@ -81,30 +104,6 @@ impl State {
             None => self.shadowing.remove(&record.id),
         }
     }
-}
-
-/// Follows the ledger until the orchestrator ends.
-pub(crate) async fn follow(shared: Arc<Shared>) {
-    let mut changed = shared.published.subscribe();
-    loop {
-        if update(&shared).await.is_none() {
-            return;
-        }
-        tokio::select! {
-            changed = changed.changed() => if changed.is_err() { return },
-            () = shared.stopping.cancelled() => return,
-        }
-    }
-}
-
-/// Brings what is known up to date, on a thread that may take its time.
-pub(crate) async fn update(shared: &Arc<Shared>) -> Option<Arc<Pairs>> {
-    let shared = shared.clone();
-    let updating = tokio::task::spawn_blocking(move || {
-        let view = shared.published.load();
-        shared.never_matching.update(&view.ledger)
-    });
-    updating.await.ok()
 }
 
 /// Rules that become problems one by one.

@@ -1,0 +1,115 @@
+//! What an orchestrator knows about the nodes of its fleet. None of it is in the ledger.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::document_cache::{DocumentCache, choose_rules};
+use super::fetches::Fetches;
+use super::orders::Orders;
+use super::refusals::Refusals;
+use super::relays::FleetRelays;
+use super::shared_limits::SharedLimits;
+use crate::engine::clocks::Clocks;
+use crate::engine::fleet_traffic::FleetTraffic;
+use crate::engine::followers::Followers;
+use crate::engine::node_state::Observation;
+use crate::engine::overview::{Overview, Rules};
+use crate::engine::rollout::stages::Member;
+use crate::model::head::Position;
+use crate::model::ids::NodeId;
+use crate::model::ledger::Ledger;
+use crate::model::moment::Moment;
+use crate::model::rule::NodeSelector;
+use crate::model::traffic::TrafficSummary;
+use crate::orchestrator::indexes::certificate_records::OlderNodes;
+use crate::telemetry::clock::Clock;
+
+/// The nodes, what they report, and what is sent to them besides the ledger.
+pub(crate) struct FleetState {
+    followers: Mutex<Followers>,
+    traffic: Mutex<FleetTraffic>,
+    clocks: Mutex<Clocks>,
+    pub(crate) fetches: Fetches,
+    pub(crate) refusals: Refusals,
+    pub(crate) older_nodes: OlderNodes,
+    pub(crate) orders: Orders,
+    pub(crate) shared_limits: Arc<SharedLimits>,
+    pub(crate) relays: Arc<FleetRelays>,
+    pub(crate) document: DocumentCache,
+    pub(crate) beacon_interval: Duration,
+    pub(crate) clock: Clock,
+}
+
+impl FleetState {
+    pub(crate) fn new(followers: Followers, beacon_interval: Duration, clock: Clock) -> FleetState {
+        FleetState {
+            followers: Mutex::new(followers),
+            traffic: Mutex::default(),
+            clocks: Mutex::default(),
+            fetches: Fetches::default(),
+            refusals: Refusals::default(),
+            older_nodes: OlderNodes::default(),
+            orders: Orders::default(),
+            shared_limits: Arc::default(),
+            relays: Arc::default(),
+            document: DocumentCache::default(),
+            beacon_interval,
+            clock,
+        }
+    }
+
+    pub(crate) fn followers(&self) -> MutexGuard<'_, Followers> {
+        self.followers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn clocks(&self) -> MutexGuard<'_, Clocks> {
+        self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn traffic(&self) -> MutexGuard<'_, FleetTraffic> {
+        self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What the state of a node is judged by now, while the ledger is at `head`.
+    pub(crate) fn observe(&self, followers: &Followers, head: Position) -> Observation {
+        Observation::of(followers, head, self.beacon_interval, self.clock.now())
+    }
+
+    /// Takes a summary of traffic, which a node may have sent to another orchestrator.
+    pub(crate) fn take_summary(&self, node: &NodeId, region: &str, summary: &TrafficSummary) {
+        let now = self.clock.now();
+        if summary.made.0 > 0 {
+            self.clocks().heard(node.as_str(), summary.made, self.clock.wall(), now);
+        }
+        self.traffic().heard(node, region, summary, now);
+    }
+
+    /// The rules that the dashboard lists now, and their traffic.
+    pub(crate) fn overview(&self, ledger: &Ledger, now: Moment) -> (Overview, Rules) {
+        let mut kept = self.document.rules();
+        *kept = choose_rules(ledger, &self.traffic(), &kept, now);
+        let rules = kept.clone();
+        drop(kept);
+        let overview = Overview::new(&self.traffic(), &rules, now);
+        (overview, rules)
+    }
+
+    /// The connected nodes that know rollouts and are meant by one of these selectors.
+    pub(crate) fn members(&self, selectors: &[NodeSelector]) -> Vec<Member> {
+        let connected: Vec<(NodeId, String)> = {
+            let followers = self.followers();
+            let connected = followers.iter().filter(|follower| follower.stream.is_some());
+            let is_meant = |region: &str, labels| {
+                selectors.is_empty() || selectors.iter().any(|one| one.selects(region, labels))
+            };
+            let meant = connected.filter(|one| is_meant(&one.hello.region, &one.hello.labels));
+            meant.map(|one| (one.hello.node.clone(), one.hello.region.clone())).collect()
+        };
+        let traffic = self.traffic();
+        let member = |(node, region): (NodeId, String)| {
+            let requests = traffic.rollouts.requests(&node)?;
+            Some(Member { node, region, requests })
+        };
+        connected.into_iter().filter_map(member).collect()
+    }
+}

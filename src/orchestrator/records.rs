@@ -1,0 +1,84 @@
+//! The records of the ledger as services see them: the newest commit, its indexes and its history,
+//! and the queue of the driver, which alone changes them.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::{mpsc, oneshot};
+
+use super::command::{Command, DriverError};
+use super::indexes::certificate_records::{CertificateRecords, HeldCertificates};
+use super::indexes::maintenance::Maintenance;
+use super::indexes::never_matching::NeverMatching;
+use super::indexes::staged_rules::{Group, Rollouts};
+use super::store::Store;
+use super::store::recent_changes::{RecentChange, RecentChanges};
+use super::view::{Published, View};
+use crate::engine::write::{Answer, Write};
+use crate::model::moment::WallTime;
+use crate::telemetry::clock::Clock;
+
+/// Reads and writes the records of the ledger.
+pub(crate) struct Records {
+    pub(crate) published: Arc<Published>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) commands: mpsc::Sender<Command>,
+    pub(crate) changes: RecentChanges,
+    pub(crate) rollouts: Rollouts,
+    pub(crate) maintenance: Maintenance,
+    pub(crate) certificate_records: CertificateRecords,
+    pub(crate) never_matching: Arc<NeverMatching>,
+    /// Why the store takes no writes now, although nothing is wrong with the rules.
+    pub(crate) trouble: Mutex<Option<String>>,
+    pub(crate) clock: Clock,
+}
+
+impl Records {
+    /// The newest commit.
+    pub(crate) fn view(&self) -> Arc<View> {
+        self.published.load()
+    }
+
+    /// Sends a command to the driver, and waits for the answer.
+    pub(crate) async fn ask<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<T>) -> Command,
+    ) -> Result<T, DriverError> {
+        let (reply, answer) = oneshot::channel();
+        self.commands.send(command(reply)).await.map_err(|_| DriverError::Stopped)?;
+        answer.await.map_err(|_| DriverError::Stopped)
+    }
+
+    /// Commits one write through the driver.
+    pub(crate) async fn write(&self, write: Write) -> Result<Answer, DriverError> {
+        self.ask(|reply| Command::Write(write, reply)).await?
+    }
+
+    /// Why the store takes no writes now, if so.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_trouble(&self, trouble: Option<String>) {
+        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+    }
+
+    /// The commits of the last hour, newest first.
+    pub(crate) fn recent_changes(&self) -> Vec<Arc<RecentChange>> {
+        self.changes.list(self.clock.wall())
+    }
+
+    /// Each host in maintenance, `*` for all, and since when.
+    pub(crate) fn hosts_in_maintenance(&self) -> Vec<(String, WallTime)> {
+        self.maintenance.hosts(&self.view().ledger)
+    }
+
+    /// The fleet's certificates, as the newest commit has them.
+    pub(crate) fn certificates(&self) -> HeldCertificates {
+        self.certificate_records.of(&self.view().ledger)
+    }
+
+    /// The rollouts of the newest commit.
+    pub(crate) fn rollouts_under_way(&self) -> Vec<Group> {
+        self.rollouts.groups(&self.view().ledger, self.clock.now())
+    }
+}
