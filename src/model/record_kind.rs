@@ -1,6 +1,7 @@
 //! The kinds of records in a ledger.
 //!
-//! A kind is neither stored nor signed. It follows from the id, and no other file tests for prefixes.
+//! A kind is neither stored nor signed. It follows from the id, and no other file tests for
+//! prefixes.
 
 /// What the ids of revocations begin with.
 pub const REVOKED: &str = "tradewind.revoked.";

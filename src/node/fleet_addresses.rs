@@ -58,7 +58,7 @@ impl FleetAddresses {
             }
             self.update(resolved.values().flatten().copied());
             tokio::select! {
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(UPDATE_INTERVAL) => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
         }
@@ -83,7 +83,7 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 }
 
 /// Interval between updates. A new neighbour may be reachable as a target for this long.
-const INTERVAL: Duration = Duration::from_secs(1);
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between lookups of the orchestrators' names.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Time for one lookup.

@@ -1,4 +1,4 @@
-//! The membership of a node in a cluster with an authority: its certificate, and where the
+//! The membership of a node in a cluster with a CA: its certificate, and where the
 //! orchestrator is.
 //!
 //! Kept in one file of the data directory, readable for its owner only. A join token is used once: a
@@ -176,21 +176,23 @@ impl Joined {
             self.tls.trust(keys);
             if newest != key {
                 key = newest;
-                // All nodes hear of it at once.
-                next = Instant::now() + SPREAD.mul_f64(rand::random_range(0.0..1.0));
+                // All nodes learn of it at once.
+                next = Instant::now() + RENEWAL_WINDOW.mul_f64(rand::random_range(0.0..1.0));
             }
+            let pause = KEY_POLL_INTERVAL.min(next.saturating_duration_since(Instant::now()));
             tokio::select! {
-                () = tokio::time::sleep(TICK.min(next.saturating_duration_since(Instant::now()))) => {}
+                () = tokio::time::sleep(pause) => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
             if Instant::now() < next {
                 continue;
             }
-            next = Instant::now() + LOOK;
+            next = Instant::now() + EXPIRY_CHECK_INTERVAL;
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             let is_due = self.tls.validity().is_none_or(|(from, to)| {
                 // The orchestrator's clock was ahead, or that of this machine is behind.
-                let is_early = now < from && renewed.is_none_or(|at| at.elapsed() >= AGAIN);
+                let is_early =
+                    now < from && renewed.is_none_or(|at| at.elapsed() >= NOT_YET_VALID_DELAY);
                 is_early || now >= from + (to.saturating_sub(from)) * 2 / 3
             });
             let is_replaced = !self.tls.is_certified_by(&key);
@@ -208,7 +210,8 @@ impl Joined {
                 Err(why) => {
                     // Without a valid one it cannot follow.
                     let has_expired = self.tls.validity().is_some_and(|(_, to)| now >= to);
-                    next = Instant::now() + if has_expired { URGENT } else { LOOK };
+                    next = Instant::now()
+                        + if has_expired { EXPIRED_RETRY_INTERVAL } else { EXPIRY_CHECK_INTERVAL };
                     tracing::warn!(%why, "the certificate of this node cannot be renewed yet");
                 }
             }
@@ -264,13 +267,13 @@ fn store(path: &Path, stored: &Stored) -> Result<(), String> {
 }
 
 const NO_TOKEN: &str = "this is no join token, and no file with one: copy it as a whole";
-/// Between two looks at the keys of the cluster.
-const TICK: Duration = Duration::from_secs(1);
+/// How often the keys of the cluster are checked.
+const KEY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Over how long nodes renew their certificates after the cluster key was replaced.
-const SPREAD: Duration = Duration::from_secs(10);
-/// Between two looks at the clock.
-const LOOK: Duration = Duration::from_secs(60);
-/// The same while the certificate has expired.
-const URGENT: Duration = Duration::from_secs(5);
-/// Before a certificate is renewed again because it is not valid yet.
-const AGAIN: Duration = Duration::from_secs(3_600);
+const RENEWAL_WINDOW: Duration = Duration::from_secs(10);
+/// How often the node checks whether its certificate is due for renewal.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a renewal is tried while the certificate has expired.
+const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause before a certificate is renewed again because it is not valid yet.
+const NOT_YET_VALID_DELAY: Duration = Duration::from_secs(3_600);

@@ -61,7 +61,7 @@ pub(crate) enum Message {
 pub(crate) enum End {
     /// Another process is this node from now on.
     Replaced,
-    /// Nothing: the orchestrator is told.
+    /// Nothing: it is reported to the orchestrator.
     ForGood,
 }
 

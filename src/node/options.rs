@@ -63,7 +63,7 @@ pub(crate) struct NodeOptions {
     pub(crate) peer_auth: PeerAuth,
     /// The access log.
     pub(crate) access_log: Option<Arc<AccessLog>>,
-    /// The membership in a cluster with an authority.
+    /// The membership in a cluster with a CA.
     pub(crate) joined: Option<Joined>,
     /// Loopback networks in which targets are allowed.
     pub(crate) allow_targets: Vec<Network>,

@@ -106,7 +106,7 @@ impl WatchedFile {
             // At first there are no rules that a half-written file could replace.
             let is_first = self.last.is_none();
             if !is_first {
-                tokio::time::sleep(EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             let is_due = self.changes.is_due(tokio::fs::metadata(&self.path).await.ok());
             if !is_first && !is_due {
@@ -180,7 +180,7 @@ impl From<Metadata> for Identity {
 }
 
 /// Interval between checks of the metadata.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Checks with the same metadata after which a file counts as written: two seconds.
 const SETTLED: u32 = 4;
 /// Checks until which a changed file is read each time: five seconds.

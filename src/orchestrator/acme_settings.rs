@@ -6,15 +6,15 @@ use std::time::Duration;
 /// How certificates are ordered (ACME, RFC 8555).
 #[derive(Clone)]
 pub(crate) struct AcmeSettings {
-    /// The URL of the authority's directory.
+    /// The URL of the CA's directory.
     pub(crate) directory: String,
-    /// Mail addresses for the authority.
+    /// Mail addresses for the CA.
     pub(crate) contacts: Vec<String>,
-    /// PEM file with the authorities of the directory's own certificate; none uses the public ones.
+    /// PEM file with the CAs of the directory's own certificate; none uses the public ones.
     pub(crate) authorities: Option<PathBuf>,
-    /// An account that the operator has with the authority: its key id, and its key.
+    /// An account that the operator has with the CA: its key id, and its key.
     pub(crate) external_account: Option<(String, Vec<u8>)>,
-    /// The kind of certificate, of those that the authority offers.
+    /// The kind of certificate, of those that the CA offers.
     pub(crate) profile: Option<String>,
     /// A program that changes DNS, for wildcards.
     pub(crate) dns_hook: Option<PathBuf>,
@@ -24,7 +24,7 @@ pub(crate) struct AcmeSettings {
     pub(crate) ask: Option<String>,
     /// Whether a name is looked at before its first order.
     pub(crate) rehearses: bool,
-    /// Where authorities send challenges.
+    /// Where CAs send challenges.
     pub(crate) http_port: u16,
     pub(crate) pace: AcmePace,
 }
@@ -41,7 +41,7 @@ pub(crate) struct AcmePace {
 }
 
 impl AcmeSettings {
-    /// With this authority, and nothing else.
+    /// The default settings for the CA with this directory.
     pub(crate) fn at(directory: String) -> AcmeSettings {
         AcmeSettings {
             directory,

@@ -97,7 +97,7 @@ pub(crate) enum DriverError {
 }
 
 impl Command {
-    /// Answers whoever sent it. Who does not wait any more is not told.
+    /// Answers the sender of the command, if it still waits.
     pub(crate) fn answer(self, reply: Reply) {
         match (self, reply) {
             (Command::Write(_, to), Reply::Write(answer)) => drop(to.send(answer)),
@@ -133,7 +133,7 @@ impl Command {
         }
     }
 
-    /// Whether somebody waits to be told what becomes of it.
+    /// Whether the sender of the command waits for its result.
     pub(crate) fn has_caller(&self) -> bool {
         matches!(
             self,

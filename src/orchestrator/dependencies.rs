@@ -55,7 +55,7 @@ impl Dependencies {
     /// What is wrong with the disk of this orchestrator; none while there is room.
     pub(crate) fn full_disk(&self) -> Option<String> {
         let (free, all) = self.state().room?;
-        (free < LEAST_FREE.min(all / 10))
+        (free < MIN_FREE_BYTES.min(all / 10))
             .then(|| format!("its disk has only {} MiB left", free >> 20))
     }
 
@@ -81,7 +81,7 @@ impl Dependencies {
         });
         let mut answers = Vec::new();
         for member in &self.members {
-            let connected = timeout(PATIENCE, TcpStream::connect(member.as_str())).await;
+            let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(member.as_str())).await;
             answers.push((member, connected.is_ok_and(|connected| connected.is_ok())));
         }
         let mut state = self.state();
@@ -109,17 +109,17 @@ pub(crate) async fn watch(
     loop {
         dependencies.look(clock.now()).await;
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
             () = stopping.cancelled() => return,
         }
     }
 }
 
-const LOOK: Duration = Duration::from_secs(5);
-/// For a connection to a member.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a member of etcd may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// With less room the next large commit may not fit: 64 MiB, or a tenth of a small disk.
-const LEAST_FREE: u64 = 64 << 20;
+const MIN_FREE_BYTES: u64 = 64 << 20;
 
 #[cfg(test)]
 mod tests {

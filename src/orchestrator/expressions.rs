@@ -36,7 +36,7 @@ impl Expressions {
         Expressions(sizes)
     }
 
-    /// The same with these changes, if they fit one after another.
+    /// The expressions after these changes, if they fit one after another.
     pub(crate) fn after(&self, intents: &[Intent]) -> Result<Expressions, TooLarge> {
         let mut next = self.clone();
         for Intent { id, body, .. } in intents {

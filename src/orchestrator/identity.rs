@@ -1,5 +1,5 @@
-//! The identity of the cluster, the orchestrator's own certificate, and the token of commands on its
-//! machine.
+//! The identity of the cluster, the orchestrator's own certificate, and the token of commands on
+//! its machine.
 
 use std::io;
 use std::net::SocketAddr;
@@ -187,7 +187,7 @@ pub(crate) async fn renew(
     loop {
         tls.trust(cluster.valid_keys());
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
             () = stopping.cancelled() => return,
         }
         let now = cluster.clock.wall();
@@ -221,8 +221,8 @@ const LOCAL: &str = "local";
 /// In the data directory, readable for its owner only.
 const LOCAL_TOKEN_FILE: &str = "operator.token";
 const DAY: Duration = Duration::from_secs(86_400);
-/// Between two looks at the clock and at revocations.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often the age of the certificate and revocations are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const OWN_CERTIFICATE: Duration = Duration::from_secs(30 * 86_400);
 /// Written anew with each start, and with each certificate.
 const LOCAL_TOKEN: Duration = Duration::from_secs(365 * 86_400);

@@ -111,7 +111,7 @@ pub async fn recover(options: RecoverOptions) -> Result<RecoverReport, RecoverFa
     })
 }
 
-/// Replaces the cluster key, and the authority where there is one; works beside a running orchestrator,
+/// Replaces the cluster key, and the CA where there is one; works beside a running orchestrator,
 /// which uses them once it was started again.
 ///
 /// # Errors

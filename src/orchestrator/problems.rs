@@ -1,4 +1,4 @@
-//! What needs attention in the fleet: one list for `status`, `check`, the API and the page.
+//! What needs attention in the fleet: one list for `status`, `check`, the API and the dashboard.
 //!
 //! Collects what others know; each part stands with its data. The worst come first, and the list is
 //! bounded.
@@ -28,7 +28,7 @@ pub(crate) fn problems(shared: &Shared) -> Vec<Problem> {
     problems_with(shared, &overview, &rules, now)
 }
 
-/// The same with an overview that was made already.
+/// Everything that needs attention, from an overview that was made already.
 pub(crate) fn problems_with(
     shared: &Shared,
     overview: &Overview,

@@ -82,7 +82,7 @@ pub struct OrchestratorOptions {
     pub beacon_interval: Duration,
     /// Where traces of writes go; none exports none.
     pub(crate) traces: Option<TraceOptions>,
-    /// Where other machines reach this one, `HOST` or `HOST:PORT`: creates an authority, and serves
+    /// Where other machines reach this one, `HOST` or `HOST:PORT`: creates a CA, and serves
     /// with TLS.
     pub advertise: Option<String>,
     /// Which rules are rolled out in stages without being asked for.
@@ -165,7 +165,7 @@ impl Orchestrator {
         Orchestrator::start_with(options, Inherited::default()).await
     }
 
-    /// The same with sockets that listen already. Closes those for addresses that it does not use.
+    /// Starts with sockets that listen already, and closes those that it does not use.
     pub(crate) async fn start_with(
         options: OrchestratorOptions,
         mut inherited: Inherited,
@@ -254,7 +254,7 @@ impl Orchestrator {
     pub async fn shutdown(mut self) {
         self.shared.stopping.cancel();
         for mut task in std::mem::take(&mut self.tasks) {
-            if timeout(DRAIN, &mut task).await.is_err() {
+            if timeout(DRAIN_TIMEOUT, &mut task).await.is_err() {
                 task.abort();
                 drop(task.await);
             }
@@ -422,7 +422,7 @@ fn start_tracer(
     Tracer::start(traces, resource, clock, Arc::default()).map(Some)
 }
 
-/// Tells nodes where the relays of other regions are.
+/// Sends nodes the addresses of the relays of other regions.
 async fn follow_relays(fleet: Arc<FleetState>, stopping: CancellationToken) {
     let relays = || announced(&fleet.followers(), fleet.clock.now());
     relays::run(fleet.relays.clone(), relays, stopping).await;
@@ -494,4 +494,4 @@ const BACKLOG: u32 = 4_096;
 /// Commands in the driver's queue; beyond it callers wait.
 const COMMANDS: usize = 1_024;
 /// How long calls in progress may take at shutdown.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

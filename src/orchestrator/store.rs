@@ -145,7 +145,7 @@ impl Store {
         }
     }
 
-    /// The same for a copy of a log that exists: an empty directory is no loss.
+    /// Opens the store as a copy of a shared log that exists: an empty directory is no loss.
     pub(crate) fn open_copy(directory: &Path, keys: &Path) -> Result<Opened, StoreError> {
         let key_file = KeyFile::within(keys);
         let key = key_file.settled()?;
@@ -525,7 +525,7 @@ const PINNED: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("pinned");
 
 /// The name in `META` of the place in the shared log.
 const PLACE: &str = "log";
-/// The same for the hash of its last entry.
+/// The name in `META` of the hash of the shared log's last entry.
 const PLACE_NAME: &str = "log-entry";
 /// The name of the store within its directory.
 pub(crate) const STORE: &str = "store.redb";

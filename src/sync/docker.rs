@@ -196,10 +196,12 @@ impl From<Refused> for Ended {
 /// same.
 async fn wait(events: &mut Lines) -> Result<(), Refused> {
     let ended = || Refused::lost("the Docker daemon has ended the events");
-    let Ok(first) = tokio::time::timeout(COMPARE, events.next()).await else { return Ok(()) };
+    let Ok(first) = tokio::time::timeout(RESYNC_INTERVAL, events.next()).await else {
+        return Ok(());
+    };
     first?.ok_or_else(ended)?;
-    for _ in 0..MOST_TOGETHER {
-        match tokio::time::timeout(TOGETHER, events.next()).await {
+    for _ in 0..MAX_BATCH {
+        match tokio::time::timeout(BATCH_WINDOW, events.next()).await {
             Ok(next) => drop(next?.ok_or_else(ended)?),
             Err(_) => break,
         }
@@ -213,10 +215,10 @@ pub(super) fn encoded(text: &str) -> String {
 }
 
 /// Events of one `docker compose up` come within this time of each other.
-const TOGETHER: Duration = Duration::from_millis(50);
+const BATCH_WINDOW: Duration = Duration::from_millis(50);
 /// Events that are awaited together, so that they cannot delay the rules for long.
-const MOST_TOGETHER: usize = 10;
+const MAX_BATCH: usize = 10;
 /// How often the rules are compared without an event: somebody may have edited them.
-const COMPARE: Duration = Duration::from_secs(30);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);

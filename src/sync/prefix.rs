@@ -94,10 +94,10 @@ impl Prefix {
     /// Makes the rules of the prefix equal to these, in one commit; none where they are.
     pub(crate) async fn keep(&mut self, import: &Import) -> Result<(), NotWritten> {
         self.log_notes(import);
-        for _ in 0..REPEATS {
+        for _ in 0..MAX_RETRIES {
             match self.write(import).await {
                 // Mostly a replica was faster: then there is nothing left to write.
-                Err(NotWritten::Failed(_)) => tokio::time::sleep(REPEAT).await,
+                Err(NotWritten::Failed(_)) => tokio::time::sleep(RETRY_INTERVAL).await,
                 written => return written,
             }
         }
@@ -187,8 +187,8 @@ impl Prefix {
 }
 
 /// How often a failed commit is compared and made again at once.
-const REPEATS: usize = 2;
-const REPEAT: Duration = Duration::from_millis(20);
+const MAX_RETRIES: usize = 2;
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Keeps a second process of this machine out, for as long as this one runs.
 #[cfg(target_os = "linux")]

@@ -1,6 +1,6 @@
 //! The messages of the rule service: writes in, answers and stored rules out.
 //!
-//! Parses, and judges only what the messages alone can tell; what stands in the ledger is not
+//! Parses, and judges only what the messages alone can show; what stands in the ledger is not
 //! known here. All problems of a request are reported at once, by JSON pointers into it.
 
 use std::collections::BTreeMap;

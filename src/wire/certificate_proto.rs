@@ -141,7 +141,7 @@ fn read_sealed(message: Option<proto::Sealed>, name: &'static str) -> Result<Sea
     Ok(Sealed { key: SealingKeyId(field::exact(&key, name)?), content })
 }
 
-/// Authorities may have long URLs.
+/// CAs may have long URLs.
 fn url(text: String, name: &'static str) -> Result<String, WireError> {
     if text.len() > limits::REASON_BYTES { Err(WireError::TooLarge(name)) } else { Ok(text) }
 }

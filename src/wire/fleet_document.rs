@@ -1,4 +1,5 @@
-//! The fleet as one JSON document: `GET /v1/fleet`, which the page, `tradewind top` and scripts read.
+//! The fleet as one JSON document: `GET /v1/fleet`, which the dashboard, `tradewind top` and
+//! scripts read.
 //!
 //! Orchestrators and nodes make it from what they know; fields that they do not know are absent.
 //! docs/PROTOCOL.md describes the fields. Invariant: the number of entries is bounded, whatever the

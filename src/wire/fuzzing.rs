@@ -186,7 +186,7 @@ fn same_row(again: &LatencyInfoRow, row: &LatencyInfoRow) {
     }
 }
 
-/// The same number, but for the last digit: reading decimals is quick, not exact.
+/// Whether two numbers are equal but for the last digit: reading decimals is quick, not exact.
 fn near(one: f64, other: f64) -> bool {
     one == other || (one.is_nan() && other.is_nan()) || ((one - other) / other).abs() < 1e-12
 }

@@ -1,6 +1,7 @@
 //! Node reports, which orchestrators send each other about their nodes, as protobuf.
 //!
-//! The messages have `Relay` in their released names, but have nothing to do with relays of regions.
+//! The messages have `Relay` in their released names, but have nothing to do with relays of
+//! regions.
 
 use std::time::Duration;
 

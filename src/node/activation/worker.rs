@@ -317,7 +317,7 @@ impl LocalNode {
             return;
         }
         for target in targets.iter_mut().filter(|it| !it.region.is_empty() && !is_here(it)) {
-            target.latency_hint.get_or_insert(ELSEWHERE);
+            target.latency_hint.get_or_insert(REMOTE_ROUND_TRIP);
         }
     }
 
@@ -352,6 +352,6 @@ pub(super) fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The expected round trip to another region: more than most, so that a target at home that is slow
 /// to answer at first is not left for it.
-const ELSEWHERE: Duration = Duration::from_millis(250);
+const REMOTE_ROUND_TRIP: Duration = Duration::from_millis(250);
 /// Refused rules that are tried again with each change.
 const RETRIED: usize = 8;

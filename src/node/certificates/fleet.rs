@@ -126,7 +126,7 @@ impl FleetCertificates {
             let waits = sources.is_some() && !self.missing.is_empty();
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(AGAIN), if waits => {}
+                () = tokio::time::sleep(RETRY_INTERVAL), if waits => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
         }
@@ -179,7 +179,7 @@ impl FleetCertificates {
         }
     }
 
-    /// What certificate authorities are answered.
+    /// The answers to ACME challenges.
     fn answers(&self) -> Challenges {
         let mut challenges = Challenges::default();
         for (_, record) in self.records.values() {
@@ -271,7 +271,7 @@ impl KeySources {
     }
 }
 
-/// Between two attempts to get keys.
-const AGAIN: Duration = Duration::from_secs(2);
+/// The pause between two attempts to get keys.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Neighbours that are asked for keys at a time.
 const NEIGHBOURS: usize = 4;

@@ -238,7 +238,7 @@ fn foreign_entry(directory: &Path) -> std::io::Result<Option<String>> {
 }
 
 const DATABASE: &str = "node.redb";
-/// The certificate of a node in a cluster with an authority.
+/// The certificate of a node in a cluster with a CA.
 pub(super) const MEMBERSHIP: &str = "membership";
 /// The directory of password files and keys for authentication.
 pub(super) const LOGINS: &str = "logins";

@@ -261,7 +261,7 @@ impl Writer {
         // A ledger that the node discarded as damaged stays on the disk until a new one replaces
         // it.
         let Some(ledger) = &state.ledger else { return Ok(()) };
-        // Positions tell what changed only within one epoch: beyond that lies another history.
+        // Positions show what changed only within one epoch: beyond that lies another history.
         let last = self.last.ledger.as_ref().filter(|last| {
             let (last, head) = (last.head(), ledger.head());
             last.cluster == head.cluster && last.epoch == head.epoch

@@ -28,10 +28,10 @@ impl FollowReport {
     /// Records a failure; returns whether to log `text` now.
     pub(crate) fn failed(&mut self, url: &Arc<str>, failure: FollowFailure, now: Moment) -> bool {
         let since = *self.since.get_or_insert(now);
-        let is_repetition = self.warned_at.is_some_and(|at| now.since(at) < REPEAT);
+        let is_repetition = self.warned_at.is_some_and(|at| now.since(at) < WARNING_INTERVAL);
         let is_due = if failure.is_transient {
             // An orchestrator that starts together with the node needs some time.
-            !is_repetition && now.since(since) >= GRACE
+            !is_repetition && now.since(since) >= GRACE_PERIOD
         } else {
             !is_repetition || self.warned_of.get(url) != Some(&failure)
         };
@@ -61,9 +61,9 @@ impl FollowReport {
 }
 
 /// How long a failure that may resolve itself lasts before it is logged.
-const GRACE: Duration = Duration::from_secs(5);
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Time between two warnings about the same failure.
-const REPEAT: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

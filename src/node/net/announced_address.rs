@@ -1,6 +1,7 @@
-//! The address of the peer port that this node tells an orchestrator, which passes it on to others.
+//! The address of the peer port that this node reports to an orchestrator, which passes it on to
+//! others.
 //!
-//! Peers are told another one where they are in another network: see `peer_client`.
+//! Peers in another network get a different address: see `peers/client.rs`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
     use crate::engine::followers::tests::hello;
 
-    /// What the orchestrator is told, and whether the node is beside it.
+    /// What is reported to the orchestrator, and whether the node is beside it.
     fn told(announced: &AnnouncedAddress, local: &str) -> (Option<PeerAddr>, bool) {
         let mut said = hello("a");
         announced.complete(&mut said, local.parse().ok());

@@ -105,7 +105,7 @@ pub(super) async fn one(
     with_tag(problem::json(StatusCode::OK, &visible(entry, &id, &caller)), &tag)
 }
 
-/// The same without the passwords that a caller may not see.
+/// The entry of a rule without the passwords that a caller may not see.
 fn visible(mut entry: Value, id: &RuleId, caller: &Caller) -> Value {
     if !caller.sees(id.as_str()) {
         hide_json(&mut entry);

@@ -216,5 +216,5 @@ async fn read_body(
 
 /// From a request's head to the head of its response, slow bodies included.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
-/// The same for a digest.
+/// The time from the head of a request for a digest to the head of its response.
 const DIGEST_DEADLINE: Duration = Duration::from_secs(5);

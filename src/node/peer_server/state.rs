@@ -58,7 +58,7 @@ pub(crate) struct PeerState {
     pub(crate) ended: Arc<AtomicBool>,
     pub(crate) bodies: Bodies,
     pub(crate) page: Arc<FleetPage>,
-    /// Of a cluster with an authority.
+    /// Of a cluster with a CA.
     pub(crate) tls: Option<Arc<ControlTls>>,
     pub(crate) sealing_keys: SealingKeys,
     pub(crate) shared_limits: SharedLimits,

@@ -45,7 +45,7 @@ fn read_filter(query: &str) -> Result<TapFilter, String> {
             "status" => {
                 filter.statuses = Some(TapFilter::parse_statuses(&value).ok_or_else(wrong)?);
             }
-            "rate" => filter.per_second = value.parse::<u32>().map_err(|_| wrong())?.min(MOST),
+            "rate" => filter.per_second = value.parse::<u32>().map_err(|_| wrong())?.min(MAX_RATE),
             _ => return Err(format!("the parameter {name} is not known")),
         }
     }
@@ -54,5 +54,5 @@ fn read_filter(query: &str) -> Result<TapFilter, String> {
 
 /// Lines a second, where nothing is said.
 const RATE: u32 = 20;
-/// The most that can be asked for.
-const MOST: u32 = 1_000;
+/// The most lines a second that a client can ask for.
+const MAX_RATE: u32 = 1_000;

@@ -360,7 +360,7 @@ fn version_too_low(writes: &[OverrideWrite], set: &RuleSet) -> Option<WriteRefus
     })
 }
 
-/// The same writes as an orchestrator reads them.
+/// Converts writes to the form in which an orchestrator reads them.
 fn to_forward(writes: &[OverrideWrite], set: &RuleSet) -> Vec<ForwardedWrite> {
     let forward = |write: &OverrideWrite| {
         let current = set.effective(&write.id).map(|rule| rule.version);
@@ -408,7 +408,7 @@ async fn in_force(
         None => true,
         Some(_) => {
             let here = active.wait_for(|at| *at >= position);
-            tokio::time::timeout(PATIENCE, here).await.is_ok_and(|waited| waited.is_ok())
+            tokio::time::timeout(ACTIVATION_TIMEOUT, here).await.is_ok_and(|waited| waited.is_ok())
         }
     };
     server.activator.settled().await;
@@ -486,4 +486,4 @@ fn with_state(mut entry: Value, state: &str) -> Value {
 /// Shorter texts without expressions are read within a millisecond.
 const QUICK_BYTES: usize = 16 << 10;
 /// How long a response waits for the rules to be active here.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);

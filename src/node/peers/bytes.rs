@@ -22,7 +22,7 @@ pub(crate) enum Direction {
 }
 
 impl PeerBytes {
-    /// The same body; each frame is counted when it is read.
+    /// Wraps a body, so that each frame is counted when it is read.
     pub(crate) fn watch<B>(&self, path: &str, direction: Direction, body: B) -> Body
     where
         B: http_body::Body<Data = Bytes, Error: Into<axum::BoxError>> + Send + 'static,

@@ -93,7 +93,7 @@ impl Names {
                 }
             }
             let all = names.iter().all(|url| known.contains_key(*url));
-            wait = if all { REFRESH } else { (wait * 2).min(LONGEST_WAIT) };
+            wait = if all { REFRESH_INTERVAL } else { (wait * 2).min(LONGEST_WAIT) };
             tokio::select! {
                 () = tokio::time::sleep(wait.mul_f64(rand::random_range(0.8..1.2))) => {}
                 _ = ended.wait_for(|ended| *ended) => return,
@@ -127,7 +127,7 @@ impl Outputs {
         failing.retain(|url, _| problems.contains_key(url));
         for (url, why) in &problems {
             let since = failing.entry(url.clone()).or_insert(Some(now));
-            if since.is_some_and(|since| now - since >= GRACE) {
+            if since.is_some_and(|since| now - since >= GRACE_PERIOD) {
                 tracing::warn!(%url, %why, "cannot resolve the host name of a peer; retrying");
                 *since = None;
             }
@@ -153,7 +153,7 @@ async fn look_up_all<F: Future<Output = Lookup> + Send + 'static>(
         let answer = look_up(authority(url).unwrap_or_default().to_string());
         let url = (*url).clone();
         lookups.spawn(async move {
-            let answer = tokio::time::timeout(DEADLINE, answer).await;
+            let answer = tokio::time::timeout(LOOKUP_TIMEOUT, answer).await;
             (url, answer.map_err(|_| "the resolver did not answer in time".to_string()))
         });
     }
@@ -184,11 +184,11 @@ fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
 const FIRST_WAIT: Duration = Duration::from_millis(250);
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 /// Wait while all names are resolved: addresses may change.
-const REFRESH: Duration = Duration::from_secs(30);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a name fails before it is logged.
-const GRACE: Duration = Duration::from_secs(5);
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Time for one lookup.
-const DEADLINE: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most addresses used of one name.
 const PER_NAME: usize = 8;
 

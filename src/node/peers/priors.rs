@@ -29,7 +29,7 @@ pub(crate) async fn run(
     mut active: watch::Receiver<Option<Position>>,
     mut ended: watch::Receiver<bool>,
 ) {
-    let mut wait = FIRST;
+    let mut wait = INITIAL_DELAY;
     let mut previous: Vec<Arc<TargetAddress>> = Vec::new();
     loop {
         // A later change of the rules wakes the task.
@@ -39,7 +39,7 @@ pub(crate) async fn run(
             routes.unknown_targets(clock.now())
         };
         if unknown.iter().any(|target| previous.binary_search(target).is_err()) {
-            wait = FIRST;
+            wait = INITIAL_DELAY;
         }
         if !unknown.is_empty() {
             let estimates = ask(&view.load_full(), &peers).await;
@@ -50,7 +50,7 @@ pub(crate) async fn run(
                 tracing::debug!(imported, "imported latency estimates from peers");
             }
         }
-        let least = if previous.is_empty() { FIRST } else { APART };
+        let least = if previous.is_empty() { INITIAL_DELAY } else { MIN_INTERVAL };
         previous = unknown;
         let pause = async {
             tokio::time::sleep(least).await;
@@ -60,7 +60,7 @@ pub(crate) async fn run(
                     std::future::pending::<()>().await;
                 }
             };
-            let longest = if previous.is_empty() { IDLE } else { wait };
+            let longest = if previous.is_empty() { IDLE_INTERVAL } else { wait };
             // Ends at a change or after the wait, whichever is first.
             let _ = tokio::time::timeout(longest.saturating_sub(least), change).await;
         };
@@ -68,7 +68,7 @@ pub(crate) async fn run(
             () = pause => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
-        wait = (wait * 2).min(LONGEST);
+        wait = (wait * 2).min(MAX_INTERVAL);
     }
 }
 
@@ -82,7 +82,7 @@ async fn ask(view: &View, peers: &PeerClient) -> Vec<(Duration, Vec<LatencyInfoR
     near.sort();
     let mut chosen: Vec<(Duration, PeerAddr)> = Vec::new();
     for (rtt, address) in near {
-        let distinct = chosen.iter().all(|(other, _)| rtt.abs_diff(*other) > DISTINCT);
+        let distinct = chosen.iter().all(|(other, _)| rtt.abs_diff(*other) > MIN_DISTANCE_STEP);
         if chosen.len() < NEIGHBOURS && (distinct || chosen.is_empty()) {
             chosen.push((rtt, address));
         }
@@ -120,14 +120,14 @@ fn match_targets(
 }
 
 /// Wait before the first import, in which the node finds and measures neighbours.
-const FIRST: Duration = Duration::from_millis(200);
+const INITIAL_DELAY: Duration = Duration::from_millis(200);
 /// Least wait between imports while rules change.
-const APART: Duration = Duration::from_secs(1);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Wait while every target is measured.
-const IDLE: Duration = Duration::from_secs(5);
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest wait while no neighbour knows the unmeasured targets.
-const LONGEST: Duration = Duration::from_secs(30);
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// Neighbours asked per import.
 const NEIGHBOURS: usize = 4;
 /// Round trips that differ by less count as one distance.
-const DISTINCT: Duration = Duration::from_millis(3);
+const MIN_DISTANCE_STEP: Duration = Duration::from_millis(3);

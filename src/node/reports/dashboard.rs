@@ -1,7 +1,7 @@
 //! What this node's page shows: the document of its orchestrator, or without one what the node and
 //! its neighbours know.
 //!
-//! The orchestrator is asked every second while somebody reads the page, and once a minute
+//! The orchestrator is asked every second while somebody reads the dashboard, and once a minute
 //! otherwise, so that a node that loses it still has the changes of the last hour.
 
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ use crate::proxy::routes::sites::Routes;
 use crate::telemetry::clock::Clock;
 use crate::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
 
-/// The state behind the page.
+/// The state behind the dashboard.
 pub(crate) struct FleetPage {
     node: NodeId,
     region: String,
@@ -186,12 +186,12 @@ impl FleetPage {
         };
         let neighbours = state.neighbours.iter().map(|(name, known)| {
             let row = row(name, &known.region, "a neighbour");
-            if known.silent.is_some_and(|since| now.since(since) >= SILENT) {
+            if known.silent.is_some_and(|since| now.since(since) >= SILENCE_TIMEOUT) {
                 let next = "check its process and its network".to_owned();
                 let detail = "does not answer this node".to_owned();
                 return NodeRow { state: "silent", needs_attention: true, detail, next, ..row };
             }
-            let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENT);
+            let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENCE_TIMEOUT);
             if is_heard { row } else { NodeRow { state: "unknown", ..row } }
         });
         let listed = state.received.iter().filter_map(|(_, last)| last["nodes"].as_array());
@@ -241,12 +241,12 @@ impl FleetPage {
         let mut numbers: BTreeMap<PeerAddr, u64> = BTreeMap::new();
         loop {
             tokio::select! {
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
             let now = self.clock.now();
-            let is_read = self.state().last_read.is_some_and(|at| now.since(at) < READING);
-            let is_due = is_read || asked.is_none_or(|at| now.since(at) >= IDLE);
+            let is_read = self.state().last_read.is_some_and(|at| now.since(at) < READER_TIMEOUT);
+            let is_due = is_read || asked.is_none_or(|at| now.since(at) >= IDLE_INTERVAL);
             let is_followed = self.without_orchestrator().is_none();
             self.note_neighbours(!is_followed);
             if is_followed {
@@ -270,7 +270,8 @@ impl FleetPage {
         for (node, Known { address, region, .. }) in neighbours.clone() {
             let peers = peers.clone();
             asking.spawn(async move {
-                let answer = tokio::time::timeout(ANSWER, peers.traffic_summary(address)).await;
+                let answer =
+                    tokio::time::timeout(RESPONSE_TIMEOUT, peers.traffic_summary(address)).await;
                 (address, node, region, answer)
             });
         }
@@ -312,16 +313,16 @@ fn own_problems(view: &View) -> Vec<Problem> {
 }
 
 /// A neighbour that is read each second and has said nothing for this long may not run.
-const SILENT: Duration = Duration::from_secs(4);
-/// From one look to the next.
-const INTERVAL: Duration = Duration::from_secs(1);
-/// The orchestrator is asked so often while nobody reads the page.
-const IDLE: Duration = Duration::from_secs(60);
-/// Somebody reads the page until so long after the last request for it.
-const READING: Duration = Duration::from_secs(10);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How often the state behind the dashboard is updated.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the orchestrator is asked while nobody reads the dashboard.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// For how long after the last request the dashboard is taken to have a reader.
+const READER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Neighbours that are remembered, and asked for their traffic.
 const KNOWN: usize = 32;
 /// Time for their answers: one that hangs does not make the others seem silent.
-const ANSWER: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Rejected rules that are named.
 const REJECTED: usize = 20;

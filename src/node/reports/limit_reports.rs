@@ -1,4 +1,4 @@
-//! Tells others what clients have used of rate limits that the fleet shares.
+//! Reports what clients have used of rate limits that the fleet shares.
 //!
 //! Over the stream while the node follows an orchestrator, else over its neighbours, which pass the reports on.
 
@@ -27,7 +27,7 @@ pub(crate) async fn run(
             () = limits.limiter.used.notified() => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
-        tokio::time::sleep(TURN).await;
+        tokio::time::sleep(REPORT_INTERVAL).await;
         while calls.try_join_next().is_some() {}
         let usage = limits.limiter.report(limits.clock.now());
         let reports = {
@@ -62,7 +62,7 @@ pub(crate) async fn run(
     }
 }
 
-/// From one report to the next.
-const TURN: Duration = Duration::from_millis(100);
+/// The time between two reports.
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Calls to neighbours at a time; some may not answer.
 const CALLS: usize = 64;

@@ -28,7 +28,7 @@ impl OwnCertificates {
     /// Those that need attention, the first to expire first. Looks once in a minute.
     pub(crate) fn expiring(&mut self, now: Moment, wall: WallTime) -> Vec<Expiry> {
         if let Some((at, found)) = &self.found
-            && now.since(*at) < LOOK
+            && now.since(*at) < CHECK_INTERVAL
         {
             return found.clone();
         }
@@ -52,4 +52,4 @@ impl OwnCertificates {
     }
 }
 
-const LOOK: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);

@@ -28,7 +28,8 @@ impl Problems {
     /// Logs an alarm of the engine, and the same one again once a minute at most: the engine raises
     /// it with every attempt to follow an orchestrator.
     pub(crate) fn log_alarm(&mut self, alarm: &str, now: Moment) {
-        let is_repeated = |(text, at): &(String, Moment)| text == alarm && now.since(*at) < REPEAT;
+        let is_repeated =
+            |(text, at): &(String, Moment)| text == alarm && now.since(*at) < LOG_INTERVAL;
         if !self.logged_alarm.as_ref().is_some_and(is_repeated) {
             tracing::error!(%alarm, "the node needs attention");
             self.logged_alarm = Some((alarm.to_string(), now));
@@ -37,4 +38,4 @@ impl Problems {
 }
 
 /// Time between two log entries about the same alarm.
-const REPEAT: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);

@@ -103,12 +103,12 @@ impl Summarizer {
 
     fn interval(&self) -> Duration {
         let rules = u32::try_from(self.routes.load().len()).unwrap_or(u32::MAX);
-        let mut wanted = self.view.load().summary_interval.max(LEAST_INTERVAL);
+        let mut wanted = self.view.load().summary_interval.max(MIN_INTERVAL);
         if self.activator.staged().iter().any(|(_, staged)| staged.uses_new && staged.is_single) {
             // A rollout waits for this node.
-            wanted = LEAST_INTERVAL;
+            wanted = MIN_INTERVAL;
         }
-        wanted.max(LEAST_INTERVAL * (rules / RULES_PER_SECOND))
+        wanted.max(MIN_INTERVAL * (rules / RULES_PER_SECOND))
     }
 
     /// What happened since the last summary.
@@ -257,7 +257,7 @@ fn targets(
     found
 }
 
-const LEAST_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Above it, summaries are made less often: reading so many rules takes about 5 ms.
 const RULES_PER_SECOND: u32 = 25_000;
 /// Up to so many rules all of their counters are remembered.

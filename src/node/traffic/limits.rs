@@ -106,7 +106,7 @@ async fn watch(
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = last_served.changed() => return,
         }
     }
@@ -168,7 +168,7 @@ const RESERVED: usize = 512;
 /// The part of the memory that buffered bodies may use.
 const BUFFERED: u64 = 8;
 /// Interval between memory readings.
-const EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 mod tests {

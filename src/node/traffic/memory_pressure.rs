@@ -44,7 +44,7 @@ impl MemoryPressure {
                 MemoryPressure::Refusing { low: used, fell: now }
             }
             MemoryPressure::Refusing { fell, .. }
-                if used <= share(HARD) && now.since(fell) >= PATIENCE =>
+                if used <= share(HARD) && now.since(fell) >= REFUSAL_TIMEOUT =>
             {
                 MemoryPressure::Accepting { floor: used }
             }
@@ -67,7 +67,7 @@ const MARGIN: u64 = 3;
 const STEP: u64 = 1;
 /// Refusal ends when usage has not fallen for this long. The allocator returns freed memory within
 /// ten seconds (`dirty_decay_ms` of jemalloc).
-const PATIENCE: Duration = Duration::from_secs(12);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(12);
 
 #[cfg(test)]
 mod tests {

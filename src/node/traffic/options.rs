@@ -39,7 +39,7 @@ pub(crate) struct TrafficOptions {
     pub(crate) announcers: Vec<Network>,
     /// Proxies whose `Forwarded` headers are trusted.
     pub(crate) believed: Vec<Network>,
-    /// Authorities for the certificates of `https` targets, as PEM files; none uses the public
+    /// CAs for the certificates of `https` targets, as PEM files; none uses the public
     /// roots.
     pub(crate) target_authorities: Vec<PathBuf>,
     /// The client certificate for targets that require one, as a PEM file.
@@ -184,7 +184,7 @@ async fn reload_on_change<E: Display + Send + 'static>(
     let mut last = None;
     loop {
         tokio::select! {
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
         let Ok(read) = tokio::task::spawn_blocking(reload.clone()).await else { return };
@@ -204,6 +204,6 @@ async fn reload_on_change<E: Display + Send + 'static>(
 pub(crate) const NEEDS_CERTIFICATE: &str = "needs a certificate of the cluster: let the node join, --join TOKEN with a token of \
      `tradewind join-token`";
 /// Interval between checks of the files.
-const EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between looks for certificates that have expired meanwhile.
 const WARN_EVERY: Duration = Duration::from_secs(60);

@@ -33,8 +33,8 @@ impl SharedLimits {
         SharedLimits { node, clock, limiter, gossip: Arc::default(), view }
     }
 
-    /// Takes reports of neighbours. What an orchestrator hears of them, comes back from it; without one
-    /// they count at once. Gives what a neighbour without an orchestrator has to know.
+    /// Takes reports of neighbours. What an orchestrator receives of them comes back from it;
+    /// without one they count at once. Gives what a neighbour without an orchestrator has to know.
     pub(crate) fn heard(&self, reports: Vec<UsageReport>) -> Vec<UsageReport> {
         let follows = self.follows();
         let new: Vec<UsageReport> = {

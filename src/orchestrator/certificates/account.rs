@@ -1,4 +1,4 @@
-//! The fleet's account at the certificate authority.
+//! The fleet's account at the CA.
 //!
 //! One orchestrator makes it, and all use it: it is a record of the ledger, sealed with a key that only
 //! orchestrators have. Its thumbprint is in clear text, for the nodes.
@@ -18,13 +18,13 @@ use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::indexes::certificate_records::Versioned;
 use crate::orchestrator::records::Records;
 
-/// The authority, and the account there.
+/// The CA, and the account there.
 pub(super) struct Authority {
     pub(super) settings: AcmeSettings,
     client: AuthorityClient,
     /// The account in use. Locked while one is made, so that this orchestrator makes one only.
     open: Mutex<Option<Account>>,
-    /// One that the authority does not know any more.
+    /// The thumbprint of an account that the CA does not know any more.
     lost: std::sync::Mutex<Option<String>>,
 }
 
@@ -65,7 +65,7 @@ impl Authority {
         }
     }
 
-    /// Why something failed at the authority. Notices where it does not know the account.
+    /// Why something failed at the CA. Notices where it does not know the account.
     pub(super) fn failed(&self, error: &Error, account: &Account) -> Failed {
         if matches!(error, Error::Api(problem) if is_of_type(problem, "accountDoesNotExist")) {
             let thumbprint = Some(account.key_thumbprint().to_owned());

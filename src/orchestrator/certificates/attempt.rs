@@ -26,8 +26,8 @@ use crate::orchestrator::acme_settings::AcmePace;
 use crate::orchestrator::command::DriverError;
 use crate::orchestrator::indexes::certificate_records::HeldName;
 
-/// Orders the certificate of a name, unless another orchestrator does. Gives how long the authority wants to
-/// be left alone, if it says so.
+/// Orders the certificate of a name, unless another orchestrator does. Returns how long to wait if
+/// the CA has reported a rate limit.
 pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
     if is_unwanted(keeper, name).await {
         forget_unneeded(keeper, name).await;
@@ -195,7 +195,7 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
                 tracing::info!(name, "the fleet has a new certificate");
                 return revoke(keeper, name, &former).await;
             }
-            // The authority lets the same order be made again.
+            // The CA lets the same order be made again.
             Err(error) => return tracing::error!(name, %error, "a new certificate is not stored"),
         }
     }
@@ -223,7 +223,7 @@ async fn revoke(keeper: &Keeper, name: &str, former: &HeldName) {
     }
 }
 
-/// When a certificate is renewed. Names that came together are not renewed together: authorities limit the
+/// When a certificate is renewed. Names that came together are not renewed together: CAs limit the
 /// orders of a few hours.
 fn spread(name: &str, certificate: &FleetCertificate) -> WallTime {
     let share = u64::from(blake3::hash(name.as_bytes()).as_bytes()[0]);
@@ -235,7 +235,9 @@ fn spread(name: &str, certificate: &FleetCertificate) -> WallTime {
 fn pause(retry: Retry, failures: u32, left: Option<Duration>, pace: AcmePace) -> Duration {
     let before = failures.saturating_sub(1);
     match retry {
-        Retry::Soon => (pace.look * 2_u32.saturating_pow(before.min(8))).min(LOOK),
+        Retry::Soon => {
+            (pace.look * 2_u32.saturating_pow(before.min(8))).min(MAX_REHEARSAL_INTERVAL)
+        }
         Retry::After(wait) => wait.max(pace.retry),
         Retry::Later => {
             let most = left.map_or(DAY, |left| (left / 8).clamp(pace.retry, DAY));
@@ -246,8 +248,8 @@ fn pause(retry: Retry, failures: u32, left: Option<Duration>, pace: AcmePace) ->
 
 /// Attempts to write while others change the same.
 const ATTEMPTS: usize = 10;
-/// The longest time between two looks at a name that does not lead here.
-const LOOK: Duration = Duration::from_secs(600);
+/// The longest time between two checks of a name that does not lead to the fleet.
+const MAX_REHEARSAL_INTERVAL: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[cfg(test)]

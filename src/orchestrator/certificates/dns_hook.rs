@@ -43,8 +43,8 @@ impl TxtRecord {
         let mut command = Command::new(&self.hook);
         command.args([action, &self.name, &self.value]).stdin(Stdio::null()).kill_on_drop(true);
         let hook = self.hook.display();
-        let output = match tokio::time::timeout(PATIENCE, command.output()).await {
-            Err(_) => return Err(format!("{hook} {action} took more than {PATIENCE:?}")),
+        let output = match tokio::time::timeout(HOOK_TIMEOUT, command.output()).await {
+            Err(_) => return Err(format!("{hook} {action} took more than {HOOK_TIMEOUT:?}")),
             Ok(Err(error)) => return Err(format!("{hook} cannot be run: {error}")),
             Ok(Ok(output)) => output,
         };
@@ -58,4 +58,4 @@ impl TxtRecord {
 }
 
 /// Long enough for name servers that take a minute to publish a record.
-const PATIENCE: Duration = Duration::from_secs(300);
+const HOOK_TIMEOUT: Duration = Duration::from_secs(300);

@@ -15,16 +15,16 @@ pub(super) struct Failed {
 /// When the next attempt is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Retry {
-    /// Soon: the authority was not asked for anything.
+    /// Soon: the CA was not asked for anything.
     Soon,
-    /// After a pause that grows: authorities limit attempts that fail.
+    /// After a pause that grows: CAs limit attempts that fail.
     Later,
-    /// As the authority says.
+    /// As the CA says.
     After(Duration),
 }
 
 impl Failed {
-    /// Before the authority was asked.
+    /// Before the CA was asked.
     pub(super) fn early(why: impl Into<String>) -> Failed {
         Failed { why: why.into(), retry: Retry::Soon }
     }
@@ -34,7 +34,7 @@ impl Failed {
         Failed { why: why.into(), retry: Retry::Later }
     }
 
-    /// What the authority answered; `wait` is what it said in its last refusal.
+    /// What the CA answered; `wait` is what it said in its last refusal.
     pub(super) fn at_authority(error: &Error, wait: Option<Duration>) -> Failed {
         let Error::Api(problem) = error else {
             let text = match error {
@@ -46,7 +46,7 @@ impl Failed {
         let is_limit = is_of_type(problem, "rateLimited");
         let retry = match wait.filter(|_| is_limit) {
             Some(wait) => Retry::After(wait),
-            None if is_limit => Retry::After(LIMITED),
+            None if is_limit => Retry::After(DEFAULT_RATE_LIMIT_DELAY),
             None => Retry::Later,
         };
         Failed { why: format!("the certificate authority says: {}", words(problem)), retry }
@@ -70,8 +70,8 @@ pub(super) fn words(problem: &Problem) -> String {
     }
 }
 
-/// Where an authority does not say for how long its limit lasts.
-const LIMITED: Duration = Duration::from_secs(3_600);
+/// The pause when a CA does not say for how long its rate limit lasts.
+const DEFAULT_RATE_LIMIT_DELAY: Duration = Duration::from_secs(3_600);
 
 #[cfg(test)]
 mod tests {
@@ -88,7 +88,10 @@ mod tests {
         let said = Failed::at_authority(&problem(limit), Some(Duration::from_secs(90)));
         assert_eq!(said.why, "the certificate authority says: too many certificates");
         assert_eq!(said.retry, Retry::After(Duration::from_secs(90)));
-        assert_eq!(Failed::at_authority(&problem(limit), None).retry, Retry::After(LIMITED));
+        assert_eq!(
+            Failed::at_authority(&problem(limit), None).retry,
+            Retry::After(DEFAULT_RATE_LIMIT_DELAY)
+        );
         let other = r#"{"type":"urn:ietf:params:acme:error:caa","detail":"a","subproblems":[
             {"type":"x","detail":"b"}]}"#;
         let said = Failed::at_authority(&problem(other), Some(Duration::from_secs(90)));

@@ -238,7 +238,7 @@ impl Keeper {
             let intent = put(&CertificateRecord::Account(account), held.version);
             let note = CommitNote::new("", "certificates on demand");
             if let Err(error) = write(&self.records, vec![intent], note).await {
-                tracing::warn!(%error, "the setting for certificates on demand cannot be stored yet");
+                tracing::warn!(%error, "the setting for certificates on demand is not stored yet");
             }
             tokio::time::sleep(self.authority.settings.pace.look).await;
         }

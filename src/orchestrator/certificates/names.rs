@@ -40,7 +40,7 @@ pub(crate) enum NameError {
     Driver(DriverError),
 }
 
-/// A name that a certificate authority may certify, in its normal form.
+/// A name that a CA may certify, in its normal form.
 pub(crate) fn read_name(text: &str) -> Result<String, NameError> {
     let pattern = host_pattern(text).map_err(|flaw| {
         let hint = flaw.hint.as_ref().map_or_else(String::new, |hint| format!(" ({hint})"));
@@ -57,7 +57,7 @@ pub(crate) fn read_name(text: &str) -> Result<String, NameError> {
     Ok(pattern.normal().into_owned())
 }
 
-/// The same for callers outside the orchestrator.
+/// Like `read_name`, with the error as text for callers outside the orchestrator.
 pub(crate) fn certifiable_name(text: &str) -> Result<String, String> {
     read_name(text).map_err(|error| error.to_string())
 }
@@ -139,7 +139,7 @@ pub(super) async fn change(
 }
 
 /// Replaces all certificates, because `who` has their private keys; gives how many there are. They are ordered
-/// one after another, within the limits of authorities.
+/// one after another, within the limits of CAs.
 pub(crate) async fn replace_all(
     records: &Records,
     cluster: &ClusterIdentity,
@@ -197,7 +197,7 @@ impl RuleHosts {
             let rests = self.elsewhere.get(*host).is_some_and(|(until, _)| *until > now);
             !held.contains_key(*host) && !has_wildcard(host) && !rests
         };
-        let new: Vec<String> = hosts.iter().filter(is_new).take(LOOKS).cloned().collect();
+        let new: Vec<String> = hosts.iter().filter(is_new).take(MAX_REHEARSALS).cloned().collect();
         if new.is_empty() {
             return hosts;
         }
@@ -244,7 +244,8 @@ pub(super) async fn forget_unused(keeper: &Keeper, hosts: &BTreeSet<String>) {
     }
 }
 
-/// Forgets a name that is no longer needed. After a failure, the next check of the name tries again.
+/// Forgets a name that is no longer needed. After a failure, the next check of the name tries
+/// again.
 pub(super) async fn forget_unneeded(keeper: &Keeper, name: &str) {
     if let Err(error) = forget(&keeper.records, name, "").await {
         tracing::debug!(name, %error, "a name that is no longer needed cannot be removed yet");
@@ -253,8 +254,8 @@ pub(super) async fn forget_unneeded(keeper: &Keeper, name: &str) {
 
 /// Attempts to write while others change the same.
 const ATTEMPTS: usize = 10;
-/// Hosts that are looked at together.
-const LOOKS: usize = 32;
+/// How many hosts are checked at one time.
+const MAX_REHEARSALS: usize = 32;
 /// Let's Encrypt takes 300 orders in three hours.
 const APART: std::time::Duration = std::time::Duration::from_secs(40);
 const DAY: std::time::Duration = std::time::Duration::from_secs(86_400);

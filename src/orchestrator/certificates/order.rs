@@ -1,4 +1,4 @@
-//! One order at a certificate authority, from its beginning to the certificate.
+//! One order at a CA, from its beginning to the certificate.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::dns_hook::TxtRecord;
 use super::failed::{Failed, words};
 use super::issued::{Issued, identifier};
 
-/// Begins an order for a name. Says which certificate it replaces, where the authority wants to know: such
+/// Begins an order for a name. Says which certificate it replaces, where the CA wants to know: such
 /// orders do not count towards its limits.
 pub(super) async fn begin(
     account: &Account,
@@ -28,7 +28,7 @@ pub(super) async fn begin(
     };
     if let Some(former) = former.and_then(identifier) {
         match account.new_order(&new().replaces(former)).await {
-            // The authority has no renewal information, or knows of another replacement.
+            // The CA has no renewal information, or knows of another replacement.
             Err(Error::Unsupported(_) | Error::Api(_) | Error::Other(_)) => {}
             result => return result,
         }
@@ -52,7 +52,7 @@ pub(super) async fn prove(
 ) -> Result<(), Failed> {
     let mut records = Vec::new();
     let status = match answer_challenges(order, name, hook, &mut records, fail).await {
-        Ok(()) => Ok(order.poll_ready(&PATIENCE).await),
+        Ok(()) => Ok(order.poll_ready(&POLL_POLICY).await),
         Err(failed) => Err(failed),
     };
     for record in records {
@@ -104,7 +104,7 @@ async fn answer_challenges(
     Ok(())
 }
 
-/// What the authority found wrong when it looked at a name.
+/// What the CA found wrong when it looked at a name.
 async fn refusal(order: &mut Order) -> Option<String> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
@@ -131,7 +131,7 @@ pub(super) async fn finish(
     });
     let (request, key) = made.map_err(|error| Failed::late(error.to_string()))?;
     order.finalize_csr(request.der()).await.map_err(|error| fail(&error))?;
-    let text = order.poll_certificate(&PATIENCE).await.map_err(|error| fail(&error))?;
+    let text = order.poll_certificate(&POLL_POLICY).await.map_err(|error| fail(&error))?;
     let issued = Issued::read(&text, key.serialize_der());
     issued.map_err(|why| Failed::late(format!("the certificate authority cannot be used: {why}")))
 }
@@ -139,8 +139,8 @@ pub(super) async fn finish(
 /// Why there is no certificate for a wildcard.
 pub(super) const NO_HOOK: &str =
     "a wildcard needs DNS: start the orchestrator with --acme-dns-hook PROGRAM";
-/// How long the authority may take for each step.
-const PATIENCE: RetryPolicy = RetryPolicy::new()
+/// How long the CA may take for each step.
+const POLL_POLICY: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(250))
     .backoff(1.5)
     .timeout(Duration::from_secs(120));

@@ -1,7 +1,7 @@
-//! Finds out whether a name leads to the fleet, as a certificate authority will: asks every address of the
+//! Finds out whether a name leads to the fleet, as a CA will: asks every address of the
 //! name for a challenge.
 //!
-//! Authorities allow few attempts that fail, and say less about the cause.
+//! CAs allow few attempts that fail, and say less about the cause.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -36,7 +36,7 @@ pub(super) async fn rehearse(name: &str, thumbprint: &str, port: u16) -> Result<
     rehearse_at(name, thumbprint, port, addresses).await
 }
 
-/// The same where the addresses are known.
+/// Rehearses the challenge for a name at these addresses.
 pub(super) async fn rehearse_at(
     name: &str,
     thumbprint: &str,
@@ -70,9 +70,9 @@ async fn ask(at: SocketAddr, name: &str, token: &str) -> io::Result<(StatusCode,
     Ok((answer.status(), answer.into_body()))
 }
 
-/// Authorities ask from several places, and may get any address of the name.
+/// CAs ask from several places, and may get any address of the name.
 const ADDRESSES: usize = 32;
-/// Authorities wait for ten seconds.
+/// CAs wait for ten seconds.
 const ANSWER: Duration = Duration::from_secs(10);
 /// A page of somebody else may be large.
 const ANSWER_BYTES: usize = 4 << 20;

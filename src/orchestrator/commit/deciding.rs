@@ -73,7 +73,7 @@ pub(crate) enum Newest {
     Yes,
     /// Other orchestrators may have gone on.
     Perhaps,
-    /// The same, and it cannot be found out now.
+    /// Other orchestrators may have gone on, and the shared log cannot be read now.
     Unknown,
 }
 

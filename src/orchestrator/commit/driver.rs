@@ -109,7 +109,7 @@ impl Loop {
             if !was_ending {
                 self.turn();
             }
-            // Whoever waits for the shared log is told what became of it. Nothing else is begun.
+            // Commands that wait for the shared log get their results. Nothing else is begun.
             if is_ending && !self.sharing.as_ref().is_some_and(Sharing::is_writing) {
                 break;
             }
@@ -325,7 +325,8 @@ impl Loop {
         if self.failures == 0 {
             tracing::error!(error = %why, "the store failed; writes are refused until it works again");
         }
-        self.mend_at = self.shared.clock.now() + MEND * self.failures.min(MOST_MEND);
+        self.mend_at =
+            self.shared.clock.now() + REOPEN_BACKOFF * self.failures.min(MAX_BACKOFF_STEPS);
         self.failures += 1;
         if matches!(error, StoreError::Deleted(..)) {
             self.state.commits.raise_fence(Fence::StoreFailed(why.clone()));
@@ -370,7 +371,7 @@ impl Loop {
         self.tell_trouble();
     }
 
-    /// Tells everybody who asks why writes are refused.
+    /// Publishes why writes are refused.
     pub(crate) fn tell_trouble(&self) {
         // A fence says the same.
         let is_lost = self.state.commits.fence() == Some(&Fence::LostStore);
@@ -439,7 +440,7 @@ const GROUP: usize = 256;
 /// Writes that wait.
 const WAITING: usize = 1_024;
 /// How much longer the file is left alone after each further failure, and how often that grows.
-const MEND: Duration = Duration::from_secs(1);
-const MOST_MEND: u32 = 10;
+const REOPEN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF_STEPS: u32 = 10;
 /// Ticks reserved at once; ticks are milliseconds, so that the disk is written once a minute.
 const RESERVED: u64 = 60_000;

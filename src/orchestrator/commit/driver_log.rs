@@ -105,7 +105,7 @@ impl Loop {
         }
     }
 
-    /// The shared log did not answer, or refused, or cannot be used: whoever writes is told.
+    /// The shared log did not answer, or refused, or cannot be used: writers get an error.
     fn fail(&mut self, commands: Vec<Command>, error: &LogError) {
         let why = error.to_string();
         if !commands.is_empty() {

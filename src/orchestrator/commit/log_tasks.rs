@@ -1,7 +1,7 @@
 //! Follows the shared log for the driver: new entries as they are added, and its state each second.
 //! Names this orchestrator in it, so that nodes and other orchestrators find it.
 //!
-//! Tells the driver what it reads. The driver decides what is news, so that nothing is lost where a
+//! Sends the driver what it reads. The driver decides what is news, so that nothing is lost where a
 //! watch lags or breaks off.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::log_writer::POLL;
+use super::log_writer::POLL_INTERVAL;
 use crate::control_port::background;
 use crate::control_port::own_address::OwnAddress;
 use crate::orchestrator::command::Command;
@@ -32,7 +32,7 @@ pub(crate) async fn follow(shared: Arc<Shared>, log: Arc<SharedLog>) {
 
 /// Reads how far the log goes, and whether it answers.
 async fn poll(records: &Records, log: &SharedLog) {
-    let mut ticks = interval(POLL);
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -50,7 +50,7 @@ async fn attend(cluster: &ClusterIdentity, others: &Others, log: &Arc<SharedLog>
             Ok(url) => break url,
             Err(error) => tracing::debug!(%error, "the own address is not known yet"),
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     };
     let url = others.own_url.get_or_init(|| url);
     loop {
@@ -58,12 +58,12 @@ async fn attend(cluster: &ClusterIdentity, others: &Others, log: &Arc<SharedLog>
             Ok(lease) => {
                 let _leaving = Leaving { log: log.clone(), lease };
                 while !matches!(log.stay(lease).await, Ok(false)) {
-                    sleep(POLL).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             }
             Err(error) => tracing::debug!(%error, "this orchestrator is not named in etcd"),
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -98,7 +98,7 @@ async fn own_url(cluster: &ClusterIdentity, log: &SharedLog) -> std::io::Result<
 async fn watch(records: &Records, log: &SharedLog) {
     while let Err(error) = watch_anew(records, log).await {
         tracing::debug!(%error, "a watch of the shared log ended");
-        sleep(AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -117,7 +117,7 @@ async fn watch_anew(records: &Records, log: &SharedLog) -> Result<(), LogError> 
 /// Without compaction, etcd refuses all writes once its quota is used up.
 async fn warn_of_old_revisions(log: &SharedLog) {
     // The newest revision that was not compacted when it was looked for.
-    let (mut ticks, mut old) = (interval(COMPACTED), 1);
+    let (mut ticks, mut old) = (interval(COMPACTION_DELAY), 1);
     loop {
         ticks.tick().await;
         let Ok(state) = log.state().await else { continue };
@@ -140,9 +140,9 @@ async fn warn_of_old_revisions(log: &SharedLog) {
     }
 }
 
-/// Between two watches.
-const AGAIN: Duration = Duration::from_millis(200);
+/// The pause before a watch that failed begins again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Fewer old revisions are no reason to warn.
 const REVISIONS: i64 = 10_000;
 /// By then etcd has compacted if it is set up as docs/OPERATIONS.md says.
-const COMPACTED: Duration = Duration::from_secs(900);
+const COMPACTION_DELAY: Duration = Duration::from_secs(900);

@@ -119,7 +119,7 @@ impl Sharing {
         let Some((end, _)) = state.end else { return self.lose_log() };
         self.is_gone = false;
         self.trouble = self.lost.as_ref().map(|(why, _)| why.clone());
-        // One that was read a moment ago may lack the own last entry; reading on tells.
+        // An end that was read a moment ago may lack our last entry; further reads will show it.
         let is_end = self.place.is_end(&end) && self.place.hash.is_some();
         self.is_complete |= is_end;
         if is_end || self.is_busy() {
@@ -277,7 +277,7 @@ async fn read_store(store: Arc<Store>) -> Result<(Option<Place>, Vec<u8>), LogEr
 }
 
 /// How often the state of the log is read.
-pub(crate) const POLL: Duration = Duration::from_secs(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Readings of its state between two attempts to follow a log that could not be followed.
 const RETRY: u32 = 30;
 /// Entries after which a new base is due.

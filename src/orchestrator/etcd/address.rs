@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-/// Which etcd, and how to log in.
+/// Which etcd, and how to authenticate there.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EtcdOptions {
     /// `HOST:PORT` of its members.
@@ -12,7 +12,7 @@ pub struct EtcdOptions {
     pub(super) prefix: String,
     /// Whether connections use TLS.
     pub(super) has_tls: bool,
-    /// Who signed the certificates of its members; none trusts the public authorities.
+    /// Who signed the certificates of its members; none trusts the public CAs.
     pub ca: Option<PathBuf>,
     /// What this orchestrator presents.
     pub certificate: Option<PathBuf>,

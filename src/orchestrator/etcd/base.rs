@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::log::{
-    BASE, INLINE, LOG, LogError, Newer, PATIENCE, SharedLog, entry_key, lost, parts_key,
+    BASE, INLINE, LOG, LONG_TIMEOUT, LogError, Newer, SharedLog, entry_key, lost, parts_key,
 };
 use super::messages::TxnRequest;
 use super::place::{Logged, Place};
@@ -49,7 +49,7 @@ impl SharedLog {
         }
         let mut entries = Vec::new();
         loop {
-            let answer = self.run(self.reads_after(place), PATIENCE).await?;
+            let answer = self.run(self.reads_after(place), LONG_TIMEOUT).await?;
             match self.read_newer(place, answer, true).await? {
                 Newer::Entries(more, end) if more.is_empty() => {
                     return Ok(Some(Whole { base, entries, end }));
@@ -111,7 +111,7 @@ impl SharedLog {
             // Parts that nobody needs are removed by the next base.
             failure: Vec::new(),
         };
-        self.client.transact(request, PATIENCE).await?;
+        self.client.transact(request, LONG_TIMEOUT).await?;
         Ok(())
     }
 
@@ -141,7 +141,7 @@ impl SharedLog {
         for start in (0..bytes.len()).step_by(INLINE) {
             let part = bytes.slice(start..bytes.len().min(start + INLINE));
             let key = format!("{}{parts:08}", parts_key(kind, number, id));
-            self.run(vec![self.keys.put(&key, part)], PATIENCE).await?;
+            self.run(vec![self.keys.put(&key, part)], LONG_TIMEOUT).await?;
             parts += 1;
         }
         Ok(Content::Parts(parts))

@@ -21,7 +21,7 @@ use tonic::{Code, Request, Status, Streaming};
 use tower::service_fn;
 
 use super::address::EtcdOptions;
-use super::login::{Login, Token};
+use super::authentication::{Authentication, Token};
 use super::messages::kv_client::KvClient;
 use super::messages::lease_client::LeaseClient;
 use super::messages::watch_client::WatchClient;
@@ -39,7 +39,7 @@ pub(super) struct Client {
     members: Vec<(String, Channel)>,
     /// The member that answered last.
     current: AtomicUsize,
-    login: Login,
+    authentication: Authentication,
 }
 
 /// Why etcd did not do as asked.
@@ -48,7 +48,7 @@ pub(crate) enum EtcdError {
     /// No member could be reached, or none has a majority. Nothing was done.
     #[error("etcd has no majority or cannot be reached: {0}")]
     Unreachable(String),
-    /// The same for a request that was sent: it may have been done, or may still be.
+    /// A request was sent, but got no answer: it may have been done, or may still be.
     #[error("etcd has no majority or cannot be reached: {0}")]
     Unanswered(String),
     /// All members refused. Nothing was done.
@@ -78,7 +78,7 @@ impl Client {
             let endpoint = Endpoint::from_shared(format!("http://{member}"))?;
             let endpoint = endpoint
                 .http2_keep_alive_interval(KEEP_ALIVE)
-                .keep_alive_timeout(ATTEMPT)
+                .keep_alive_timeout(ATTEMPT_TIMEOUT)
                 .keep_alive_while_idle(true);
             let tls = tls.clone();
             let connector = service_fn(move |uri| connect(tls.clone(), uri));
@@ -88,7 +88,7 @@ impl Client {
         Ok(Client {
             members: members.map_err(|error| refused(&error))?,
             current: AtomicUsize::new(rand::random_range(0..options.members.len())),
-            login: Login::new(options.user.clone()),
+            authentication: Authentication::new(options.user.clone()),
         })
     }
 
@@ -107,7 +107,7 @@ impl Client {
 
     /// A lease for so many seconds.
     pub(super) async fn grant(&self, seconds: i64) -> Result<i64, EtcdError> {
-        let granted = self.call(PATIENCE, |channel, token| async move {
+        let granted = self.call(BACKGROUND_TIMEOUT, |channel, token| async move {
             let request = LeaseGrantRequest { ttl: seconds, id: 0 };
             LeaseClient::new(channel).lease_grant(with_metadata(request, token)).await
         });
@@ -116,7 +116,7 @@ impl Client {
 
     /// Extends a lease; `false` if it has expired.
     pub(super) async fn keep(&self, lease: i64) -> Result<bool, EtcdError> {
-        let kept = self.call(PATIENCE, |channel, token| async move {
+        let kept = self.call(BACKGROUND_TIMEOUT, |channel, token| async move {
             let requests = tokio_stream::once(LeaseKeepAliveRequest { id: lease });
             let request = with_metadata(requests, token);
             let mut answers = LeaseClient::new(channel).lease_keep_alive(request).await?;
@@ -127,7 +127,7 @@ impl Client {
     }
 
     pub(super) async fn revoke(&self, lease: i64) -> Result<(), EtcdError> {
-        let revoked = self.call(ATTEMPT, |channel, token| async move {
+        let revoked = self.call(ATTEMPT_TIMEOUT, |channel, token| async move {
             let request = LeaseRevokeRequest { id: lease };
             LeaseClient::new(channel).lease_revoke(with_metadata(request, token)).await
         });
@@ -146,7 +146,7 @@ impl Client {
         let create = WatchRequest {
             request_union: Some(watch_request::RequestUnion::CreateRequest(create)),
         };
-        self.call(PATIENCE, |channel, token| {
+        self.call(BACKGROUND_TIMEOUT, |channel, token| {
             // The stream of requests stays open: its end would be the end of the watch.
             let requests = tokio_stream::StreamExt::chain(
                 tokio_stream::once(create.clone()),
@@ -188,7 +188,7 @@ impl Client {
         revision: i64,
     ) -> Result<bool, EtcdError> {
         let range = RangeRequest { key: key.into(), revision, count_only: true, ..<_>::default() };
-        let read = self.call(PATIENCE, |channel, token| {
+        let read = self.call(BACKGROUND_TIMEOUT, |channel, token| {
             let request = with_metadata(range.clone(), token);
             async move {
                 match KvClient::new(channel).range(request).await {
@@ -230,7 +230,7 @@ impl Client {
                 one.as_ref().is_some_and(|(outcome, _)| *outcome == Outcome::Refused)
             };
             let all_refuse = failures.iter().all(refuses);
-            if all_refuse || Instant::now() + PAUSE >= until {
+            if all_refuse || Instant::now() + RETRY_INTERVAL >= until {
                 let mut why: Vec<String> =
                     failures.into_iter().flatten().map(|one| one.1).collect();
                 why.dedup_by(|one, other| one == other);
@@ -241,7 +241,7 @@ impl Client {
                     (false, false) => EtcdError::Unreachable(why),
                 });
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -256,17 +256,17 @@ impl Client {
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let channel = &self.members[index].1;
-        let login = timeout_at(until, self.login.token(channel)).await;
-        let login = login.map_err(|_| (Outcome::NotDone, "the login takes long".to_owned()))?;
+        let token = timeout_at(until, self.authentication.token(channel)).await;
+        let token = token.map_err(|_| (Outcome::NotDone, "the login takes long".to_owned()))?;
         // No request was sent yet.
-        let token = login.map_err(|status| match outcome_of(&status) {
+        let token = token.map_err(|status| match outcome_of(&status) {
             Outcome::Lost => (Outcome::NotDone, explained(&status)),
             outcome => (outcome, explained(&status)),
         })?;
-        let deadline = until.min(Instant::now() + ATTEMPT);
+        let deadline = until.min(Instant::now() + ATTEMPT_TIMEOUT);
         match timeout_at(deadline, send(channel.clone(), token.clone())).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) if self.login.is_over(&status, &token) => {
+            Ok(Err(status)) if self.authentication.invalidates_token(&status, &token) => {
                 Err((Outcome::NotDone, status.message().to_owned()))
             }
             Ok(Err(status)) => Err((outcome_of(&status), explained(&status))),
@@ -352,11 +352,11 @@ async fn connect(tls: Option<Arc<TargetTls>>, uri: Uri) -> Connected {
 /// What rustls says of a certificate that it does not accept.
 const BAD_CERTIFICATE: &str = "invalid peer certificate";
 /// How long one member may take.
-const ATTEMPT: Duration = Duration::from_millis(1_200);
-/// How long all of them together may take, for requests that nobody waits for.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_200);
+/// How long all members together may take, for requests that nobody waits for.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Finds out that a member is gone without a word.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Several entries of the log together.

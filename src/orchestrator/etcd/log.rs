@@ -1,8 +1,9 @@
 //! The shared log: entries with rising numbers, of which each has one writer and names the one before.
 //!
-//! An entry is added by one transaction that compares the end of the log, so that of two writers one
-//! is told what the other wrote. `proto/tradewind/v1/log.proto` describes the keys. A transaction may
-//! reach etcd twice: what its failure branch does must be harmless after its success.
+//! An entry is added by one transaction that compares the end of the log, so that of two writers
+//! one receives what the other wrote. `proto/tradewind/v1/log.proto` describes the keys. A
+//! transaction may reach etcd twice: what its failure branch does must be harmless after its
+//! success.
 
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ pub(crate) struct State {
     pub(crate) revision: i64,
 }
 
-/// What the driver hears about the log.
+/// What the driver receives about the log.
 pub(crate) enum News {
     /// New entries, perhaps known already.
     Entries(Vec<Logged>),
@@ -135,7 +136,7 @@ impl SharedLog {
         let compare = vec![self.keys.unchanged(HEAD, 0)];
         let failure = vec![self.keys.get(HEAD), self.keys.get(LAST)];
         let request = TxnRequest { compare, success: writes, failure };
-        let answer = self.client.transact(request, PATIENCE).await?;
+        let answer = self.client.transact(request, LONG_TIMEOUT).await?;
         if answer.succeeded {
             return Ok(Some(Place { revision: revision_of(&answer), is_named: true, ..place }));
         }
@@ -155,7 +156,7 @@ impl SharedLog {
             success: vec![self.keys.delete_key(HEAD), self.keys.delete_key(LAST)],
             failure: vec![self.keys.get(HEAD)],
         };
-        let answer = self.client.transact(request, PATIENCE).await?;
+        let answer = self.client.transact(request, LONG_TIMEOUT).await?;
         // A first attempt may have been done, and its answer lost.
         Ok(answer.succeeded || Found::of(answer).next_one().is_none())
     }
@@ -282,7 +283,7 @@ impl SharedLog {
     }
 
     pub(super) async fn read(&self, key: &str) -> Result<Option<KeyValue>, LogError> {
-        Ok(Found::of(self.run(vec![self.keys.get(key)], PATIENCE).await?).next_one())
+        Ok(Found::of(self.run(vec![self.keys.get(key)], LONG_TIMEOUT).await?).next_one())
     }
 
     fn members(&self) -> RequestOp {
@@ -330,7 +331,7 @@ pub(super) fn lost(what: &str) -> LogError {
 impl SharedLog {
     /// As an operator does with `etcdctl del --prefix`; everything without a folder.
     pub(crate) async fn remove(&self, folder: &str) {
-        self.run(vec![self.keys.delete(folder)], PATIENCE).await.unwrap();
+        self.run(vec![self.keys.delete(folder)], LONG_TIMEOUT).await.unwrap();
     }
 }
 
@@ -345,7 +346,7 @@ impl LogError {
         matches!(self, LogError::Etcd(EtcdError::Unanswered(_) | EtcdError::Unreachable(_)))
     }
 
-    /// Whether what an orchestrator is told about etcd is wrong.
+    /// Whether the orchestrator's settings for etcd are wrong.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, LogError::Etcd(EtcdError::Refused(_)))
     }
@@ -374,5 +375,5 @@ const MEMBERS_LIMIT: i64 = 64;
 const WRITE: Duration = Duration::from_millis(4_500);
 /// For requests that are repeated soon.
 const QUICKLY: Duration = Duration::from_millis(2_500);
-/// For requests on which a start or a large write depends.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout of requests on which a start or a large write depends.
+pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,9 +1,9 @@
-//! Who takes part in the shared log, and what it hears of new entries.
+//! Which orchestrators take part in the shared log, and the watch for new entries.
 
 use tonic::Streaming;
 
 use super::client::EtcdError;
-use super::log::{LOG, LogError, Logged, MEMBERS, PATIENCE, SharedLog};
+use super::log::{LOG, LONG_TIMEOUT, LogError, Logged, MEMBERS, SharedLog};
 use super::messages::WatchResponse;
 use super::messages::event::EventType;
 use super::operations::after;
@@ -22,7 +22,7 @@ impl SharedLog {
         let lease = self.client.grant(LEASE).await?;
         let member = LogMember { url: url.to_owned(), names_previous: true };
         let put = self.keys.put_for(&member_key(lease), member.encode(), lease);
-        self.run(vec![put], PATIENCE).await?;
+        self.run(vec![put], LONG_TIMEOUT).await?;
         Ok(lease)
     }
 

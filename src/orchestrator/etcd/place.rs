@@ -1,6 +1,6 @@
 //! Places in the shared log, and whether an entry continues what leads to a place.
 //!
-//! Numbers alone do not tell: after etcd was restored or emptied, equal ones may mean different
+//! Numbers are not enough: after etcd was restored or emptied, equal ones may mean different
 //! histories. Invariant: whoever is at equal places has taken the same entries.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Which ledgers are being fetched from followers: each head from one of them.
 //!
-//! Decides nothing about heads. Invariant: a claim ends with its stream, and others hear of it.
+//! Decides nothing about heads. Invariant: a claim ends with its stream, and others are notified.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

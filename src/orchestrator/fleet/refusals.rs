@@ -29,13 +29,13 @@ impl Refusals {
     pub(crate) fn note(&self, node: &NodeId, why: impl Into<Cow<'static, str>>, now: Moment) {
         let why = why.into();
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        nodes.retain(|_, refusal| now.since(refusal.at) < RECENT);
+        nodes.retain(|_, refusal| now.since(refusal.at) < RETENTION);
         let held = nodes.get(node).filter(|held| held.why == why);
-        let logged = held.map(|held| held.logged).filter(|at| now.since(*at) < RECENT);
+        let logged = held.map(|held| held.logged).filter(|at| now.since(*at) < RETENTION);
         if logged.is_none() {
             tracing::warn!(%node, %why, "refused a node");
         }
-        if nodes.len() < MOST {
+        if nodes.len() < MAX_NODES {
             let logged = logged.unwrap_or(now);
             nodes.insert(node.clone(), Refusal { why, at: now, logged });
         }
@@ -49,7 +49,7 @@ impl Refusals {
     /// A notice for each node that was refused within the last minute.
     pub(crate) fn recent(&self, now: Moment) -> Vec<Problem> {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent = nodes.iter().filter(|(_, refusal)| now.since(refusal.at) < RECENT);
+        let recent = nodes.iter().filter(|(_, refusal)| now.since(refusal.at) < RETENTION);
         let notice = |(node, refusal): (&NodeId, &Refusal)| {
             let (text, next) = (format!("refused node {node}: {}", refusal.why), String::new());
             let about = Problem::new(Severity::Notice, "node_refused", text, next);
@@ -59,7 +59,7 @@ impl Refusals {
     }
 }
 
-/// For how long a refusal is shown, and is no news.
-const RECENT: Duration = Duration::from_secs(60);
-/// Nodes that are remembered: more are not read one by one.
-const MOST: usize = 100;
+/// For how long a refusal is shown, and is not logged again.
+const RETENTION: Duration = Duration::from_secs(60);
+/// How many refused nodes are remembered; a longer list would not be read.
+const MAX_NODES: usize = 100;

@@ -1,4 +1,4 @@
-//! Tells every node where the relays of other regions are.
+//! Sends every node the addresses of the relays of other regions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,17 +30,17 @@ impl FleetRelays {
 
 /// Looks for changes until the orchestrator ends; `announced` are the relays at the moment.
 pub(crate) async fn run(
-    told: Arc<FleetRelays>,
+    known_relays: Arc<FleetRelays>,
     announced: impl Fn() -> Vec<AnnouncedRelay>,
     stopping: CancellationToken,
 ) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(TURN) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = stopping.cancelled() => return,
         }
         let relays = announced();
-        told.0.send_if_modified(|known| {
+        known_relays.0.send_if_modified(|known| {
             let is_news = **known != relays;
             if is_news {
                 *known = Arc::new(relays);
@@ -50,5 +50,5 @@ pub(crate) async fn run(
     }
 }
 
-/// Over which changes are collected.
-const TURN: Duration = Duration::from_secs(1);
+/// The time over which changes are collected.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);

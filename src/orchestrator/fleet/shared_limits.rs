@@ -1,4 +1,4 @@
-//! Tells every node what the others have used of rate limits that the fleet shares.
+//! Sends every node what the others have used of rate limits that the fleet shares.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub(crate) async fn run(limits: Arc<SharedLimits>, stopping: CancellationToken) 
             () = limits.changed.notified() => {}
             () = stopping.cancelled() => return,
         }
-        tokio::time::sleep(TURN).await;
+        tokio::time::sleep(SUM_INTERVAL).await;
         let sums = std::mem::take(&mut limits.collected().1);
         if !sums.is_empty() {
             // Fails while no node is connected.
@@ -60,14 +60,14 @@ pub(crate) async fn run(limits: Arc<SharedLimits>, stopping: CancellationToken) 
     }
 }
 
-/// What a node has to hear of these sums, if anything.
+/// The message with these sums for one node, if anything.
 pub(crate) fn for_node(sums: &UsageSums, node: &NodeId, nodes: usize) -> Option<FromOrchestrator> {
     let usage = sums.without(node);
     let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
     (!usage.is_empty()).then(|| FromOrchestrator::Usage(OthersUsage { nodes, usage }))
 }
 
-/// Over which reports are summed up.
-const TURN: Duration = Duration::from_millis(100);
+/// The time over which reports are summed up.
+const SUM_INTERVAL: Duration = Duration::from_millis(100);
 /// Sums that wait for a slow node; then it misses some.
 const WAITING: usize = 32;

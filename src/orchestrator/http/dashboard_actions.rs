@@ -1,7 +1,8 @@
-//! What the page does besides showing the fleet: versions of rules, rollbacks, and draining nodes.
+//! What the dashboard does besides showing the fleet: versions of rules, rollbacks, and draining
+//! nodes.
 //!
-//! These endpoints have no body: the URL says everything. `control_port/access.rs` accepts the login
-//! of the page for them.
+//! These endpoints have no body: the URL says everything. `control_port/access.rs` accepts the
+//! cookie of the dashboard for them.
 
 use std::sync::Arc;
 

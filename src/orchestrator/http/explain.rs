@@ -1,6 +1,6 @@
 //! GET /v1/explain: which rule takes a request, from the ledger.
 //!
-//! Nodes choose the targets: `GET /v1/explain` at a node tells them. Here, it is where the last
+//! Nodes choose the targets: `GET /v1/explain` at a node shows them. Here, it is where the last
 //! requests of the rule went from each region.
 
 use std::cmp::Reverse;

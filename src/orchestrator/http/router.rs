@@ -1,7 +1,7 @@
 //! The orchestrator over HTTP: health, metrics, and the fleet as JSON and as a page.
 //!
-//! Reads only, and accepts no bodies. Invariant: with a token, everything but the page, health and
-//! the version requires it.
+//! Reads only, and accepts no bodies. Invariant: with a token, everything but the dashboard, health
+//! and the version requires it.
 
 use std::sync::Arc;
 

@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
+use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::node_state::Severity;
@@ -70,7 +71,8 @@ impl NeverMatching {
     /// Catches up with the newest commit, on a thread that may take its time.
     pub(crate) async fn refresh(self: Arc<Self>, published: Arc<Published>) -> Option<Arc<Pairs>> {
         let updated = tokio::task::spawn_blocking(move || self.update(&published.load().ledger));
-        let log = |error: &tokio::task::JoinError| tracing::error!(%error, "the search for shadowed rules has failed");
+        let log =
+            |error: &JoinError| tracing::error!(%error, "the search for shadowed rules failed");
         updated.await.inspect_err(log).ok()
     }
 

@@ -25,7 +25,7 @@ pub(crate) struct Rollouts {
     /// Which rules are rolled out without being asked for.
     pub(crate) settings: Vec<RolloutSetting>,
     staged: Mutex<LedgerIndex<Arc<Staged>>>,
-    /// For the page, as of the last look.
+    /// The rollouts for the dashboard, as of their last evaluation.
     documents: Mutex<Vec<Value>>,
 }
 
@@ -52,7 +52,7 @@ impl Rollouts {
         Rollouts { settings, ..Rollouts::default() }
     }
 
-    /// For the document of the page.
+    /// For the document of the dashboard.
     pub(crate) fn documents(&self) -> Vec<Value> {
         self.documents.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -33,7 +33,7 @@ pub(crate) async fn carry_on(
     fleet: Arc<FleetState>,
     stopping: CancellationToken,
 ) {
-    let mut ticks = interval(LOOK);
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Rollouts that could not be written, and until when they rest.
     let mut resting: BTreeMap<String, Moment> = BTreeMap::new();
@@ -59,7 +59,7 @@ pub(crate) async fn carry_on(
                 Err(error) if is_overtaken(&error) => {}
                 Err(error) => {
                     tracing::warn!(rollout = %id, %error, "cannot write the next stage");
-                    resting.insert(id.clone(), now + REST);
+                    resting.insert(id.clone(), now + RETRY_DELAY);
                 }
             }
         }
@@ -190,7 +190,7 @@ fn is_overtaken(error: &DriverError) -> bool {
 
 /// Who takes versions back.
 const AUTHOR: &str = "tradewind";
-/// From one look to the next.
-const LOOK: Duration = Duration::from_millis(200);
-/// After a write that was refused, as behind a fence.
-const REST: Duration = Duration::from_secs(5);
+/// How often the rollouts are evaluated.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause of a rollout after a write that was refused, as behind a fence.
+const RETRY_DELAY: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! A rollout as people see it: for `rollout status` and for the page.
+//! A rollout as people see it: for `rollout status` and for the dashboard.
 
 use serde_json::{Value, json};
 
@@ -53,7 +53,7 @@ pub(crate) fn under_way(records: &Records, fleet: &FleetState, now: Moment) -> V
     records.rollouts_under_way().into_iter().map(status).collect()
 }
 
-/// The same for the document of the page.
+/// The rollouts as JSON, for the dashboard.
 pub(super) fn documents(under_way: &[Status]) -> Vec<Value> {
     let shown = |one: &Status| {
         let rollout = one.group.rollout();

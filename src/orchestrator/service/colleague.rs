@@ -1,7 +1,7 @@
-//! The other orchestrators of the cluster: hears from each what its nodes say, and passes orders on.
+//! The other orchestrators of the cluster: receives their node reports, and passes orders on.
 //!
 //! Nodes that follow another orchestrator stand among the own followers, so that status, propagation
-//! and the page have all of them.
+//! and the dashboard have all of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl Drop for Listener {
 }
 
 /// The nodes of another orchestrator, by name: its number of their stream, and the own one.
-struct Heard {
+struct RemoteNodes {
     shared: Arc<Shared>,
     url: Arc<str>,
     streams: BTreeMap<NodeId, (u64, StreamId)>,
@@ -78,9 +78,9 @@ async fn listen_to(shared: Arc<Shared>, url: String) {
     let channel = channel(&shared.cluster, &url);
     loop {
         let (shared, via) = (shared.clone(), Arc::from(url.as_str()));
-        let mut heard = Heard { shared, url: via, streams: BTreeMap::new(), missing: None };
+        let mut remote = RemoteNodes { shared, url: via, streams: BTreeMap::new(), missing: None };
         let ended = match &channel {
-            Some(channel) => heard.listen(channel.clone()).await,
+            Some(channel) => remote.listen(channel.clone()).await,
             None => Err(Status::invalid_argument("a malformed URL")),
         };
         match ended {
@@ -88,15 +88,15 @@ async fn listen_to(shared: Arc<Shared>, url: String) {
             Err(status) if status.code() == Code::FailedPrecondition => {}
             ended => {
                 tracing::debug!(%url, ?ended, "another orchestrator cannot be heard");
-                heard.shared.others.colleagues().lost(&url, heard.shared.clock.now());
+                remote.shared.others.colleagues().lost(&url, remote.shared.clock.now());
             }
         }
-        drop(heard);
-        sleep(AGAIN).await;
+        drop(remote);
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
-impl Heard {
+impl RemoteNodes {
     async fn listen(&mut self, channel: Channel) -> Result<(), Status> {
         let request = with_credentials(
             &self.shared.cluster,
@@ -104,7 +104,7 @@ impl Heard {
             RelayRequest { process: self.shared.others.process },
         );
         let mut client = RelayServiceClient::new(channel);
-        let answer = timeout(PATIENCE, client.relay(request)).await;
+        let answer = timeout(RESPONSE_TIMEOUT, client.relay(request)).await;
         let mut reports = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
         self.shared.others.colleagues().heard(&self.url, "");
         while let Some(message) = reports.message().await? {
@@ -176,7 +176,7 @@ impl Heard {
     }
 }
 
-impl Heard {
+impl RemoteNodes {
     /// Waits a moment until this orchestrator has a revision, too: a node may be faster, and what it
     /// says of an unknown revision does not count.
     async fn wait_for(&mut self, active: Position) {
@@ -186,11 +186,11 @@ impl Heard {
             return;
         }
         let waiting = async { while !is_here() && changed.changed().await.is_ok() {} };
-        self.missing = timeout(LAG, waiting).await.err().map(|_| active);
+        self.missing = timeout(MAX_LAG, waiting).await.err().map(|_| active);
     }
 }
 
-impl Drop for Heard {
+impl Drop for RemoteNodes {
     /// Whether the nodes still follow the other one is not known any more.
     fn drop(&mut self) {
         let (now, mut followers) = (self.shared.clock.now(), self.shared.fleet.followers());
@@ -218,12 +218,13 @@ fn channel(cluster: &ClusterIdentity, url: &str) -> Option<Channel> {
     let tls = cluster.tls.clone();
     let connector = service_fn(move |uri| connect(tls.clone(), uri));
     let endpoint = Endpoint::from_shared(url.to_owned()).ok()?;
-    let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(PATIENCE);
+    let endpoint =
+        endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(RESPONSE_TIMEOUT);
     Some(endpoint.connect_with_connector_lazy(connector))
 }
 
 async fn connect(tls: Option<Arc<ControlTls>>, uri: http::Uri) -> Connected {
-    let (_, line) = timeout(PATIENCE, dial(&uri)).await??;
+    let (_, line) = timeout(RESPONSE_TIMEOUT, dial(&uri)).await??;
     Ok(hyper_util::rt::TokioIo::new(match tls {
         Some(tls) => Box::new(stream::connect(line, &tls).await?.0),
         None => Box::new(line),
@@ -243,10 +244,10 @@ fn with_credentials<T>(cluster: &ClusterIdentity, others: &Others, message: T) -
 }
 
 /// By how much the shared log may reach one orchestrator later than the nodes of another.
-const LAG: Duration = Duration::from_millis(300);
-/// Between two attempts.
-const AGAIN: Duration = Duration::from_millis(500);
-/// For a connection, and for its answer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const MAX_LAG: Duration = Duration::from_millis(300);
+/// The pause between two attempts to reach another orchestrator.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long another orchestrator may take to accept a connection, and to answer.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Finds out that an orchestrator is gone without a word.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);

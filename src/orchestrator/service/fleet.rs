@@ -104,7 +104,7 @@ pub(crate) async fn drain(shared: &Shared, node: &NodeId, draining: bool) -> Res
             None => shared.fleet.orders.send(stream, order).await,
         };
         while sent && !reported() {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         sent
     };
@@ -153,8 +153,8 @@ fn read_node(name: &str) -> Result<NodeId, Status> {
     NodeId::parse(name).ok_or_else(refused)
 }
 
-/// The interval between looks at its last report.
-const POLL: Duration = Duration::from_millis(20);
+/// How often the last report of a node is checked while its answer is awaited.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A page of the fleet table; the first one with everything that needs attention. `here` is where the
 /// caller reaches this orchestrator.

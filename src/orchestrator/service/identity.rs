@@ -39,7 +39,7 @@ use crate::wire::proto::{
     RetireKeysResponse, RevokeRequest, RevokeResponse,
 };
 
-/// Issues what the authority certifies.
+/// Issues what the CA certifies.
 pub(crate) struct Identities {
     pub(crate) records: Arc<Records>,
     pub(crate) fleet: Arc<FleetState>,
@@ -196,7 +196,7 @@ impl IdentityService for Identities {
         let name = NodeId::parse(&name)
             .ok_or_else(|| Status::invalid_argument("the name is not [a-z0-9-]{1,63}"))?;
         let valid = Duration::from_millis(valid_ms);
-        if valid.is_zero() || valid > LONGEST {
+        if valid.is_zero() || valid > MAX_TOKEN_LIFETIME {
             return Err(Status::invalid_argument("a token is valid for 1 ms to a year"));
         }
         let now = self.records.clock.wall();
@@ -324,4 +324,4 @@ pub(in crate::orchestrator) const NODE_CERTIFICATE: Duration = Duration::from_se
 /// Between two log messages about nodes that may not join.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest life of a token.
-const LONGEST: Duration = Duration::from_secs(366 * 86_400);
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(366 * 86_400);

@@ -70,8 +70,8 @@ async fn send_reports(shared: &Shared, out: &Out) {
         let message = tokio::select! {
             message = messages.recv() => message,
             _ = ticks.tick() => {
-                let trouble = own_trouble(&shared.records, &shared.dependencies).unwrap_or_default();
-                let state = state_message(shared.clock.wall(), trouble);
+                let trouble = own_trouble(&shared.records, &shared.dependencies);
+                let state = state_message(shared.clock.wall(), trouble.unwrap_or_default());
                 if out.send(Ok(state)).await.is_err() {
                     return;
                 }

@@ -58,7 +58,7 @@ pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, liste
     // The one service without a token: its requests have to be cheap.
     let health_service = health_service.max_decoding_message_size(HEALTH_BYTES);
     let serving = Server::builder()
-        .http2_keepalive_interval(Some(KEEPALIVE))
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .max_concurrent_streams(STREAMS)
         .initial_stream_window_size(WINDOW)
@@ -172,5 +172,5 @@ const IDENTITY_BYTES: usize = 16 << 10;
 /// Bytes of the headers of one call.
 const HEADER_BYTES: u32 = 16 << 10;
 /// A shorter interval closes healthy streams when one machine holds thousands of them.
-const KEEPALIVE: Duration = Duration::from_secs(40);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(40);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);

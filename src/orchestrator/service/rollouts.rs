@@ -137,7 +137,7 @@ impl RolloutService for Rollouts {
 }
 
 impl Rollouts {
-    /// A stage in a region that is misspelt would be passed over.
+    /// A stage in a region that is misspelt would be ignored.
     fn refuse_unknown_regions(&self, stages: &[Stage]) -> Result<(), Status> {
         let known: BTreeSet<String> =
             self.fleet.followers().iter().map(|one| one.hello.region.clone()).collect();

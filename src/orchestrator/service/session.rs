@@ -528,7 +528,7 @@ fn trusted_key(trust: &Trust, hello: &Hello, is_certified: bool) -> PublicKey {
     said.filter(|key| keys.contains(key)).unwrap_or(if is_certified { last } else { first })
 }
 
-/// What every node is told, also one of another cluster.
+/// The welcome that every node gets, also one of another cluster.
 fn welcome(shared: &Shared) -> Welcome {
     Welcome {
         cluster: shared.cluster.id,

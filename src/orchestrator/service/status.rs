@@ -12,7 +12,7 @@ use crate::orchestrator::command::DriverError;
 use crate::schema::problems::Problems;
 use crate::wire::error::WireError;
 
-/// The request that a write came in: it tells where its rules stand.
+/// The request that a write came in: its method determines where its rules stand.
 #[derive(Clone, Copy)]
 pub(super) enum WriteMethod {
     Put,
@@ -149,7 +149,7 @@ fn refused_write(error: &WriteError, method: WriteMethod) -> Status {
     }
 }
 
-/// The first one decides the code and is told in numbers; all of them are listed.
+/// The first one decides the code and is reported in numbers; all of them are listed.
 fn faulty(error: &WriteError, faults: &Faults, method: WriteMethod) -> Status {
     let number = |name: &str, number: u64| (name.to_owned(), number.to_string());
     let first = faults.first();

@@ -83,7 +83,7 @@ async fn check(
     memory: &BodyMemory,
 ) -> Result<http::Request<Body>, Status> {
     let (mut head, body) = request.into_parts();
-    let reading = timeout(PATIENCE, memory.read(body, limits::RULE_TEXT_BYTES + PREFIX)).await;
+    let reading = timeout(READ_TIMEOUT, memory.read(body, limits::RULE_TEXT_BYTES + PREFIX)).await;
     let reading = reading
         .map_err(|_| Status::deadline_exceeded("the request did not arrive completely in time"))?;
     let (bytes, held) = reading.map_err(|error| {
@@ -127,7 +127,7 @@ const PREFIX: usize = 5;
 /// Requests of the largest size that may be in memory at one time.
 const BODIES: usize = 4;
 /// How long a request may take to arrive, and to wait for other large ones.
-const PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

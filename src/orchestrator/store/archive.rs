@@ -1,7 +1,8 @@
 //! The tables of merges in the store: versions that lost, and heads whose content is known.
 //!
 //! Both came after the first release: a store without them is complete. What is archived stays
-//! until an operator restores or discards it; only beyond `MOST` the oldest merges make room.
+//! until an operator restores or discards it; only beyond `MAX_VERSIONS` the oldest merges make
+//! room.
 
 use redb::{
     AccessGuard, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
@@ -93,7 +94,7 @@ pub(crate) fn write_archived(
             table.insert((id, next), (node, record.as_slice()))?;
         }
     }
-    while table.len()? > MOST {
+    while table.len()? > MAX_VERSIONS {
         table.pop_first()?;
     }
     Ok(())
@@ -156,4 +157,4 @@ const ARCHIVE: TableDefinition<'_, (&str, u64), (&str, &[u8])> = TableDefinition
 const HEADS: TableDefinition<'_, (u64, u64, &[u8; 32]), bool> = TableDefinition::new("heads");
 
 /// Archived versions: several merges of a large ledger.
-const MOST: u64 = 100_000;
+const MAX_VERSIONS: u64 = 100_000;

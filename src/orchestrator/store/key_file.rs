@@ -25,7 +25,7 @@ pub(crate) struct ClusterKeys {
     pub(crate) key: PrivateKey,
     /// The rotations, oldest first.
     pub(crate) links: Vec<KeyLink>,
-    /// The former key's word for the authority that came with this one: nodes that do not know of the
+    /// The former key's word for the CA that came with this one: nodes that do not know of the
     /// rotation accept it.
     pub(crate) vouched: Option<Signature>,
 }

@@ -62,15 +62,15 @@ impl Kubernetes {
         let controller = Some(self.controller.clone());
         let mut cluster = Cluster::for_controller(controller);
         let mut listed = BTreeSet::new();
-        let (mut next_comparison, mut logged) = (COMPARE, String::new());
+        let (mut next_comparison, mut logged) = (RESYNC_INTERVAL, String::new());
         // Since when nodes are awaited.
         let mut pending = None;
         loop {
             if let Ok(Some(first)) = tokio::time::timeout(next_comparison, changes.recv()).await {
                 first.apply(&mut cluster, &mut listed);
                 // What belongs together comes together.
-                for _ in 0..MOST_TOGETHER {
-                    match tokio::time::timeout(TOGETHER, changes.recv()).await {
+                for _ in 0..MAX_BATCH {
+                    match tokio::time::timeout(BATCH_WINDOW, changes.recv()).await {
                         Ok(Some(next)) => next.apply(&mut cluster, &mut listed),
                         _ => break,
                     }
@@ -85,11 +85,11 @@ impl Kubernetes {
             next_comparison = match self.write(&cluster, prefix, ids, (&time(at), is_late)).await {
                 Ok(true) => {
                     pending = None;
-                    COMPARE
+                    RESYNC_INTERVAL
                 }
                 Ok(false) => {
                     pending.get_or_insert(at);
-                    AGAIN
+                    POLL_INTERVAL
                 }
                 Err(NotWritten::Refused(failure)) => return failure,
                 Err(NotWritten::Failed(failure)) => {
@@ -98,7 +98,7 @@ impl Kubernetes {
                         tracing::warn!(why, "rules or statuses cannot be written yet");
                         logged = why;
                     }
-                    RETRY
+                    RETRY_INTERVAL
                 }
             };
         }
@@ -149,17 +149,17 @@ impl Change {
 /// Changes that wait to be read.
 const CHANGES: usize = 1_024;
 /// Changes of one `kubectl apply` come within this time of each other.
-const TOGETHER: Duration = Duration::from_millis(50);
+const BATCH_WINDOW: Duration = Duration::from_millis(50);
 /// Changes that are awaited together, so that they cannot delay the rules for long.
-const MOST_TOGETHER: usize = 1_000;
+const MAX_BATCH: usize = 1_000;
 /// How often the rules are compared without a change: somebody may have edited them.
-const COMPARE: Duration = Duration::from_secs(30);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// How soon nodes are asked again whether they have the rules in force.
-const AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long statuses wait for nodes that do not have the rules in force yet.
 const PENDING_MS: u64 = 2_000;
 /// How soon a failed write is repeated.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 #[path = "../tests/kubernetes.rs"]

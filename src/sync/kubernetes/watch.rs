@@ -84,7 +84,7 @@ pub(super) enum Change {
     Removed(Key),
 }
 
-/// Tells of all changes, for as long as somebody listens.
+/// Sends all changes of a resource, until the receiver is dropped.
 pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>) {
     let mut said = String::new();
     let mut version = None;
@@ -103,7 +103,7 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>)
                 if changes.send(Change::Listed(resource.kind, Vec::new())).await.is_err() {
                     return;
                 }
-                tokio::time::sleep(INSTALLED).await;
+                tokio::time::sleep(MISSING_KIND_INTERVAL).await;
             }
             Err(refused) => {
                 if refused.why != said {
@@ -111,7 +111,7 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>)
                     tracing::warn!(kind, why = refused.why, "objects cannot be watched");
                     said = refused.why;
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }
@@ -145,18 +145,21 @@ async fn follow(
     mut version: String,
     changes: &Sender<Change>,
 ) -> Result<String, Refused> {
-    let seconds = WATCH.as_secs();
+    let seconds = WATCH_TIMEOUT.as_secs();
     let query = format!("watch=1&allowWatchBookmarks=true&timeoutSeconds={seconds}");
     let path = format!("{}?{query}&resourceVersion={}", resource.path, encoded(&version));
     let mut events = api.lines(&path).await?;
     loop {
         // A connection can be dead without a sign.
-        let Ok(next) = tokio::time::timeout(WATCH + PAUSE * 10, events.next()).await else {
+        let Ok(next) =
+            tokio::time::timeout(WATCH_TIMEOUT + RETRY_INTERVAL * 10, events.next()).await
+        else {
             return Ok(version);
         };
         // One that ends or breaks goes on from the same version.
         let Ok(Some(mut event)) = next else {
-            tokio::time::sleep(if next.is_ok() { PAUSE / 10 } else { PAUSE }).await;
+            tokio::time::sleep(if next.is_ok() { RETRY_INTERVAL / 10 } else { RETRY_INTERVAL })
+                .await;
             return Ok(version);
         };
         let object = event["object"].take();
@@ -184,8 +187,8 @@ async fn follow(
 /// Objects in one answer.
 const PAGE: usize = 500;
 /// How long a watch lasts; the server may end it earlier.
-const WATCH: Duration = Duration::from_secs(290);
-/// Before a failed request is repeated.
-const PAUSE: Duration = Duration::from_secs(1);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(290);
+/// The pause before a failed request is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a missing kind is looked for.
-const INSTALLED: Duration = Duration::from_secs(60);
+const MISSING_KIND_INTERVAL: Duration = Duration::from_secs(60);

@@ -79,7 +79,7 @@ fn is_by_id(entries: &[(String, &RawValue)]) -> bool {
 }
 
 /// The entries of a JSON object as they were written: in order, repetitions included. One more
-/// than may be written at once tells that there are too many; the rest is passed over.
+/// than may be written at once shows that there are too many; the rest is ignored.
 struct Entries<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {

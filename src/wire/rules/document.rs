@@ -48,7 +48,7 @@ pub(crate) fn rules_from_yaml_or_json(text: &str) -> Result<Vec<ParsedRule>, Pro
     read_entries(places(&mut parse_text(text)?), &mut ReadState::of_new_rules())
 }
 
-/// The same for the text of a file, which may name others beside it.
+/// Reads every rule of a file's text, which may include other files beside it.
 pub(crate) fn rules_from_file(
     text: &str,
     files: FileReader<'_>,
@@ -56,7 +56,7 @@ pub(crate) fn rules_from_file(
     read_file(text, files, &mut ReadState::of_new_rules())
 }
 
-/// The same for rules that an earlier release accepted: conditions that can never match are allowed.
+/// Reads a file that an earlier release accepted: conditions that can never match are allowed.
 pub(crate) fn accepted_rules_from_file(
     text: &str,
     files: FileReader<'_>,
@@ -87,7 +87,7 @@ pub(crate) fn rules_under(id: &str, text: &str) -> Result<Vec<ParsedRule>, Probl
     next_rules_under(id, text, &mut ReadState::of_new_rules())
 }
 
-/// The same for one of several texts that arrive together and share the memory for expressions.
+/// Reads one of several texts that arrive together and share the memory for expressions.
 pub(in crate::wire) fn next_rules_under(
     id: &str,
     text: &str,
@@ -158,7 +158,7 @@ pub(crate) fn rule_from_proto(rule: proto::Rule) -> Result<ParsedRule, Problems>
     next_rule_from_proto(rule, &mut ReadState::of_new_rules())
 }
 
-/// The same for one of several rules that arrive together and share the memory for expressions.
+/// Reads one of several rules that arrive together and share the memory for expressions.
 pub(in crate::wire) fn next_rule_from_proto(
     rule: proto::Rule,
     state: &mut ReadState,
@@ -203,7 +203,7 @@ pub(crate) fn has_expressions(bytes: &Bytes) -> bool {
 
 /// The hosts that a rule puts in maintenance, `*` for all; none where it does something else.
 pub(crate) fn maintenance_hosts(bytes: &[u8]) -> Option<Vec<String>> {
-    // Most rules are told by their outermost fields, without decoding.
+    // Most rules are recognised by their outermost fields, without decoding.
     let bytes = &*shown(bytes);
     let fields = rule_data().fields(bytes);
     let mut names = fields.filter_map(|(field, _)| Some(field.ok()?.name.as_str()));
@@ -393,7 +393,7 @@ fn data_tree(bytes: &[u8]) -> Result<Tree, Problems> {
     message::decode(rule_data(), bytes).map_err(no_rule)
 }
 
-/// The same as a message.
+/// Decodes the stored data of a rule into its message.
 fn decode(bytes: &[u8]) -> Result<proto::RuleData, Problems> {
     proto::RuleData::decode(&*shown(bytes)).map_err(no_rule)
 }

@@ -141,7 +141,7 @@ pub(crate) fn rollout_json(rollout: &Rollout) -> Value {
     })
 }
 
-/// The same from the data of a rule; none where it has one version.
+/// The rollout in the data of a rule; none if the rule has only one version.
 pub(crate) fn rollout_of(data: &Bytes) -> Option<Rollout> {
     decode(data).ok().flatten().map(|staged| staged.rollout)
 }
@@ -249,7 +249,7 @@ mod tests {
             let bytes = encode(&staged);
             assert_eq!(decode(&bytes), Ok(Some(staged)));
             if let Some(old) = &old {
-                // The generated code of any release passes over fields that it does not know.
+                // The generated code of any release ignores fields that it does not know.
                 let seen = proto::RuleData::decode(&bytes[..]).unwrap();
                 assert_eq!(seen, proto::RuleData::decode(&old[..]).unwrap());
             }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::filters::kinds::passwords::HIDDEN;
 use crate::wire::proto;
 
-/// The same rule, with `…` for each hash of a password.
+/// Replaces each hash of a password in a rule by `…`.
 pub(crate) fn hide(rule: &mut proto::StoredRule) {
     if let Some(data) = rule.rule.as_mut().and_then(|rule| rule.data.as_mut()) {
         hide_in(data);
@@ -19,7 +19,7 @@ pub(crate) fn hide(rule: &mut proto::StoredRule) {
     }
 }
 
-/// The same for a rule as JSON, or anything that contains some.
+/// Replaces the hashes of passwords in a rule as JSON, or in a value that contains rules.
 pub(crate) fn hide_json(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(hide_json),
@@ -45,9 +45,9 @@ fn hidden(data: &Bytes) -> Bytes {
 }
 
 fn hide_in(data: &mut proto::RuleData) -> bool {
-    let logins = data.filters.iter_mut().filter_map(|filter| filter.basic_auth.as_mut());
+    let basic_auths = data.filters.iter_mut().filter_map(|filter| filter.basic_auth.as_mut());
     let mut found = false;
-    for user in logins.flat_map(|basic| &mut basic.users) {
+    for user in basic_auths.flat_map(|basic| &mut basic.users) {
         (*user, found) = (name_only(user), true);
     }
     found

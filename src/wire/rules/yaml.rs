@@ -16,8 +16,9 @@ pub(crate) fn document_to_yaml(document: &Tree) -> Result<String, serde_saphyr::
     Ok(text.replace(ESCAPED_MARK, "\\U"))
 }
 
-/// The same document with a mark and its number in place of each invisible character. The library escapes
-/// the mark, and therefore puts the text in double quotes, but leaves most invisible characters as they are.
+/// A copy of the document with a mark and its number in place of each invisible character. The
+/// library escapes the mark, and therefore puts the text in double quotes, but leaves most
+/// invisible characters as they are.
 fn marked(tree: &Tree) -> Tree {
     match tree {
         Tree::Text(text) => Tree::Text(marked_text(text)),

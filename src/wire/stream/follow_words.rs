@@ -1,6 +1,6 @@
 //! A node's report as a protobuf message, and the words that stand for states on the stream.
 //!
-//! An unknown word is an error: a state that cannot be told must not be shown as another.
+//! An unknown word is an error: a state that is not recognised must not be shown as another.
 
 use crate::model::follow::{FeedState, Path, RejectedRule, Report};
 use crate::model::head::Position;

@@ -1,4 +1,4 @@
-//! The relays that an orchestrator tells a node of, as protobuf.
+//! The relays that an orchestrator sends to a node, as protobuf.
 
 use crate::model::follow::RelayNode;
 use crate::model::limits;
@@ -16,7 +16,7 @@ pub(crate) fn message(relays: &[RelayNode]) -> proto::Relays {
     proto::Relays { relays: relays.iter().map(message).collect() }
 }
 
-/// The same from a message.
+/// Reads relays from a message.
 pub(crate) fn read(message: &proto::Relays) -> Result<Vec<RelayNode>, WireError> {
     field::at_most(message.relays.len(), limits::RELAYS, "relays")?;
     let read = |relay: &proto::Relay| {

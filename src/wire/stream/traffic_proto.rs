@@ -249,7 +249,7 @@ const EXPIRING: usize = 4;
 const REFUSED: usize = 4;
 /// Of a path or a client.
 const TEXT_BYTES: usize = 100;
-/// Regions whose distance is told.
+/// Regions whose distance is reported.
 const DISTANCES: usize = 24;
 /// Targets of one rule; those in trouble come first.
 const TARGETS: usize = 8;

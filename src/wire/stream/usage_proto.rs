@@ -1,4 +1,4 @@
-//! What nodes and orchestrators tell each other about shared rate limits, as protobuf.
+//! What nodes and orchestrators send each other about shared rate limits, as protobuf.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(crate) fn reports_message(reports: &[UsageReport]) -> proto::UsageReports {
     proto::UsageReports { reports: reports.iter().map(message).collect() }
 }
 
-/// The same from a message.
+/// Reads the reports of nodes from a message.
 pub(crate) fn read_reports(message: &proto::UsageReports) -> Result<Vec<UsageReport>, WireError> {
     let all = message.reports.iter().map(|report| report.usage.len()).sum();
     field::at_most(all, BUCKETS, "usage")?;
@@ -54,7 +54,7 @@ pub(crate) fn others_message(others: &OthersUsage) -> proto::OthersUsage {
     proto::OthersUsage { nodes: others.nodes, usage }
 }
 
-/// The same from a message.
+/// Reads from a message what the other nodes have used.
 pub(crate) fn read_others(message: &proto::OthersUsage) -> Result<OthersUsage, WireError> {
     field::at_most(message.usage.len(), USAGE_BUCKETS, "usage")?;
     let usage = message.usage.iter().map(read_usage).collect::<Result<_, _>>()?;

@@ -173,7 +173,7 @@ pub(super) fn deadline(text: &str) -> Result<Duration, Flaw> {
     if deadline.is_zero() { Err(Flaw::new("has to be more than 0s")) } else { Ok(deadline) }
 }
 
-/// The same, where nothing says that there is no limit.
+/// A duration of at most a day, where zero means that there is no limit.
 fn limit(text: &str) -> Result<Duration, Flaw> {
     let longest = Duration::from_secs(TIMEOUT_SECONDS);
     let limit = parse_duration_for(text, |limit| limit <= longest)?;

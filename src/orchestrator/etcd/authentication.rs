@@ -1,7 +1,7 @@
-//! The login to etcd: one for all requests.
+//! Authentication at etcd: one token serves all requests.
 //!
-//! It takes as long as etcd needs to check a password, which may be longer than one request waits: it
-//! goes on in the background, and whoever comes next uses it.
+//! etcd may need longer to check a password than one request waits, so authentication goes on in
+//! the background, and the next request uses its token.
 
 use std::time::Duration;
 
@@ -18,23 +18,23 @@ use crate::control_port::background;
 /// A token; none where etcd has no users yet.
 pub(super) type Token = Option<MetadataValue<Ascii>>;
 
-/// The login of one orchestrator.
-pub(super) struct Login {
+/// The user and the token of one orchestrator.
+pub(super) struct Authentication {
     user: Option<(String, String)>,
     state: watch::Sender<State>,
 }
 
 #[derive(Clone)]
 enum State {
-    /// Nobody is logged in; with the reason, if that was tried.
+    /// There is no token; with the reason, if an attempt has failed.
     Out(Option<Status>),
     UnderWay,
     In(Token),
 }
 
-impl Login {
-    pub(super) fn new(user: Option<(String, String)>) -> Login {
-        Login { user, state: watch::Sender::new(State::Out(None)) }
+impl Authentication {
+    pub(super) fn new(user: Option<(String, String)>) -> Authentication {
+        Authentication { user, state: watch::Sender::new(State::Out(None)) }
     }
 
     /// The token for requests. `channel` leads to the member that is asked for a new one.
@@ -45,7 +45,7 @@ impl Login {
             let is_out = matches!(state, State::Out(_));
             if is_out {
                 *state = State::UnderWay;
-                background::spawn(log_in(channel.clone(), user.clone(), self.state.clone()));
+                background::spawn(authenticate(channel.clone(), user.clone(), self.state.clone()));
             }
             is_out
         });
@@ -64,8 +64,8 @@ impl Login {
         }
     }
 
-    /// Whether a refusal means that the token does not count any more: the next request logs in again.
-    pub(super) fn is_over(&self, status: &Status, used: &Token) -> bool {
+    /// Whether a refusal means that the token is no longer valid; the next request gets a new one.
+    pub(super) fn invalidates_token(&self, status: &Status, used: &Token) -> bool {
         let message = status.message();
         let is_over = status.code() == Code::Unauthenticated
             || message.contains("revision of auth store")
@@ -85,10 +85,11 @@ impl Login {
     }
 }
 
-async fn log_in(channel: Channel, user: (String, String), state: watch::Sender<State>) {
+async fn authenticate(channel: Channel, user: (String, String), state: watch::Sender<State>) {
     let (name, password) = user;
     let request = AuthenticateRequest { name, password };
-    let answer = timeout(LOGIN, AuthClient::new(channel).authenticate(request)).await;
+    let answer =
+        timeout(AUTHENTICATION_TIMEOUT, AuthClient::new(channel).authenticate(request)).await;
     let result = match answer {
         Ok(Ok(answer)) => MetadataValue::try_from(answer.into_inner().token)
             .map(Some)
@@ -105,4 +106,4 @@ async fn log_in(channel: Channel, user: (String, String), state: watch::Sender<S
 }
 
 /// With a high `--bcrypt-cost` a password takes seconds to check.
-const LOGIN: Duration = Duration::from_secs(10);
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
