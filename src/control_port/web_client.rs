@@ -8,14 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Request, Response};
-use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::exchange::exchange;
+use crate::tls::client::{self, Trust};
 
 /// Sends requests over HTTPS, and over HTTP where the URL says so.
 #[derive(Clone)]
@@ -26,27 +24,8 @@ pub(crate) struct WebClient {
 impl WebClient {
     /// Trusts the public authorities, or those in a PEM file.
     pub(crate) fn new(authorities: Option<&Path>) -> Result<WebClient, String> {
-        let mut roots = RootCertStore::empty();
-        match authorities {
-            None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
-            Some(path) => {
-                let fail = |why: String| format!("{}: {why}", path.display());
-                let read =
-                    CertificateDer::pem_file_iter(path).map_err(|why| fail(why.to_string()))?;
-                for certificate in read {
-                    let certificate = certificate.map_err(|why| fail(why.to_string()))?;
-                    roots.add(certificate).map_err(|why| fail(why.to_string()))?;
-                }
-                if roots.is_empty() {
-                    return Err(fail("there is no certificate in this file".to_owned()));
-                }
-            }
-        }
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let trust = Trust::read(authorities).map_err(|error| error.to_string())?;
+        let config = client::config(trust, None).map_err(|error| error.to_string())?;
         Ok(WebClient { tls: TlsConnector::from(Arc::new(config)) })
     }
 

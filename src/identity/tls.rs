@@ -12,6 +12,7 @@ use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, TrustAnchor, UnixTime,
 };
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::SingleCertAndKey;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
     SignatureScheme,
@@ -21,6 +22,10 @@ use super::authority::certified;
 use super::name::{Identity, Role};
 use crate::model::key::PublicKey;
 use crate::model::moment::WallTime;
+use crate::tls::certified_key;
+use crate::tls::client::{self, Trust};
+use crate::tls::server::{self, Port};
+use crate::tls::x509::X509;
 
 /// A certificate chain with its private key.
 #[derive(Clone)]
@@ -98,20 +103,7 @@ impl ControlTls {
     pub(crate) fn validity(&self) -> Option<(u64, u64)> {
         let configs = self.current.load();
         let chain = &configs.credentials.as_ref()?.chain;
-        let certificate = webpki::EndEntityCert::try_from(chain.first()?).ok()?;
-        let anchor = webpki::anchor_from_trusted_cert(chain.get(1)?).ok()?;
-        let at = |seconds| {
-            let time = UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
-            valid_at(&certificate, &anchor, time).err()
-        };
-        let (
-            Some(webpki::Error::CertNotValidYet { not_before, .. }),
-            Some(webpki::Error::CertExpired { not_after, .. }),
-        ) = (at(0), at(u64::MAX))
-        else {
-            return None;
-        };
-        Some((not_before.as_secs(), not_after.as_secs()))
+        Some(X509::parse(chain.first()?).ok()?.validity())
     }
 
     /// Who presented these certificates.
@@ -131,22 +123,16 @@ impl Configs {
         let authorities = authority.iter();
         let authorities = authorities.map(|one| DistinguishedName::in_sequence(&one.subject));
         let (keys, authorities) = (keys.clone(), authorities.collect());
-        let verifier = Arc::new(Verifier { keys, provider: provider.clone(), authorities });
-        let client = ClientConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier.clone());
+        let verifier = Arc::new(Verifier { keys, provider, authorities });
+        let trust = Trust::Cluster(verifier.clone());
         let Some(own) = &credentials else {
-            let client = Arc::new(client.with_no_client_auth());
+            let client = Arc::new(client::config(trust, None)?);
             return Ok(Configs { credentials, client, server: None });
         };
-        let key = || PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(own.key.clone()));
-        let client = client.with_client_auth_cert(own.chain.clone(), key())?;
-        let mut server = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(own.chain.clone(), key())?;
-        server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(own.key.clone()));
+        let certified = certified_key::from_der(own.chain.clone(), key)?;
+        let client = client::config(trust, Some(certified.clone()))?;
+        let server = server::config(Port::Control(verifier), SingleCertAndKey::from(certified))?;
         Ok(Configs { credentials, client: Arc::new(client), server: Some(Arc::new(server)) })
     }
 }

@@ -7,9 +7,11 @@ use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 use webpki::EndEntityCert;
+use x509_parser::error::X509Error;
 
 use crate::tls::files::{chain_file, key_file};
 use crate::tls::pem::{Pem, PemError};
+use crate::tls::x509::unsupported_key_curve;
 
 /// The files of one certificate as they were read.
 pub(crate) struct CertificateFiles {
@@ -37,7 +39,24 @@ pub(crate) enum CertificateError {
     Version,
     /// The certificate authority cannot verify anything: its key is on this curve.
     UnsupportedAuthority(&'static str),
+    /// A certificate is malformed.
+    X509(X509Error),
     Tls(rustls::Error),
+}
+
+/// A file that cannot be used, and why.
+#[derive(Debug, thiserror::Error)]
+#[error("{} {why}", path.display())]
+pub(crate) struct UnusableFile {
+    path: PathBuf,
+    why: CertificateError,
+}
+
+impl CertificateError {
+    /// Names the file that has this error.
+    pub(crate) fn at(self, path: &Path) -> UnusableFile {
+        UnusableFile { path: path.to_path_buf(), why: self }
+    }
 }
 
 impl CertificateFiles {
@@ -103,14 +122,16 @@ pub(crate) fn digest<'a>(contents: impl IntoIterator<Item = &'a [u8]>) -> blake3
     hasher.finalize()
 }
 
-/// The curve of a key, where the TLS library does not have it.
-pub(crate) fn unsupported_curve(der: &[u8]) -> Option<&'static str> {
-    let has = |identifier: &[u8]| memchr::memmem::find(der, identifier).is_some();
-    CURVES.iter().find(|(identifier, _)| has(identifier)).map(|(_, name)| *name)
+/// Pairs a chain that is already in order with the key of its first certificate.
+pub(crate) fn from_der(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, rustls::Error> {
+    CertifiedKey::from_der(chain, key, &ring::default_provider())
 }
 
 fn load(path: &Path, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, CertificateError> {
-    let curve = unsupported_curve(key.secret_der());
+    let curve = unsupported_key_curve(&key);
     let loaded = ring::default_provider().key_provider.load_private_key(key);
     loaded.map_err(|_| CertificateError::UnsupportedKey(path.to_path_buf(), curve))
 }
@@ -206,18 +227,13 @@ impl std::fmt::Display for CertificateError {
                 "has only authorities with keys on the curve {curve}, which TLS here cannot \
                  verify: use an authority with RSA, P-256, P-384 or Ed25519"
             ),
+            CertificateError::X509(why) => write!(f, "has a malformed certificate: {why}"),
             CertificateError::Tls(why) => write!(f, "is not usable: {why}"),
         }
     }
 }
 
 impl std::error::Error for CertificateError {}
-
-/// The identifiers of curves that ring does not have (RFC 5480, section 2.1.1.1).
-const CURVES: [(&[u8], &str); 2] = [
-    (&[0x06, 5, 0x2b, 0x81, 0x04, 0x00, 0x23], "P-521"),
-    (&[0x06, 5, 0x2b, 0x81, 0x04, 0x00, 0x0a], "secp256k1"),
-];
 
 #[cfg(test)]
 mod tests {

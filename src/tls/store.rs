@@ -16,15 +16,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use crate::tls::certified_key::{CertificateError, CertificateFiles};
+use crate::tls::certified_key::{self, CertificateError, CertificateFiles};
 use crate::tls::files::certificate_files;
 use crate::tls::on_demand::Demand;
-use crate::tls::short_wildcards::short_wildcards;
+use crate::tls::server::{self, Port};
+use crate::tls::x509::X509;
 
 /// The certificates of a node, which can be reloaded.
 pub(crate) struct Certificates {
@@ -61,7 +61,7 @@ pub(crate) struct Certificate {
     /// From when on it is valid, in seconds since 1970.
     begins: u64,
     /// When it expires, in seconds since 1970.
-    expires: Option<u64>,
+    expires: u64,
     config: Arc<ServerConfig>,
 }
 
@@ -163,10 +163,10 @@ impl Certificates {
     pub(crate) fn expiries(&self) -> BTreeMap<PathBuf, u64> {
         let set = self.current.load();
         let (of_files, fleet) = set.all.split_at(set.of_files);
-        let expiry = |it: &Arc<Certificate>| Some((it.path.clone(), it.expires?));
-        let first = fleet.iter().filter_map(|certificate| certificate.expires).min();
+        let expiry = |it: &Arc<Certificate>| (it.path.clone(), it.expires);
+        let first = fleet.iter().map(|certificate| certificate.expires).min();
         let first = first.map(|expires| (PathBuf::from(FLEET), expires));
-        of_files.iter().filter_map(expiry).chain(first).collect()
+        of_files.iter().map(expiry).chain(first).collect()
     }
 
     /// The certificates of files that clients get now, with when each begins and expires, in seconds since
@@ -175,7 +175,7 @@ impl Certificates {
         let (set, now) = (self.current.load(), seconds(SystemTime::now()));
         let used = (0..set.of_files).filter(|index| set.is_used(*index, now));
         let used = used.map(|index| &set.all[index]);
-        used.filter_map(|it| Some((it.path.clone(), it.begins, it.expires?))).collect()
+        used.map(|it| (it.path.clone(), it.begins, it.expires)).collect()
     }
 
     /// A line for each certificate of a file that is not valid at this time, or that no client gets.
@@ -260,13 +260,14 @@ impl CertificateSet {
             let mut chosen = certificate.names.iter().filter_map(|name| self.find(name, now));
             let is_used = self.is_used(index, now);
             let instead = chosen.next().filter(|_| !is_used).map(|other| &self.all[other].path);
-            let why = match certificate.expires {
-                Some(end) if end < now => format!("expired on {}", date(end)),
-                _ if certificate.begins > now => {
-                    format!("is not valid before {}", date(certificate.begins))
-                }
-                _ if is_used => continue,
-                _ => "is not used".to_string(),
+            let why = if certificate.expires < now {
+                format!("expired on {}", date(certificate.expires))
+            } else if certificate.begins > now {
+                format!("is not valid before {}", date(certificate.begins))
+            } else if is_used {
+                continue;
+            } else {
+                "is not used".to_string()
             };
             let path = certificate.path.display();
             lines.push(match instead {
@@ -281,7 +282,7 @@ impl CertificateSet {
 
 impl Certificate {
     fn is_valid(&self, now: u64) -> bool {
-        self.begins <= now && self.expires.is_none_or(|end| now <= end)
+        (self.begins..=self.expires).contains(&now)
     }
 
     /// Reads a file. Returns `before` if its content is the same, so that its sessions can still be
@@ -305,16 +306,9 @@ impl Certificate {
         key: PrivateKeyDer<'static>,
     ) -> Result<Arc<Certificate>, Unusable> {
         let name = Path::new(name);
-        let certified = || {
-            let certified = CertifiedKey::new(
-                chain,
-                ring::default_provider().key_provider.load_private_key(key)?,
-            );
-            certified.keys_match().map(|()| certified)
-        };
         // Files are compared by their content; these have versions.
         let content = blake3::Hash::from_bytes([0; 32]);
-        let parsed = certified().map_err(CertificateError::Tls);
+        let parsed = certified_key::from_der(chain, key).map_err(CertificateError::Tls);
         let parsed = parsed.and_then(|certified| parse(name, content, certified));
         parsed.map(Arc::new).map_err(|why| Unusable(vec![(name.to_path_buf(), why)]))
     }
@@ -326,28 +320,18 @@ fn parse(
     certified: CertifiedKey,
 ) -> Result<Certificate, CertificateError> {
     let first = certified.end_entity_cert().map_err(CertificateError::Tls)?;
-    let certificate =
-        webpki::EndEntityCert::try_from(first).map_err(|_| CertificateError::Version)?;
-    let names = certificate.valid_dns_names().map(str::to_ascii_lowercase);
-    let names = names.chain(short_wildcards(first)).collect();
-    let (begins, expires) = validity(&certificate);
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(CertificateError::Tls)?
-        .with_no_client_auth()
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-    // Tickets can be resumed on every traffic thread, without a session cache.
-    config.ticketer = ring::Ticketer::new().map_err(CertificateError::Tls)?;
+    let certificate = X509::parse(first).map_err(CertificateError::X509)?;
+    let names = certificate.dns_names();
+    let (begins, expires) = certificate.validity();
+    let config = server::config(Port::Tcp, SingleCertAndKey::from(certified))
+        .map_err(CertificateError::Tls)?;
     let (path, config) = (path.to_path_buf(), Arc::new(config));
     Ok(Certificate { path, content, names, begins, expires, config })
 }
 
 /// Refuses every handshake, with an alert: there is no certificate yet.
 pub(crate) fn refusal() -> Result<Arc<ServerConfig>, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()?;
-    Ok(Arc::new(builder.with_no_client_auth().with_cert_resolver(Arc::new(NoCertificate))))
+    server::config(Port::Tcp, NoCertificate).map(Arc::new)
 }
 
 #[derive(Debug)]
@@ -357,26 +341,6 @@ impl ResolvesServerCert for NoCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         None
     }
-}
-
-/// When a certificate begins to be valid and when it expires, in seconds since 1970. The library
-/// tells this only of a certificate that is not valid, so it is verified for a time before and a
-/// time after all others; nothing is trusted.
-pub(crate) fn validity(certificate: &webpki::EndEntityCert<'_>) -> (u64, Option<u64>) {
-    let error_at = |seconds| {
-        let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-        let usage = webpki::KeyUsage::server_auth();
-        certificate.verify_for_usage(&[], &[], &[], time, usage, None, None).err()
-    };
-    let begins = match error_at(0) {
-        Some(webpki::Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),
-        _ => 0,
-    };
-    let expires = match error_at(u64::MAX) {
-        Some(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
-        _ => None,
-    };
-    (begins, expires)
 }
 
 /// Seconds since 1970.

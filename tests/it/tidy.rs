@@ -32,7 +32,7 @@ const LAYERS: [(&str, &[&str]); 19] = [
     ("orchestrator", &BELOW_NODE),
     ("console", &["model", "wire", "node", "identity", "storage"]),
     ("import", &["model", "schema", "filters", "wire"]),
-    ("sync", &["model", "wire", "console", "import"]),
+    ("sync", &["model", "wire", "console", "import", "tls"]),
     ("lab", &BELOW_LAB),
     ("cli", &BELOW_CLI),
 ];

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use rcgen::{CertificateParams, KeyPair};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::lab::load::{AnyError, Tls};
+use crate::tls::pem::Pem;
 
 /// The name that it is for, and that clients ask for.
 pub(super) const NAME: &str = "bench.example";
@@ -50,7 +50,8 @@ impl Identity {
     /// Clients: TLS 1.3 with AES-128-GCM and X25519, and every handshake a full one.
     pub(super) fn clients(&self) -> Result<Tls, AnyError> {
         let mut trusted = RootCertStore::empty();
-        trusted.add(CertificateDer::from_pem_file(&self.certificate)?)?;
+        trusted
+            .add_parsable_certificates(Pem::read(&std::fs::read(&self.certificate)?)?.certificates);
         let provider = CryptoProvider {
             cipher_suites: vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256],
             kx_groups: vec![ring::kx_group::X25519],

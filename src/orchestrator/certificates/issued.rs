@@ -1,16 +1,13 @@
-//! What is read of a certificate that an authority has issued.
+//! What is read of a certificate that a CA has issued.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 use instant_acme::CertificateIdentifier;
-use memchr::memmem;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use webpki::EndEntityCert;
 
 use crate::model::moment::WallTime;
-use crate::tls::store::validity;
+use crate::tls::pem::Pem;
+use crate::tls::x509::X509;
 
 /// A certificate with its private key.
 pub(super) struct Issued {
@@ -23,46 +20,28 @@ pub(super) struct Issued {
 }
 
 impl Issued {
-    /// From the PEM text of an authority.
+    /// Reads the PEM chain that the CA has sent.
     pub(super) fn read(text: &str, key: Vec<u8>) -> Result<Issued, String> {
-        let all: Result<Vec<CertificateDer<'static>>, _> =
-            CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        let all = all.map_err(|error| format!("it sent a chain that cannot be read: {error}"))?;
-        let first = all.first().ok_or("it sent no certificate")?;
-        let certificate = EndEntityCert::try_from(first);
-        let certificate =
-            certificate.map_err(|error| format!("it sent no certificate: {error}"))?;
-        let (begins, ends) = validity(&certificate);
+        let pem = Pem::read(text.as_bytes());
+        let pem = pem.map_err(|error| format!("it sent a chain that cannot be read: {error}"))?;
+        let first = pem.certificates.first().ok_or("it sent no certificate")?;
+        let first =
+            X509::parse(first).map_err(|error| format!("it sent no certificate: {error}"))?;
+        let (begins, ends) = first.validity();
         let at = |seconds: u64| WallTime(seconds.saturating_mul(1_000));
-        let ends = ends.ok_or("it sent a certificate without an end")?;
-        let chain = all.iter().map(|one| Bytes::copy_from_slice(one)).collect();
+        let chain = pem.certificates.iter().map(|one| Bytes::copy_from_slice(one)).collect();
         Ok(Issued { chain, key, begins: at(begins), ends: at(ends) })
     }
 }
 
-/// How an authority knows a certificate that shall be renewed (RFC 9773, section 4.1).
+/// The identifier under which the CA knows a certificate to renew (RFC 9773, section 4.1).
 pub(super) fn identifier(certificate: &[u8]) -> Option<CertificateIdentifier<'static>> {
-    let der = CertificateDer::from(certificate);
-    let serial = BASE64.encode(EndEntityCert::try_from(&der).ok()?.serial());
-    let authority = BASE64.encode(authority_key(certificate)?);
+    let certificate = X509::parse(certificate).ok()?;
     Some(CertificateIdentifier {
-        authority_key_identifier: authority.into(),
-        serial: serial.into(),
+        authority_key_identifier: BASE64.encode(certificate.authority_key_id()?).into(),
+        serial: BASE64.encode(certificate.serial()).into(),
     })
 }
-
-/// The identifier of the issuer's key, from the extension for it (RFC 5280, section 4.2.1.1).
-fn authority_key(certificate: &[u8]) -> Option<&[u8]> {
-    let at = memmem::find(certificate, AUTHORITY_KEY)? + AUTHORITY_KEY.len();
-    match &certificate[at..] {
-        // An octet string, a sequence, and its first element. None is long.
-        [0x04, _, 0x30, _, 0x80, length @ ..=0x7f, rest @ ..] => rest.get(..usize::from(*length)),
-        _ => None,
-    }
-}
-
-/// The identifier of the extension.
-const AUTHORITY_KEY: &[u8] = &[6, 3, 0x55, 0x1d, 0x23];
 
 #[cfg(test)]
 mod tests {

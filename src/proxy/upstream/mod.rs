@@ -16,4 +16,3 @@ pub(crate) mod relays;
 pub(crate) mod resolve;
 pub(in crate::proxy) mod stream;
 pub(crate) mod tls;
-mod verifier;

@@ -12,10 +12,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use rustls::crypto::ring;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::sign::SingleCertAndKey;
-use rustls::{AlertDescription, ClientConfig, RootCertStore};
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, ClientConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -23,10 +21,10 @@ use tokio_rustls::client::TlsStream;
 use crate::proxy::transport::delegate::delegate_writes;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::upstream::stream::Stream;
-use crate::proxy::upstream::verifier::{TargetVerifier, reason};
-use crate::tls::certified_key::{CertificateError, CertificateFiles, digest, unsupported_curve};
+use crate::tls::certified_key::{CertificateError, CertificateFiles, UnusableFile, digest};
+use crate::tls::client::{self, Trust};
 use crate::tls::files::{authority_files, certificate_files};
-use crate::tls::pem::Pem;
+use crate::tls::verifier::reason;
 
 /// The TLS configuration for targets, which can be reloaded from its files.
 pub(crate) struct TargetTls {
@@ -47,13 +45,6 @@ struct Configs {
     content: blake3::Hash,
 }
 
-/// A file that is not valid. The previous configuration stays in use.
-#[derive(Debug)]
-pub(crate) struct Unusable {
-    path: PathBuf,
-    why: CertificateError,
-}
-
 /// The files as read.
 struct Contents {
     authorities: Vec<(PathBuf, Vec<u8>)>,
@@ -67,7 +58,7 @@ impl TargetTls {
     pub(crate) fn new(
         authorities: &[PathBuf],
         identity: Option<&Path>,
-    ) -> Result<TargetTls, Unusable> {
+    ) -> Result<TargetTls, UnusableFile> {
         let configs = Configs::new(&Contents::read(authorities, identity)?)?;
         let (authorities, identity) = (authorities.to_vec(), identity.map(Path::to_path_buf));
         Ok(TargetTls {
@@ -78,8 +69,9 @@ impl TargetTls {
         })
     }
 
-    /// Reads the files again; true if they have changed. New connections use them.
-    pub(crate) fn reload(&self) -> Result<bool, Unusable> {
+    /// Reads the files again; true if they have changed. New connections use them. After an
+    /// error the previous configuration stays in use.
+    pub(crate) fn reload(&self) -> Result<bool, UnusableFile> {
         let contents = Contents::read(&self.authorities, self.identity.as_deref())?;
         if contents.digest() == self.current.load().content {
             return Ok(false);
@@ -168,28 +160,19 @@ impl TargetTls {
 }
 
 impl Configs {
-    fn new(contents: &Contents) -> Result<Configs, Unusable> {
-        let provider = Arc::new(ring::default_provider());
-        let source = contents.identity.as_ref().map_or(Path::new("TLS"), |(path, _)| path);
-        let tls = unusable(source, CertificateError::Tls);
-        let builder = ClientConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(&tls)?;
-        let builder = if contents.authorities.is_empty() {
-            let mut roots = RootCertStore::empty();
-            roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-            builder.with_root_certificates(roots)
+    fn new(contents: &Contents) -> Result<Configs, UnusableFile> {
+        let trust = if contents.authorities.is_empty() {
+            Trust::Public
         } else {
-            let verifier = TargetVerifier::new(contents.trusted()?, provider).map_err(&tls)?;
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            Trust::from_pem(&contents.authorities)?
         };
-        let mut any = match &contents.identity {
-            None => builder.with_no_client_auth(),
-            Some((path, files)) => {
-                let certified = files.certified_key().map_err(unusable(path, |why| why))?;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
-            }
+        let identity = match &contents.identity {
+            Some((path, files)) => Some(files.certified_key().map_err(|why| why.at(path))?),
+            None => None,
         };
+        let source = contents.authorities.first().map_or(Path::new("TLS"), |(path, _)| path);
+        let mut any =
+            client::config(trust, identity).map_err(|why| CertificateError::Tls(why).at(source))?;
         any.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let mut http1 = any.clone();
         http1.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -198,59 +181,26 @@ impl Configs {
 }
 
 impl Contents {
-    fn read(authorities: &[PathBuf], identity: Option<&Path>) -> Result<Contents, Unusable> {
+    fn read(authorities: &[PathBuf], identity: Option<&Path>) -> Result<Contents, UnusableFile> {
         let mut contents = Contents { authorities: Vec::new(), identity: None };
         for path in authorities {
-            let files = authority_files(path).map_err(unusable(path, CertificateError::Read))?;
+            let files = authority_files(path).map_err(unreadable(path))?;
             if files.is_empty() {
                 // Without any authority, the public ones would be trusted.
                 return Err(no_certificate(path));
             }
             for file in files {
-                let text = std::fs::read(&file).map_err(unusable(&file, CertificateError::Read))?;
+                let text = std::fs::read(&file).map_err(unreadable(&file))?;
                 contents.authorities.push((file, text));
             }
         }
         if let Some(path) = identity {
-            let files = certificate_files(path).map_err(unusable(path, CertificateError::Read))?;
+            let files = certificate_files(path).map_err(unreadable(path))?;
             let file = files.first().ok_or_else(|| no_certificate(path))?;
-            let read = CertificateFiles::read(file).map_err(unusable(file, |why| why))?;
+            let read = CertificateFiles::read(file).map_err(|why| why.at(file))?;
             contents.identity = Some((file.clone(), read));
         }
         Ok(contents)
-    }
-
-    /// The certificates of all authorities that can be used to verify others.
-    fn trusted(&self) -> Result<Vec<CertificateDer<'static>>, Unusable> {
-        let (mut trusted, mut unsupported) = (Vec::new(), None);
-        for (path, text) in &self.authorities {
-            let pem =
-                Pem::read(text).map_err(unusable(path, |why| CertificateError::Pem(None, why)))?;
-            if pem.certificates.is_empty() {
-                let why = CertificateError::NoCertificate(pem.others);
-                return Err(Unusable { path: path.clone(), why });
-            }
-            for der in pem.certificates {
-                let anchor = webpki::anchor_from_trusted_cert(&der).map_err(|why| {
-                    let why = rustls::Error::General(format!("{why:?}"));
-                    unusable(path, CertificateError::Tls)(why)
-                })?;
-                match unsupported_curve(&anchor.subject_public_key_info) {
-                    None => trusted.push(der),
-                    Some(curve) => {
-                        let file = path.display();
-                        tracing::warn!(%file, %curve, "skipped an authority: its key is not supported");
-                        unsupported = Some((path, curve));
-                    }
-                }
-            }
-        }
-        match unsupported {
-            Some((path, curve)) if trusted.is_empty() => {
-                Err(unusable(path, CertificateError::UnsupportedAuthority)(curve))
-            }
-            _ => Ok(trusted),
-        }
     }
 
     fn digest(&self) -> blake3::Hash {
@@ -302,12 +252,12 @@ impl<T: Stream> AsyncRead for ClosingTls<T> {
 
 delegate_writes!([T: Stream] ClosingTls<T>, stream);
 
-fn no_certificate(path: &Path) -> Unusable {
-    Unusable { path: path.to_path_buf(), why: CertificateError::NoCertificate(Vec::new()) }
+fn no_certificate(path: &Path) -> UnusableFile {
+    CertificateError::NoCertificate(Vec::new()).at(path)
 }
 
-fn unusable<E>(path: &Path, why: impl Fn(E) -> CertificateError) -> impl Fn(E) -> Unusable {
-    move |error| Unusable { path: path.to_path_buf(), why: why(error) }
+fn unreadable(path: &Path) -> impl Fn(io::Error) -> UnusableFile {
+    move |error| CertificateError::Read(error).at(path)
 }
 
 impl std::fmt::Debug for TargetTls {
@@ -315,14 +265,6 @@ impl std::fmt::Debug for TargetTls {
         f.write_str("TargetTls")
     }
 }
-
-impl std::fmt::Display for Unusable {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}", self.path.display(), self.why)
-    }
-}
-
-impl std::error::Error for Unusable {}
 
 /// Between two log messages about certificates that were refused.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use serde_json::Value;
 
 use crate::console::failure::Failure;
 use crate::sync::api::{Address, Api, Token};
+use crate::tls::certified_key;
+use crate::tls::client::{self, Trust};
+use crate::tls::pem::Pem;
 use crate::wire::file_text;
 
 /// What a pod finds about its account.
@@ -112,23 +113,14 @@ fn tls(
             "the certificates for the API server cannot be used: {error}"
         ))
     };
-    let mut roots = RootCertStore::empty();
-    for one in CertificateDer::pem_slice_iter(authority) {
-        roots.add(one.map_err(|error| wrong(&error))?).map_err(|error| wrong(&error))?;
+    let trust = Trust::from_pem(&[("certificate-authority".into(), authority.to_vec())]);
+    let trust = trust.map_err(|error| wrong(&error))?;
+    let mut identity = None;
+    if let Some((chain, key)) = certificate {
+        let chain = Pem::read(&chain).map_err(|error| wrong(&error))?.certificates;
+        let keys = Pem::read(&key).map_err(|error| wrong(&error))?.keys;
+        let key = keys.into_iter().next().ok_or_else(|| wrong(&"client-key has no private key"))?;
+        identity = Some(certified_key::from_der(chain, key).map_err(|error| wrong(&error))?);
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| wrong(&error))?
-        .with_root_certificates(roots);
-    let config = match certificate {
-        None => builder.with_no_client_auth(),
-        Some((chain, key)) => {
-            let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<Vec<_>, _>>();
-            let key = PrivateKeyDer::from_pem_slice(&key).map_err(|error| wrong(&error))?;
-            let chain = chain.map_err(|error| wrong(&error))?;
-            builder.with_client_auth_cert(chain, key).map_err(|error| wrong(&error))?
-        }
-    };
-    Ok(Arc::new(config))
+    client::config(trust, identity).map(Arc::new).map_err(|error| wrong(&error))
 }

@@ -13,7 +13,6 @@ use quinn::{
     Endpoint, EndpointConfig, Incoming, Runtime, ServerConfig, TokioRuntime, TransportConfig,
 };
 use ring::{hkdf, hmac};
-use rustls::crypto::ring as provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -26,6 +25,7 @@ use crate::proxy::downstream::http3::response_stream::WINDOW;
 use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::pipeline::Pipeline;
 use crate::proxy::transport::http3::codes;
+use crate::tls::server::{self, Port};
 use crate::tls::store::Certificates;
 
 /// What the endpoints of all threads have in common.
@@ -168,18 +168,9 @@ impl Drop for Handshake {
     }
 }
 
-/// The certificates of the moment, for each handshake. Early data is not accepted: others could send it
-/// again.
+/// The certificates of the moment, for each handshake.
 fn tls(certificates: Arc<Certificates>) -> Result<QuicServerConfig, rustls::Error> {
-    let builder =
-        rustls::ServerConfig::builder_with_provider(Arc::new(provider::default_provider()))
-            .with_protocol_versions(&[&rustls::version::TLS13])?;
-    let mut config =
-        builder.with_no_client_auth().with_cert_resolver(Arc::new(Current(certificates)));
-    config.alpn_protocols = vec![b"h3".to_vec()];
-    config.max_early_data_size = 0;
-    // Tickets can be resumed on every traffic thread, without a session cache.
-    config.ticketer = provider::Ticketer::new()?;
+    let config = server::config(Port::Quic, Current(certificates))?;
     QuicServerConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()))
 }
 

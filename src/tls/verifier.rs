@@ -1,6 +1,6 @@
-//! Verifies certificates of targets against the configured authorities.
+//! Verifies server certificates against the CAs that the operator has configured.
 //!
-//! A self-signed certificate is its own authority. webpki refuses one that says so (`CA:TRUE`, which
+//! A self-signed certificate is its own CA. webpki refuses one that says so (`CA:TRUE`, which
 //! `openssl req -x509` writes by default); here it is accepted where it is configured itself.
 
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use rustls::{
     CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
 };
 
-/// Verifies certificates of targets against the configured authorities.
+/// Verifies server certificates against the CAs that the operator has configured.
 #[derive(Debug)]
-pub(super) struct TargetVerifier {
+pub(super) struct PrivateCaVerifier {
     webpki: Arc<WebPkiServerVerifier>,
     authorities: Vec<CertificateDer<'static>>,
 }
 
-impl TargetVerifier {
+impl PrivateCaVerifier {
     pub(super) fn new(
         authorities: Vec<CertificateDer<'static>>,
         provider: Arc<CryptoProvider>,
-    ) -> Result<TargetVerifier, Error> {
+    ) -> Result<PrivateCaVerifier, Error> {
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
             roots.add(authority.clone())?;
@@ -33,11 +33,11 @@ impl TargetVerifier {
         let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
             .build()
             .map_err(|error| Error::General(error.to_string()))?;
-        Ok(TargetVerifier { webpki, authorities })
+        Ok(PrivateCaVerifier { webpki, authorities })
     }
 }
 
-impl ServerCertVerifier for TargetVerifier {
+impl ServerCertVerifier for PrivateCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -90,7 +90,7 @@ impl ServerCertVerifier for TargetVerifier {
 }
 
 /// Why a certificate is refused, for people.
-pub(super) fn reason(why: &CertificateError) -> String {
+pub(crate) fn reason(why: &CertificateError) -> String {
     match why {
         CertificateError::UnknownIssuer => "its authority is not trusted".to_string(),
         why if is_authority(why) => "it is self-signed, and not trusted itself".to_string(),
@@ -130,7 +130,7 @@ mod tests {
         for is_ca in all {
             let (own, other) = (self_signed(is_ca), self_signed(is_ca));
             let provider = Arc::new(ring::default_provider());
-            let verifier = TargetVerifier::new(vec![own.clone()], provider).unwrap();
+            let verifier = PrivateCaVerifier::new(vec![own.clone()], provider).unwrap();
             let verify = |certificate, name: &'static str, now| {
                 let name = ServerName::try_from(name).unwrap();
                 verifier.verify_server_cert(certificate, &[], &name, &[], now).is_ok()

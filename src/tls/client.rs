@@ -1,0 +1,89 @@
+//! Builds the TLS configuration of a client. Servers are always verified.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::ring;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, RootCertStore};
+
+use super::certified_key::{CertificateError, UnusableFile};
+use super::pem::Pem;
+use super::verifier::PrivateCaVerifier;
+use super::x509::X509;
+
+/// The servers that a client accepts.
+pub(crate) enum Trust {
+    /// Servers with a certificate of a public CA.
+    Public,
+    /// Servers with a certificate of one of these CAs, or with one of these certificates itself.
+    Private(Vec<CertificateDer<'static>>),
+    /// Members of the cluster, which all use TLS 1.3.
+    Cluster(Arc<dyn ServerCertVerifier>),
+}
+
+impl Trust {
+    /// Trusts the CAs in a PEM file, or the public CAs if there is no file.
+    pub(crate) fn read(path: Option<&Path>) -> Result<Trust, UnusableFile> {
+        let Some(path) = path else { return Ok(Trust::Public) };
+        let text = std::fs::read(path).map_err(|why| CertificateError::Read(why).at(path))?;
+        Trust::from_pem(&[(path.to_path_buf(), text)])
+    }
+
+    /// Trusts the CAs in the contents of PEM files, except those whose keys are not supported.
+    pub(crate) fn from_pem(files: &[(PathBuf, Vec<u8>)]) -> Result<Trust, UnusableFile> {
+        let (mut trusted, mut unsupported) = (Vec::new(), None);
+        for (path, text) in files {
+            let pem = Pem::read(text).map_err(|why| CertificateError::Pem(None, why).at(path))?;
+            if pem.certificates.is_empty() {
+                return Err(CertificateError::NoCertificate(pem.others).at(path));
+            }
+            for der in pem.certificates {
+                let parsed =
+                    X509::parse(&der).map_err(|why| CertificateError::X509(why).at(path))?;
+                match parsed.unsupported_curve() {
+                    None => trusted.push(der),
+                    Some(curve) => {
+                        let file = path.display();
+                        tracing::warn!(%file, %curve, "skipped an authority: its key is not supported");
+                        unsupported = Some(CertificateError::UnsupportedAuthority(curve).at(path));
+                    }
+                }
+            }
+        }
+        match unsupported {
+            Some(error) if trusted.is_empty() => Err(error),
+            _ => Ok(Trust::Private(trusted)),
+        }
+    }
+}
+
+/// A configuration without ALPN that presents `identity` to servers that request a certificate.
+pub(crate) fn config(
+    trust: Trust,
+    identity: Option<CertifiedKey>,
+) -> Result<ClientConfig, rustls::Error> {
+    let provider = Arc::new(ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider.clone());
+    let builder = match trust {
+        Trust::Public => {
+            let roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+            builder.with_safe_default_protocol_versions()?.with_root_certificates(roots)
+        }
+        Trust::Private(authorities) => {
+            let verifier = Arc::new(PrivateCaVerifier::new(authorities, provider)?);
+            let builder = builder.with_safe_default_protocol_versions()?;
+            builder.dangerous().with_custom_certificate_verifier(verifier)
+        }
+        Trust::Cluster(verifier) => {
+            let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?;
+            builder.dangerous().with_custom_certificate_verifier(verifier)
+        }
+    };
+    Ok(match identity {
+        None => builder.with_no_client_auth(),
+        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+    })
+}
