@@ -11,6 +11,7 @@
 //!  node/      orchestrator/    tasks, sockets, disk
 //!  proxy/     control_port/    the traffic path; what control ports share
 //!  identity/                   the cluster's own CA, its certificates and tokens
+//!  http_client/                the HTTP client of the control side
 //!  tls/                        certificates, PEM and TLS configurations
 //!  storage/                    what the stores of nodes and orchestrators share
 //!  wire/                       bytes <-> model: protobuf, JSON
@@ -35,6 +36,7 @@ pub mod wire;
 pub mod proxy;
 
 mod control_port;
+mod http_client;
 mod identity;
 mod storage;
 mod tls;

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use clap::Args;
 
 use crate::console::failure::Failure;
+use crate::http_client::dialer::Dialer;
 use crate::orchestrator::AcmeSettings;
 
 #[derive(Debug, Args)]
@@ -28,9 +29,12 @@ pub(crate) struct AcmeArguments {
     #[arg(long, env = "TRADEWIND_ACME_RULES")]
     acme_rules: bool,
     /// Order certificates for names that clients connect with, if this application agrees: it is asked
-    /// URL?domain=NAME, and answers 200 or 404
+    /// URL?domain=NAME over http:// or https://, and answers 200 or 404
     #[arg(long, env = "TRADEWIND_ACME_ASK", value_name = "URL")]
     acme_ask: Option<String>,
+    /// Verify the application of --acme-ask with the CAs in this PEM file [default: the public ones]
+    #[arg(long, env = "TRADEWIND_ACME_ASK_CA", value_name = "FILE")]
+    acme_ask_ca: Option<PathBuf>,
     /// A program that changes DNS, for wildcards: it is run as PROGRAM present|cleanup NAME VALUE, and adds
     /// or removes that TXT record
     #[arg(long, env = "TRADEWIND_ACME_DNS_HOOK", value_name = "PROGRAM")]
@@ -85,12 +89,14 @@ impl AcmeArguments {
         };
         let is_http = |url: &&String| {
             let url = url.parse::<http::Uri>().ok().filter(|url| url.host().is_some());
-            url.is_some_and(|url| url.scheme_str() == Some("http"))
+            url.is_some_and(|url| matches!(url.scheme_str(), Some("http" | "https")))
         };
         if let Some(url) = self.acme_ask.as_ref().filter(|url| !is_http(url)) {
             let cause = format!("--acme-ask {url} is no URL such as http://10.0.0.5:9000/may-have");
             return Err(Failure::configuration(cause));
         }
+        let ask_dialer = Dialer::external(self.acme_ask_ca.as_deref())
+            .map_err(|why| Failure::configuration(format!("--acme-ask-ca {why}")))?;
         if let Some(hook) = self.acme_dns_hook.as_deref().filter(|hook| !is_program(hook)) {
             let cause = format!("--acme-dns-hook {}: there is no such program", hook.display());
             return Err(Failure::configuration(cause).next("give its full path, and chmod +x"));
@@ -103,6 +109,7 @@ impl AcmeArguments {
             dns_hook: self.acme_dns_hook.clone(),
             from_rules: self.acme_rules,
             ask: self.acme_ask.clone(),
+            ask_dialer,
             rehearses: !self.acme_unchecked,
             ..AcmeSettings::at(directory(acme)?)
         }))
@@ -114,6 +121,7 @@ impl AcmeArguments {
             || self.acme_rules
             || self.acme_unchecked
             || acme_ask.is_some()
+            || self.acme_ask_ca.is_some()
             || acme_dns_hook.is_some()
             || acme_profile.is_some()
             || acme_account.is_some()
@@ -198,6 +206,12 @@ mod tests {
     }
 
     #[test]
+    fn the_application_may_be_asked_over_https() {
+        let found = settings(&["--acme", "letsencrypt", "--acme-ask", "https://app.test/may"]);
+        assert!(found.unwrap().unwrap().ask_dialer.tls.is_some());
+    }
+
+    #[test]
     fn wrong_settings_are_refused_with_the_cause() {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join("key");
@@ -215,6 +229,7 @@ mod tests {
             ),
             (&["--acme", "letsencrypt", "--acme-dns-hook", file], "there is no such program"),
             (&["--acme", "letsencrypt", "--acme-ask", "shop"], "is no URL such as"),
+            (&["--acme", "letsencrypt", "--acme-ask-ca", file], "contains no certificate"),
         ] {
             let why = settings(words).unwrap_err();
             assert!(why.contains(cause), "{words:?}: {why}");

@@ -67,8 +67,8 @@ const FLAGS: [(&str, &str); 12] = [
     ("Clients", "listen listen-tls certificate redirect-https http3 keep-alive"),
     (
         "Automatic certificates (ACME)",
-        "acme acme-contact acme-rules acme-ask acme-dns-hook acme-profile acme-account \
-         acme-account-key-file acme-ca acme-unchecked",
+        "acme acme-contact acme-rules acme-ask acme-ask-ca acme-dns-hook acme-profile \
+         acme-account acme-account-key-file acme-ca acme-unchecked",
     ),
     ("Load balancers in front", "proxy-protocol trusted-proxies"),
     ("Targets", "allow-target target-ca target-certificate"),
@@ -80,7 +80,7 @@ const FLAGS: [(&str, &str); 12] = [
     ("Neighbours and relays", "seed neighbours near far relay relay-listen simulate"),
     ("Store in etcd", "store etcd-ca etcd-certificate etcd-user etcd-password-file"),
     ("Capacity", "traffic-threads max-connections max-requests max-memory max-request-body"),
-    ("Logs and traces", "access-log otlp trace-ratio"),
+    ("Logs and traces", "access-log otlp otlp-ca trace-ratio"),
     ("Shutdown and upgrades", "drain-delay drain-timeout hand-over"),
 ];
 

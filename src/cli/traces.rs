@@ -1,15 +1,21 @@
 //! The flags for traces, and their conversion to typed settings.
 
+use std::path::PathBuf;
+
 use clap::Args;
 
+use crate::http_client::dialer::Dialer;
 use crate::telemetry::tracer::{Collector, TraceOptions};
 
 #[derive(Debug, Args)]
 pub(crate) struct TraceArguments {
     /// Export traces to an OpenTelemetry collector: its URL for OTLP over HTTP, such as
-    /// http://127.0.0.1:4318
+    /// http://127.0.0.1:4318 or https://otel.example.com:4318
     #[arg(long, env = "TRADEWIND_OTLP", value_name = "URL")]
     otlp: Option<String>,
+    /// Verify the collector of --otlp with the CAs in this PEM file [default: the public ones]
+    #[arg(long, env = "TRADEWIND_OTLP_CA", value_name = "FILE")]
+    otlp_ca: Option<PathBuf>,
     /// The share of the traces begun here that is recorded, from 0 to 1; requests that bring a
     /// traceparent follow its decision
     #[arg(long, env = "TRADEWIND_TRACE_RATIO", value_name = "SHARE", default_value_t = 0.01)]
@@ -23,12 +29,13 @@ impl TraceArguments {
             note(format!("--trace-ratio {} is not from 0 to 1", self.trace_ratio));
         }
         let url = self.otlp.as_deref().map(str::trim).filter(|url| !url.is_empty())?;
-        match Collector::parse(url) {
-            Ok(collector) => Some(TraceOptions { collector, ratio: self.trace_ratio }),
-            Err(why) => {
-                note(format!("--otlp {url}: {why}"));
-                None
-            }
-        }
+        let collector = Collector::parse(url).map_err(|why| note(format!("--otlp {url}: {why}")));
+        let dialer = Dialer::external(self.otlp_ca.as_deref());
+        let dialer = dialer.map_err(|why| note(format!("--otlp-ca {why}")));
+        Some(TraceOptions {
+            collector: collector.ok()?,
+            dialer: dialer.ok()?,
+            ratio: self.trace_ratio,
+        })
     }
 }

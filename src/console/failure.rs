@@ -23,15 +23,6 @@ enum Kind {
     Configuration = 78,
 }
 
-/// The error that caused an error, at the end of its chain of sources.
-pub(crate) fn root(error: &dyn std::error::Error) -> String {
-    let mut deepest = error;
-    while let Some(source) = deepest.source() {
-        deepest = source;
-    }
-    deepest.to_string()
-}
-
 impl Failure {
     /// The command could not do its work: exit code 1.
     pub(crate) fn failed(cause: impl Into<String>) -> Failure {

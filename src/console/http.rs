@@ -5,14 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderName, Method, Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use http_body_util::BodyExt;
 use serde_json::Value;
 
 use super::credential::{after_refusal, connector};
-use super::failure::{Failure, root};
+use super::failure::Failure;
 use super::output;
+use crate::http_client::client::{HttpClient, Options};
 use crate::identity::grant::Grant;
 use crate::node::net::connect::Connector;
 use crate::wire::problem_document::ProblemDocument;
@@ -20,7 +19,7 @@ use crate::wire::problem_document::ProblemDocument;
 /// A client of one server.
 #[derive(Clone)]
 pub(crate) struct Http {
-    client: Client<Connector, Full<Bytes>>,
+    client: HttpClient<Connector>,
     base: String,
     token: Option<String>,
 }
@@ -34,8 +33,9 @@ pub(crate) struct Answer {
 impl Http {
     /// For a server at `http://HOST:PORT`.
     pub(crate) fn new(base: &str, token: Option<&str>) -> Http {
+        let options = Options { idle_connections: usize::MAX, ..Options::new(TIMEOUT) };
         Http {
-            client: Client::builder(TokioExecutor::new()).build(connector(token)),
+            client: HttpClient::new(connector(token), options),
             base: without_scheme_of_tls(base.trim_end_matches('/'), token),
             token: token.map(str::to_string),
         }
@@ -59,15 +59,9 @@ impl Http {
         headers: Vec<(HeaderName, String)>,
     ) -> Result<Answer, Failure> {
         let request = self.request(method, path, body, headers)?;
-        let exchange = async {
-            let response = self.client.request(request).await.map_err(|e| root(&e))?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), MOST).collect().await;
-            Ok(Answer { status, body: body.map_err(|e| e.to_string())?.to_bytes() })
-        };
-        let answered = tokio::time::timeout(ANSWER, exchange).await;
-        let answered = answered.unwrap_or_else(|_| Err("no answer came in time".to_owned()));
-        answered.map_err(|why| self.unreachable(&why))
+        let response = self.client.fetch(request, MAX_RESPONSE_BYTES).await;
+        let response = response.map_err(|error| self.unreachable(&error.to_string()))?;
+        Ok(Answer { status: response.status(), body: response.into_body() })
     }
 
     /// Passes on the data of server-sent events until the server ends them.
@@ -77,9 +71,8 @@ impl Http {
         mut handle: impl FnMut(Value),
     ) -> Result<(), Failure> {
         let request = self.request(Method::GET, path, None, Vec::new())?;
-        let response = tokio::time::timeout(ANSWER, self.client.request(request)).await;
-        let response = response.map_err(|_| self.unreachable("no answer came in time"))?;
-        let response = response.map_err(|error| self.unreachable(&root(&error)))?;
+        let response = self.client.send(request).await;
+        let response = response.map_err(|error| self.unreachable(&error.to_string()))?;
         if !response.status().is_success() {
             let (base, status) = (&self.base, response.status());
             let failure = Failure::failed(format!("{base}{path} answered {status}"));
@@ -96,7 +89,7 @@ impl Http {
                     handle(value);
                 }
             }
-            if text.len() > LINE {
+            if text.len() > MAX_LINE_BYTES {
                 return Err(self.unreachable("a line is too long"));
             }
         }
@@ -122,7 +115,7 @@ impl Http {
         path: &str,
         body: Option<&Value>,
         headers: Vec<(HeaderName, String)>,
-    ) -> Result<Request<Full<Bytes>>, Failure> {
+    ) -> Result<Request<Bytes>, Failure> {
         check_url(&self.base, "http://HOST:7500")?;
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
         if let Some(token) = &self.token {
@@ -135,9 +128,7 @@ impl Http {
             request = request.header(CONTENT_TYPE, "application/json");
         }
         let bytes = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
-        request
-            .body(Full::new(bytes))
-            .map_err(|error| Failure::usage(format!("{}: {error}", self.base)))
+        request.body(bytes).map_err(|error| Failure::usage(format!("{}: {error}", self.base)))
     }
 
     /// GET a JSON document.
@@ -232,8 +223,8 @@ pub(crate) fn check_url(url: &str, example: &str) -> Result<(), Failure> {
 /// Where another server answers.
 const PEER_PORT: &str = "--node needs the peer port of a node (7500 by default), not another port";
 /// How long an exchange may take.
-const ANSWER: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest response that is read.
-const MOST: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The longest line of an event.
-const LINE: usize = 1 << 20;
+const MAX_LINE_BYTES: usize = 1 << 20;

@@ -5,7 +5,7 @@
 //! `tokens_in_use` knows those that somebody should replace, `signature` proves that a node has one, `session` that a
 //! person had it, `problem` makes the error documents, `exposition` serves metrics, `own_address` says
 //! where others reach a port, `page` is the page for people, `described_request` reads what `explain`
-//! asks about, `background` starts tasks, `line` is any connection. Each port has its own endpoints.
+//! asks about, `background` starts tasks. Each port has its own endpoints.
 
 pub(crate) mod access;
 pub(crate) mod background;
@@ -13,10 +13,8 @@ pub(crate) mod bodies;
 pub(crate) mod caller;
 pub(crate) mod connections;
 pub(crate) mod described_request;
-pub(crate) mod exchange;
 pub(crate) mod exposition;
 pub(crate) mod lasting;
-pub(crate) mod line;
 pub(crate) mod own_address;
 pub(crate) mod page;
 pub(crate) mod problem;
@@ -24,4 +22,3 @@ mod session;
 pub(crate) mod signature;
 pub(crate) mod token;
 mod tokens_in_use;
-pub(crate) mod web_client;

@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio::task::{JoinSet, yield_now};
 use tokio_rustls::TlsConnector;
 
-use crate::control_port::line::Stream;
+use crate::http_client::stream::Stream;
 
 /// Why something that is measured, or measures, does not work.
 pub(crate) type AnyError = Box<dyn std::error::Error + Send + Sync>;

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::http_client::dialer::Dialer;
+
 /// How certificates are ordered (ACME, RFC 8555).
 #[derive(Clone)]
 pub(crate) struct AcmeSettings {
@@ -22,6 +24,8 @@ pub(crate) struct AcmeSettings {
     pub(crate) from_rules: bool,
     /// An application that decides about names that clients want: a URL.
     pub(crate) ask: Option<String>,
+    /// Connects to the application at `ask`.
+    pub(crate) ask_dialer: Dialer,
     /// Whether a name is looked at before its first order.
     pub(crate) rehearses: bool,
     /// Where CAs send challenges.
@@ -52,6 +56,7 @@ impl AcmeSettings {
             dns_hook: None,
             from_rules: false,
             ask: None,
+            ask_dialer: Dialer::default(),
             rehearses: true,
             http_port: 80,
             pace: AcmePace::default(),

@@ -6,7 +6,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-use crate::control_port::line::Stream;
+use crate::http_client::stream::Stream;
 
 /// As tonic takes it from a connector.
 pub(crate) type Connected = io::Result<TokioIo<Box<dyn Stream>>>;

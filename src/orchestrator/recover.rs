@@ -6,16 +6,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use http_body_util::BodyExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::command::{Command, DriverError, Outcome, Request};
 use super::shared::Shared;
 use crate::engine::recovery::{Offer, RecoverError, named_ledger};
+use crate::http_client::client::{HttpClient, HttpError, Options};
+use crate::http_client::dialer::Dialer;
 use crate::model::delta::Delta;
 use crate::model::exchange::PullFrame;
 use crate::model::ids::NodeId;
@@ -46,7 +45,7 @@ enum PullError {
     #[error("is not a URL of a peer port")]
     Url,
     #[error("does not answer: {0}")]
-    Request(hyper_util::client::legacy::Error),
+    Request(HttpError),
     #[error("answered {0}")]
     Status(http::StatusCode),
     #[error("broke off: {0}")]
@@ -129,10 +128,9 @@ async fn pull(url: &str, authorization: Option<String>) -> Result<Offer, PullErr
     if let Some(authorization) = authorization {
         request = request.header("authorization", authorization);
     }
-    let request = request.body(Empty::<Bytes>::new()).map_err(|_| PullError::Url)?;
-    let client: Client<HttpConnector, Empty<Bytes>> =
-        Client::builder(TokioExecutor::new()).build_http();
-    let response = client.request(request).await.map_err(PullError::Request)?;
+    let request = request.body(Bytes::new()).map_err(|_| PullError::Url)?;
+    let client = HttpClient::new(Dialer::default(), Options::new(PULL));
+    let response = client.send(request).await.map_err(PullError::Request)?;
     if response.status() != http::StatusCode::OK {
         return Err(PullError::Status(response.status()));
     }

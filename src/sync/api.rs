@@ -4,37 +4,26 @@
 //! A connection for each request: they are few, and most of them last.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::TlsConnector;
 
-/// Where a server listens.
-#[derive(Clone)]
-pub(super) enum Address {
-    Unix(PathBuf),
-    Tcp { host: String, port: u16, tls: Option<Arc<ClientConfig>> },
-}
+use crate::http_client::client::{HttpClient, Options};
+use crate::http_client::dialer::Dialer;
 
-/// A server, and how to log in there.
+/// A server, and how to authenticate there.
 #[derive(Clone)]
 pub(super) struct Api {
-    pub(super) address: Address,
+    client: HttpClient,
     /// A token, read anew for each request: Kubernetes replaces those of service accounts.
-    pub(super) token: Token,
-    /// Before each path: clusters behind a common server have one.
-    pub(super) base: String,
+    token: Token,
+    /// The URL before each path. It has a path itself for clusters behind a common server.
+    base: String,
 }
 
 /// A bearer token.
@@ -54,11 +43,11 @@ pub(super) struct Refused {
     pub(super) why: String,
 }
 
-/// A connection of either kind.
-trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
-
 impl Api {
+    pub(super) fn new(dialer: Dialer, base: String, token: Token) -> Api {
+        Api { client: HttpClient::new(dialer, Options::new(TIMEOUT)), token, base }
+    }
+
     /// GET a document.
     pub(super) async fn get(&self, path: &str) -> Result<Value, Refused> {
         self.json(Method::GET, path, None).await
@@ -75,96 +64,57 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Value, Refused> {
-        let exchange = async {
-            let body = self.send(method, path, body).await?;
-            let body = Limited::new(body, DOCUMENT).collect().await;
-            let body = body.map_err(|error| Refused::lost(error.to_string()))?.to_bytes();
-            serde_json::from_slice(&body).map_err(|error| Refused::lost(format!("{path}: {error}")))
-        };
-        let answered = tokio::time::timeout(ANSWER, exchange).await;
-        answered.unwrap_or_else(|_| Err(Refused::lost(format!("{path}: no answer came in time"))))
+        let request = self.request(method, path, body)?;
+        let response = self.client.fetch(request, MAX_DOCUMENT_BYTES).await.map_err(lost(path))?;
+        if !response.status().is_success() {
+            return Err(refusal(path, response.status(), response.body()));
+        }
+        serde_json::from_slice(response.body()).map_err(lost(path))
     }
 
     /// Follows documents as the server writes them, one on each line.
     pub(super) async fn lines(&self, path: &str) -> Result<Lines, Refused> {
-        let sent = tokio::time::timeout(ANSWER, self.send(Method::GET, path, None)).await;
-        let body = sent.map_err(|_| Refused::lost(format!("{path}: no answer came in time")))??;
-        Ok(Lines { body, read: BytesMut::new() })
+        let request = self.request(Method::GET, path, None)?;
+        let (head, body) = self.client.send(request).await.map_err(lost(path))?.into_parts();
+        if head.status.is_success() {
+            return Ok(Lines { body, read: BytesMut::new() });
+        }
+        // The status is reported even if the body with the message cannot be read.
+        let text = tokio::time::timeout(TIMEOUT, Limited::new(body, MAX_ERROR_BYTES).collect());
+        let text = text.await.ok().and_then(Result::ok).unwrap_or_default();
+        Err(refusal(path, head.status, &text.to_bytes()))
     }
 
-    async fn send(
+    fn request(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Incoming, Refused> {
-        let lost = |error: &dyn std::fmt::Display| Refused::lost(format!("{path}: {error}"));
-        let stream = self.address.connect().await.map_err(|error| lost(&error))?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|e| lost(&e))?;
-        // It ends with the response, or when that is dropped.
-        tokio::spawn(connection);
+    ) -> Result<Request<Bytes>, Refused> {
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.base))
-            .header(HOST, self.address.host())
             .header(ACCEPT, "application/json");
-        if let Some(token) = self.token.read().map_err(|error| lost(&error))? {
+        if let Some(token) = self.token.read().map_err(lost(path))? {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         if body.is_some() {
             request = request.header(CONTENT_TYPE, "application/merge-patch+json");
         }
         let bytes = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
-        let request = request.body(Full::new(bytes)).map_err(|error| lost(&error))?;
-        let response = sender.send_request(request).await.map_err(|error| lost(&error))?;
-        let status = response.status();
-        if status.is_success() {
-            return Ok(response.into_body());
-        }
-        let text = Limited::new(response.into_body(), ERROR).collect().await;
-        let text = text.map(|text| text.to_bytes()).unwrap_or_default();
-        let said = serde_json::from_slice::<Value>(&text).ok();
-        let said = said.and_then(|said| said["message"].as_str().map(str::to_owned));
-        Err(Refused {
-            status: Some(status),
-            why: format!("{path}: {status}: {}", said.unwrap_or_default()),
-        })
+        request.body(bytes).map_err(lost(path))
     }
 }
 
-impl Address {
-    async fn connect(&self) -> std::io::Result<Box<dyn Duplex>> {
-        let connecting = async {
-            match self {
-                Address::Unix(path) => {
-                    let stream = UnixStream::connect(path).await;
-                    let named = |error: std::io::Error| {
-                        std::io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-                    };
-                    Ok(Box::new(stream.map_err(named)?) as Box<dyn Duplex>)
-                }
-                Address::Tcp { host, port, tls } => {
-                    let stream = TcpStream::connect((host.as_str(), *port)).await?;
-                    let Some(tls) = tls else { return Ok(Box::new(stream) as Box<dyn Duplex>) };
-                    let name = ServerName::try_from(host.clone()).map_err(std::io::Error::other)?;
-                    let stream = TlsConnector::from(tls.clone()).connect(name, stream).await?;
-                    Ok(Box::new(stream) as Box<dyn Duplex>)
-                }
-            }
-        };
-        let connected = tokio::time::timeout(CONNECT, connecting).await;
-        connected.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
-    }
+fn lost<E: std::fmt::Display>(path: &str) -> impl Fn(E) -> Refused {
+    move |error| Refused::lost(format!("{path}: {error}"))
+}
 
-    fn host(&self) -> String {
-        match self {
-            Address::Unix(_) => "localhost".to_owned(),
-            Address::Tcp { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
-            Address::Tcp { host, port, .. } => format!("{host}:{port}"),
-        }
-    }
+/// The error for a response that is no success, with the message in its body.
+fn refusal(path: &str, status: StatusCode, body: &[u8]) -> Refused {
+    let document: Value = serde_json::from_slice(body).unwrap_or_default();
+    let message = document["message"].as_str().unwrap_or_default();
+    Refused { status: Some(status), why: format!("{path}: {status}: {message}") }
 }
 
 impl Token {
@@ -201,7 +151,7 @@ impl Lines {
                 let read = serde_json::from_slice(&line);
                 return read.map(Some).map_err(|error| Refused::lost(error.to_string()));
             }
-            if self.read.len() > DOCUMENT {
+            if self.read.len() > MAX_DOCUMENT_BYTES {
                 return Err(Refused::lost("a line is too long"));
             }
             match self.body.frame().await {
@@ -215,11 +165,9 @@ impl Lines {
     }
 }
 
-/// How long connecting may take.
-const CONNECT: Duration = Duration::from_secs(5);
 /// How long an answer may take.
-const ANSWER: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest document: a list of all objects of a kind.
-const DOCUMENT: usize = 256 << 20;
+const MAX_DOCUMENT_BYTES: usize = 256 << 20;
 /// The largest error that is read.
-const ERROR: usize = 64 << 10;
+const MAX_ERROR_BYTES: usize = 64 << 10;

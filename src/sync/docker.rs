@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::api::{Address, Api, Lines, Refused, Token};
+use super::api::{Api, Lines, Refused, Token};
 use super::prefix::{NotWritten, Prefix, Source};
 use crate::console::failure::Failure;
+use crate::http_client::dialer::{Destination, Dialer};
 use crate::import::containers::{self, Container, labels_of, network};
 use crate::import::traefik::{Configuration, translate};
 use crate::import::translation::{Import, Translation};
@@ -30,8 +31,9 @@ impl Docker {
             let cause = format!("{socket}: only the Unix socket of a daemon is followed");
             return Err(Failure::usage(cause).next("run this command on the machine of the daemon"));
         }
-        let address = Address::Unix(PathBuf::from(path));
-        let api = Api { address, token: Token::None, base: String::new() };
+        let destination = Destination::Unix(PathBuf::from(path));
+        let dialer = Dialer { destination, ..Dialer::default() };
+        let api = Api::new(dialer, "http://localhost".to_owned(), Token::None);
         Ok(Docker { api, network: None, published_at: None })
     }
 

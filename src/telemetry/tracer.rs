@@ -9,15 +9,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::uri::Scheme;
 use http::{Request, Uri};
-use http_body_util::{BodyExt, Full};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
 use super::clock::Clock;
+use crate::http_client::client::{HttpClient, Options};
+use crate::http_client::dialer::Dialer;
 use crate::model::span::{Span, TraceContext};
 use crate::wire::otlp_proto::export_request;
 
@@ -43,6 +40,8 @@ enum Message {
 #[derive(Clone, Debug)]
 pub(crate) struct TraceOptions {
     pub(crate) collector: Collector,
+    /// Connects to the collector.
+    pub(crate) dialer: Dialer,
     /// The share of the traces begun here that is recorded, from 0 to 1.
     pub(crate) ratio: f64,
 }
@@ -52,20 +51,16 @@ pub(crate) struct TraceOptions {
 pub(crate) struct Collector(Uri);
 
 impl Collector {
-    /// `http://HOST:4318`, or with the whole path.
+    /// `http://HOST:4318` or `https://HOST:4318`, or with the whole path.
     pub(crate) fn parse(url: &str) -> Result<Collector, String> {
         let uri: Uri = url.trim().parse().map_err(|_| "it is not a URL".to_owned())?;
-        if uri.scheme() == Some(&Scheme::HTTPS) {
-            return Err("https is not supported: use a collector on this machine or in a network \
-                        that you trust"
-                .to_owned());
-        }
-        let Some(authority) = uri.authority().filter(|_| uri.scheme() == Some(&Scheme::HTTP))
+        let (Some(scheme @ ("http" | "https")), Some(authority)) =
+            (uri.scheme_str(), uri.authority())
         else {
             return Err("write it such as http://127.0.0.1:4318".to_owned());
         };
         let path = if uri.path() == "/" { "/v1/traces" } else { uri.path() };
-        let uri = Uri::builder().scheme("http").authority(authority.as_str()).path_and_query(path);
+        let uri = Uri::builder().scheme(scheme).authority(authority.as_str()).path_and_query(path);
         uri.build().map(Collector).map_err(|error| error.to_string())
     }
 }
@@ -80,9 +75,10 @@ impl Tracer {
     ) -> std::io::Result<Arc<Tracer>> {
         let (messages, received) = mpsc::channel(WAITING);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let client_options = Options { idle_connections: 1, ..Options::new(EXPORT_TIMEOUT) };
         let exporter = Exporter {
             collector: options.collector.0.clone(),
-            client: Client::builder(TokioExecutor::new()).build_http(),
+            client: HttpClient::new(options.dialer.clone(), client_options),
             resource,
             clock,
             last_warning: None,
@@ -119,18 +115,18 @@ impl Tracer {
         self.clock
     }
 
-    /// Waits until everything passed on so far is sent, or `FLUSH_PATIENCE` is over.
+    /// Waits until everything passed on so far is sent, or `FLUSH_TIMEOUT` is over.
     pub(crate) fn flush(&self) {
         let (done, sent) = sync_channel(1);
         if self.messages.try_send(Message::Flush(done)).is_ok() {
-            let _ = sent.recv_timeout(FLUSH_PATIENCE);
+            let _ = sent.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
 
 struct Exporter {
     collector: Uri,
-    client: Client<HttpConnector, Full<Bytes>>,
+    client: HttpClient,
     resource: Vec<(&'static str, String)>,
     clock: Clock,
     last_warning: Option<Instant>,
@@ -179,26 +175,20 @@ impl Exporter {
         let body = export_request(&self.resource, spans, |at| self.clock.wall_nanos_at(at));
         let request = Request::post(self.collector.clone())
             .header(CONTENT_TYPE, "application/x-protobuf")
-            .body(Full::new(Bytes::from(body)));
+            .body(Bytes::from(body));
         let Ok(request) = request else { return };
-        let sending = async {
-            let response = self.client.request(request).await.map_err(|error| error.to_string())?;
-            let status = response.status();
-            // Read to its end, so that the connection is used again.
-            let body = http_body_util::Limited::new(response.into_body(), ANSWER_BYTES);
-            drop(body.collect().await);
-            if status.is_success() { Ok(()) } else { Err(format!("it responded {status}")) }
+        let why = match self.client.fetch(request, MAX_RESPONSE_BYTES).await {
+            Ok(response) if response.status().is_success() => return,
+            Ok(response) => format!("it responded {}", response.status()),
+            Err(error) => error.to_string(),
         };
-        let sent = tokio::time::timeout(PATIENCE, sending).await;
-        if let Err(why) = sent.unwrap_or_else(|_| Err("it did not respond in time".to_owned())) {
-            let now = Instant::now();
-            if self.last_warning.is_none_or(|last| now - last >= WARNINGS) {
-                self.last_warning = Some(now);
-                tracing::warn!(
-                    collector = %self.collector, %why,
-                    "the collector does not take traces: --otlp needs its port for OTLP over HTTP, as a rule 4318"
-                );
-            }
+        let now = Instant::now();
+        if self.last_warning.is_none_or(|last| now - last >= WARNING_INTERVAL) {
+            self.last_warning = Some(now);
+            tracing::warn!(
+                collector = %self.collector, %why,
+                "the collector does not take traces: --otlp needs its port for OTLP over HTTP, as a rule 4318"
+            );
         }
     }
 }
@@ -210,22 +200,23 @@ const BATCH: usize = 512;
 /// The longest time until a span is sent.
 const ROUND: Duration = Duration::from_secs(1);
 /// For the response of the collector.
-const PATIENCE: Duration = Duration::from_secs(5);
-const ANSWER_BYTES: usize = 64 << 10;
-const FLUSH_PATIENCE: Duration = Duration::from_secs(2);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two warnings.
-const WARNINGS: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_collector_is_an_http_url() {
+    fn a_collector_is_an_http_or_https_url() {
         let parsed = |url| Collector::parse(url).map(|collector| collector.0.to_string());
         assert_eq!(parsed("http://127.0.0.1:4318").unwrap(), "http://127.0.0.1:4318/v1/traces");
         assert_eq!(parsed(" http://otel:4318/x ").unwrap(), "http://otel:4318/x");
-        for wrong in ["https://otel:4318", "otel:4318", "4318", ""] {
+        assert_eq!(parsed("https://otel:4318").unwrap(), "https://otel:4318/v1/traces");
+        for wrong in ["grpc://otel:4317", "otel:4318", "4318", ""] {
             assert!(parsed(wrong).is_err(), "{wrong}");
         }
     }

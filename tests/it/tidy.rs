@@ -15,29 +15,31 @@ use imports::{ItemPath, Modules};
 static MODULES: LazyLock<Modules> = LazyLock::new(Modules::of_this_crate);
 
 /// Each layer with all layers that it may import.
-const LAYERS: [(&str, &[&str]); 19] = [
+const LAYERS: [(&str, &[&str]); 20] = [
     ("model", &[]),
     ("engine", &["model"]),
     ("routing", &["model"]),
-    ("telemetry", &["model", "wire"]),
+    ("telemetry", &["model", "wire", "http_client"]),
     ("schema", &["model", "routing"]),
     ("filters", &["model", "routing", "schema"]),
     ("wire", &["model", "engine", "routing", "schema", "filters"]),
     ("proxy", &["model", "engine", "routing", "schema", "filters", "wire", "telemetry", "tls"]),
     ("control_port", &["model", "wire", "proxy", "identity", "tls"]),
     ("tls", &["model", "wire"]),
+    ("http_client", &["tls"]),
     ("storage", &[]),
     ("identity", &["model", "storage", "tls"]),
     ("node", &BELOW_NODE),
     ("orchestrator", &BELOW_NODE),
-    ("console", &["model", "wire", "node", "identity", "storage"]),
+    ("console", &["model", "wire", "node", "identity", "storage", "http_client"]),
     ("import", &["model", "schema", "filters", "wire"]),
-    ("sync", &["model", "wire", "console", "import", "tls"]),
+    ("sync", &["model", "wire", "console", "import", "tls", "http_client"]),
     ("lab", &BELOW_LAB),
     ("cli", &BELOW_CLI),
 ];
 
-const BELOW_NODE: [&str; 11] = [
+const BELOW_NODE: [&str; 12] = [
+    "http_client",
     "tls",
     "model",
     "schema",
@@ -51,7 +53,8 @@ const BELOW_NODE: [&str; 11] = [
     "identity",
 ];
 
-const BELOW_LAB: [&str; 12] = [
+const BELOW_LAB: [&str; 13] = [
+    "http_client",
     "tls",
     "identity",
     "model",
@@ -66,7 +69,8 @@ const BELOW_LAB: [&str; 12] = [
     "console",
 ];
 
-const BELOW_CLI: [&str; 17] = [
+const BELOW_CLI: [&str; 18] = [
+    "http_client",
     "tls",
     "storage",
     "import",

@@ -27,9 +27,10 @@ pub(crate) use rollouts::{Comparison, Figures, Staging, Started};
 pub(crate) use rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
 
 use crate::console::credential::{after_refusal, connector};
-use crate::console::failure::{Failure, root};
+use crate::console::failure::Failure;
 use crate::console::http::{check_url, without_scheme_of_tls};
 use crate::console::output;
+use crate::http_client::client::root_cause;
 use crate::identity::stream::OTHER_CLUSTER;
 use crate::model::commit_note::CommitNote;
 use crate::model::head::Position;
@@ -62,7 +63,7 @@ impl Client {
             .connect_timeout(CONNECT);
         let connecting = endpoint.connect_with_connector(connector(token));
         let channel = connecting.await.map_err(|error| {
-            let why = root(&error);
+            let why = root_cause(&error);
             let next = if why == OTHER_CLUSTER {
                 "name the orchestrator of the token's cluster, or another token: --token-file FILE"
             } else {
@@ -219,7 +220,7 @@ impl Client {
             // Not what the orchestrator says, but what happened on the way to it.
             _ if std::error::Error::source(status).is_some() => {
                 Failure::failed(format!("{what}: the orchestrator at {url} did not answer"))
-                    .evidence(root(status))
+                    .evidence(root_cause(status))
                     .next(START_ONE)
             }
             tonic::Code::Unavailable => {

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
 use crate::control_port::background;
-use crate::control_port::line::Stream;
+use crate::http_client::stream::Stream;
 use crate::lab::load::{AnyError, PATIENCE, connect, read_head};
 
 /// A client's side of a WebSocket.

@@ -16,7 +16,7 @@ use tower::Service;
 
 use super::any_address;
 use super::observed::{Observed, Seen};
-use crate::control_port::line::Stream;
+use crate::http_client::stream::Stream;
 use crate::identity::stream;
 use crate::identity::tls::ControlTls;
 use crate::proxy::upstream::distance::Delayed;

@@ -10,15 +10,14 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use http_body_util::BodyExt;
 
 use super::bytes::{Direction, PeerBytes};
 use crate::control_port::own_address::OwnAddress;
 use crate::control_port::signature::{Credentials, Signer};
 use crate::engine::port::{PullWhat, Pulled};
 use crate::engine::times::TIMES;
+use crate::http_client::client::{HttpClient, HttpError, Options};
 use crate::identity::sealing::SealingKey;
 use crate::model::digest::{Digest, DigestReply};
 use crate::model::exchange::PullFrame;
@@ -49,7 +48,7 @@ pub(crate) const SUMMARY_HEADER: &str = "x-tradewind-summary";
 /// Sends requests to peers.
 #[derive(Clone)]
 pub(crate) struct PeerClient {
-    client: Client<Connector, Full<Bytes>>,
+    client: HttpClient<Connector>,
     signer: Signer,
     own: OwnAddress,
     bytes: PeerBytes,
@@ -83,12 +82,9 @@ impl PeerClient {
         own: OwnAddress,
         bytes: PeerBytes,
     ) -> PeerClient {
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(Duration::from_secs(60))
-            .pool_max_idle_per_host(2)
-            .build(connector);
-        PeerClient { client, signer, own, bytes }
+        // A pull is the longest call. The others have shorter deadlines of their own.
+        let options = Options { idle_connections: 2, ..Options::new(TIMES.pull_request) };
+        PeerClient { client: HttpClient::new(connector, options), signer, own, bytes }
     }
 
     /// POST configuration-update. Gives this node the address under which that peer reaches it.
@@ -319,8 +315,10 @@ impl PeerClient {
             let covered = (&method, peer, path);
             self.signer.apply(&credentials, covered, &content, request.headers_mut());
             let sent = SentAt(Instant::now());
-            let response =
-                self.client.request(request).await.map_err(|_| PeerError::Unreachable)?;
+            let response = self.client.send(request).await.map_err(|error| match error {
+                HttpError::Timeout => PeerError::Late,
+                _ => PeerError::Unreachable,
+            })?;
             let (status, headers) = (response.status(), response.headers());
             let again = self.signer.learn(peer, &credentials, status, headers);
             let is_answer = status != StatusCode::UNAUTHORIZED && (sends_body || body.is_empty());
@@ -342,14 +340,14 @@ fn request(
     path: &str,
     accept: &'static str,
     body: Bytes,
-) -> Result<Request<Full<Bytes>>, PeerError> {
+) -> Result<Request<Bytes>, PeerError> {
     let request = Request::builder().method(method).uri(format!("{peer}{path}"));
     let mut request = request.header(ACCEPT, accept);
     if !body.is_empty() {
         // What is sent is of the kind that is expected back.
         request = request.header(CONTENT_TYPE, accept);
     }
-    request.body(Full::new(body)).map_err(|_| PeerError::Unreadable("address"))
+    request.body(body).map_err(|_| PeerError::Unreadable("address"))
 }
 
 fn sent_at(response: &Response<Body>) -> Instant {

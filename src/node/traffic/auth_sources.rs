@@ -4,6 +4,7 @@
 //! What was read stays in use while a file is damaged or an issuer does not answer.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,10 +12,10 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::Request;
-use http_body_util::Empty;
 use tokio::sync::watch;
 
-use crate::control_port::web_client::WebClient;
+use crate::http_client::client::{HttpClient, Options};
+use crate::http_client::dialer::{AddressFilter, Destination, Dialer};
 use crate::model::login::{KeySource, User};
 use crate::model::moment::Moment;
 use crate::node::blocking::run_blocking;
@@ -38,10 +39,13 @@ pub(crate) struct LoginReader {
 impl LoginReader {
     /// Reads until the node ends.
     pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
-        let client = match WebClient::new(None) {
-            Ok(client) => client,
-            Err(why) => return tracing::error!(why, "logins are not read"),
+        let destination = Destination::Filtered(self.policy.clone());
+        let dialer = match Dialer::external(None) {
+            Ok(dialer) => Dialer { destination, ..dialer },
+            Err(why) => return tracing::error!(%why, "passwords and keys are not read"),
         };
+        let options = Options { follows_redirects: true, ..Options::new(FETCH_TIMEOUT) };
+        let client = HttpClient::new(dialer, options);
         let (mut sources, mut seen) = (AuthSources::default(), 0);
         let mut fetched: HashMap<String, Moment> = HashMap::new();
         loop {
@@ -89,7 +93,7 @@ impl LoginReader {
     async fn read_keys(
         &self,
         sources: &AuthSources,
-        client: &WebClient,
+        client: &HttpClient,
         fetched: &mut HashMap<String, Moment>,
     ) {
         let (before, now) = (self.logins.keys(), self.clock.now());
@@ -126,12 +130,10 @@ impl LoginReader {
         self.logins.set_keys(keys);
     }
 
-    async fn fetch(&self, client: &WebClient, url: &str) -> Result<Vec<u8>, String> {
+    async fn fetch(&self, client: &HttpClient, url: &str) -> Result<Vec<u8>, String> {
         let request = Request::get(url).header("accept", "application/json");
-        let request = request.body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
-        let answered = client.send(request, KEY_BYTES, |address| self.policy.allows(address));
-        let answered = tokio::time::timeout(ANSWER, answered).await;
-        let response = answered.map_err(|_| "it did not respond in time".to_owned())?;
+        let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
+        let response = client.fetch(request, KEY_BYTES).await;
         let response = response.map_err(|error| error.to_string())?;
         match response.status().is_success() {
             true => Ok(response.into_body().to_vec()),
@@ -150,10 +152,17 @@ impl LoginReader {
     }
 }
 
+/// Keys are fetched only from addresses that a target may have, also after a redirect.
+impl AddressFilter for AddressPolicy {
+    fn allows(&self, address: SocketAddr) -> bool {
+        AddressPolicy::allows(self, address)
+    }
+}
+
 /// From one look at files and rules to the next.
 const LOOK: Duration = Duration::from_secs(2);
 /// From one request for known keys to the next, and for keys that are missing.
 const RENEWAL: Duration = Duration::from_secs(300);
 const RETRY: Duration = Duration::from_secs(10);
-const ANSWER: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const KEY_BYTES: usize = 1 << 20;

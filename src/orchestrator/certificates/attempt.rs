@@ -66,7 +66,7 @@ async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
         held.state.value.origin == NameOrigin::Demand && held.certificate.is_some()
     });
     match keeper.authority.settings.ask.as_deref().filter(|_| is_renewal) {
-        Some(url) => agrees(url, name).await == Some(false),
+        Some(url) => agrees(&keeper.authority.settings.ask_dialer, url, name).await == Some(false),
         None => false,
     }
 }

@@ -1,6 +1,5 @@
 //! HTTPS to a certificate authority. An order takes a dozen requests, each over a connection of its own.
 
-use std::io;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,26 +8,29 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use http::header::RETRY_AFTER;
 use http::{Request, Response};
-use http_body_util::Full;
-use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use http_body_util::{BodyExt, Full};
+use instant_acme::{BodyWrapper, BytesResponse, Error};
 
-use crate::control_port::web_client::WebClient;
+use crate::http_client::client::{HttpClient, Options};
+use crate::http_client::dialer::Dialer;
 
-/// Sends requests to the authority.
+/// Sends requests to the CA.
 #[derive(Clone)]
 pub(super) struct AuthorityClient {
-    web: WebClient,
+    http: HttpClient,
     /// What its last refusal said in `Retry-After`.
     wait: Arc<Mutex<Option<Duration>>>,
 }
 
 impl AuthorityClient {
-    /// Trusts the public authorities, or those in a PEM file.
+    /// Trusts the public CAs, or those in a PEM file.
     pub(super) fn new(authorities: Option<&Path>) -> Result<AuthorityClient, String> {
-        Ok(AuthorityClient { web: WebClient::new(authorities)?, wait: Arc::default() })
+        let dialer = Dialer::external(authorities).map_err(|error| error.to_string())?;
+        let http = HttpClient::new(dialer, Options::new(TIMEOUT));
+        Ok(AuthorityClient { http, wait: Arc::default() })
     }
 
-    /// How long the authority wants to be left alone, if its last refusal said so.
+    /// How long the CA asks clients to wait, if its last refusal said so.
     pub(super) fn wait(&self) -> Option<Duration> {
         *self.wait.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -41,7 +43,7 @@ impl AuthorityClient {
     }
 }
 
-impl HttpClient for AuthorityClient {
+impl instant_acme::HttpClient for AuthorityClient {
     fn request(
         &self,
         request: Request<BodyWrapper<Bytes>>,
@@ -49,30 +51,15 @@ impl HttpClient for AuthorityClient {
         let client = self.clone();
         Box::pin(async move {
             let host = request.uri().host().unwrap_or_default().to_owned();
-            let fail = |error: io::Error| {
-                let cause = error.get_ref().map_or_else(|| error.to_string(), causes);
-                Error::Other(format!("{host}: {cause}").into())
-            };
-            let answered =
-                tokio::time::timeout(ANSWER, client.web.send(request, ANSWER_BYTES, |_| true))
-                    .await;
-            let answered = answered.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-            let response = answered.map_err(fail)?;
+            let (head, body) = request.into_parts();
+            let body = body.collect().await.map_err(|error| Error::Other(error.into()))?;
+            let request = Request::from_parts(head, body.to_bytes());
+            let response = client.http.fetch(request, MAX_RESPONSE_BYTES).await;
+            let response = response.map_err(|why| Error::Other(format!("{host}: {why}").into()))?;
             client.note(&response);
             Ok(BytesResponse::from(response.map(Full::new)))
         })
     }
-}
-
-/// An error with what caused it.
-fn causes(error: &(dyn std::error::Error + Send + Sync + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
 }
 
 /// Seconds, or a date.
@@ -83,9 +70,9 @@ fn read_wait(text: &str, now: SystemTime) -> Option<Duration> {
 }
 
 /// From the connection to the end of an answer.
-const ANSWER: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest answer: a certificate with its chain has a few kilobytes.
-const ANSWER_BYTES: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {

@@ -4,18 +4,17 @@
 //! CAs allow few attempts that fail, and say less about the cause.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::USER_AGENT;
 use http::{Request, StatusCode};
-use http_body_util::Empty;
-use tokio::net::TcpStream;
+use tower::BoxError;
 
 use super::failed::Failed;
-use crate::control_port::exchange::exchange;
+use crate::http_client::client::{HttpClient, Options};
+use crate::http_client::dialer::{Destination, Dialer};
 use crate::proxy::phases::acme::{PATH, REHEARSAL};
 
 /// Fails with the first address that is not a node's.
@@ -46,8 +45,7 @@ pub(super) async fn rehearse_at(
     for address in addresses.into_iter().take(ADDRESSES) {
         let token = format!("{REHEARSAL}{:032x}", rand::random::<u128>());
         let at = SocketAddr::new(address, port);
-        let asked = tokio::time::timeout(ANSWER, ask(at, name, &token)).await;
-        let why = match asked.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+        let why = match ask(at, name, &token).await {
             Err(error) => format!("where port {port} does not answer ({error})"),
             Ok((_, text)) if text == format!("{token}.{thumbprint}").as_bytes() => continue,
             Ok((StatusCode::OK, text)) if text.starts_with(token.as_bytes()) => {
@@ -62,11 +60,11 @@ pub(super) async fn rehearse_at(
     Ok(())
 }
 
-async fn ask(at: SocketAddr, name: &str, token: &str) -> io::Result<(StatusCode, Bytes)> {
+async fn ask(at: SocketAddr, name: &str, token: &str) -> Result<(StatusCode, Bytes), BoxError> {
     let request = Request::get(format!("http://{name}{PATH}{token}"));
-    let request = request.header(USER_AGENT, "tradewind").body(Empty::<Bytes>::new());
-    let request = request.map_err(io::Error::other)?;
-    let answer = exchange(TcpStream::connect(at).await?, request, ANSWER_BYTES).await?;
+    let request = request.header(USER_AGENT, "tradewind").body(Bytes::new())?;
+    let dialer = Dialer { destination: Destination::Address(at), ..Dialer::default() };
+    let answer = HttpClient::new(dialer, Options::new(ANSWER)).fetch(request, ANSWER_BYTES).await?;
     Ok((answer.status(), answer.into_body()))
 }
 

@@ -102,14 +102,14 @@ impl CertificateService for FleetCertificates {
         request: Request<RequestCertificateRequest>,
     ) -> Reply<RequestCertificateResponse> {
         let reply = |agreed| Ok(Response::new(RequestCertificateResponse { agreed }));
-        let ask = self.acme.as_ref().and_then(|acme| acme.ask.as_deref());
+        let Some(acme) = &self.acme else { return reply(false) };
         let name = read_name(&request.get_ref().name).ok().filter(|name| !name.starts_with("*."));
-        let (Some(url), Some(name)) = (ask, name) else { return reply(false) };
+        let (Some(url), Some(name)) = (&acme.ask, name) else { return reply(false) };
         if let Some(held) = self.records.certificates().names.get(&name) {
             // Its clients need not wait for what has failed.
             return reply(held.state.value.failure.is_empty());
         }
-        if agrees(url, &name).await != Some(true) {
+        if agrees(&acme.ask_dialer, url, &name).await != Some(true) {
             return reply(false);
         }
         let added = names::add(&self.records, &[name], NameOrigin::Demand, "").await;

@@ -1,4 +1,4 @@
-//! Where the API server is and how to log in: a kubeconfig, or the service account of a pod.
+//! Where the API server is and how to authenticate: a kubeconfig, or the service account of a pod.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use rustls::ClientConfig;
 use serde_json::Value;
 
 use crate::console::failure::Failure;
-use crate::sync::api::{Address, Api, Token};
+use crate::http_client::dialer::Dialer;
+use crate::sync::api::{Api, Token};
 use crate::tls::certified_key;
 use crate::tls::client::{self, Trust};
 use crate::tls::pem::Pem;
@@ -27,12 +28,14 @@ pub(super) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
     if let (Some(host), Some(port)) =
         (variable("KUBERNETES_SERVICE_HOST"), variable("KUBERNETES_SERVICE_PORT"))
     {
-        let port =
+        let port: u16 =
             port.parse().map_err(|_| Failure::usage("KUBERNETES_SERVICE_PORT is no port"))?;
         let account = Path::new(ACCOUNT);
         let authority = read(&account.join("ca.crt"))?;
-        let address = Address::Tcp { host, port, tls: Some(tls(&authority, None)?) };
-        return Ok(Api { address, token: Token::File(account.join("token")), base: String::new() });
+        let dialer = Dialer { tls: Some(tls(&authority, None)?), ..Dialer::default() };
+        let host = if host.contains(':') { format!("[{host}]") } else { host };
+        let token = Token::File(account.join("token"));
+        return Ok(Api::new(dialer, format!("https://{host}:{port}"), token));
     }
     let home = variable("HOME").map(|home| Path::new(&home).join(".kube/config"));
     match home.filter(|path| path.exists()) {
@@ -66,8 +69,7 @@ fn of_kubeconfig(path: &Path) -> Result<Api, Failure> {
     };
     let server = cluster["server"].as_str().unwrap_or_default();
     let uri: http::Uri = server.parse().map_err(|_| wrong(format!("{server} is no URL")))?;
-    let host = uri.host().ok_or_else(|| wrong(format!("{server} is no URL")))?;
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+    let address = uri.authority().ok_or_else(|| wrong(format!("{server} is no URL")))?;
     let is_tls = uri.scheme_str() == Some("https");
     let tls = match is_tls {
         false => None,
@@ -92,9 +94,9 @@ fn of_kubeconfig(path: &Path) -> Result<Api, Failure> {
             wrong("its user logs in with another program, which is not started".to_owned());
         return Err(failure.next("use a service account: kubectl create token NAME"));
     }
-    let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-    let base = uri.path().trim_end_matches('/').to_owned();
-    Ok(Api { address: Address::Tcp { host, port, tls }, token, base })
+    let scheme = if is_tls { "https" } else { "http" };
+    let base = format!("{scheme}://{address}{}", uri.path().trim_end_matches('/'));
+    Ok(Api::new(Dialer { tls, ..Dialer::default() }, base, token))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {

@@ -17,9 +17,10 @@ use tokio::sync::mpsc;
 
 use super::status::{Patch, patches};
 use super::watch::{Change, RESOURCES, watch};
+use crate::http_client::dialer::Dialer;
 use crate::import::kubernetes::{Cluster, Object, translate};
 use crate::import::translation::Translation;
-use crate::sync::api::{Address, Api, Token};
+use crate::sync::api::{Api, Token};
 
 /// What the server answers, one after another, and what it was asked for.
 #[derive(Default)]
@@ -56,8 +57,8 @@ async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex<Script>>) 
             tokio::spawn(served);
         }
     });
-    let address = Address::Tcp { host: "127.0.0.1".to_owned(), port, tls: None };
-    (Api { address, token: Token::Text("secret".to_owned()), base: String::new() }, script)
+    let base = format!("http://127.0.0.1:{port}");
+    (Api::new(Dialer::default(), base, Token::Text("secret".to_owned())), script)
 }
 
 fn service(name: &str, version: u32) -> Value {

@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
 use crate::control_port::background;
-use crate::control_port::line::Stream;
+use crate::http_client::stream::Stream;
 use crate::lab::load::AnyError;
 use crate::lab::ports::accept;
 use crate::proxy::upstream::distance::Delayed;
