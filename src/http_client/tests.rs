@@ -268,7 +268,7 @@ async fn the_proxy_is_used_only_for_https_to_other_machines_outside_no_proxy() {
     assert!(heads.lock().unwrap()[0].starts_with("CONNECT shop.test:443 "));
     let dialer = with_proxy(ca.dialer(server), &format!("http://ann:wrong@{proxy}"), "");
     let why = get(dialer, "https://shop.test/").await.unwrap_err();
-    assert!(why.starts_with("HTTPS_PROXY") && why.contains("authentication"), "{why}");
+    assert!(why.starts_with("HTTPS_PROXY") && why.contains("authorization"), "{why}");
     assert!(!why.contains("wrong"), "the password is not shown: {why}");
 }
 
