@@ -52,7 +52,7 @@ use crate::node::reports::own_certificates::OwnCertificates;
 use crate::node::reports::problems::Problems;
 use crate::node::reports::traffic_summary::{self, Summarizer};
 use crate::node::rules_file;
-use crate::node::traffic::auth_sources::LoginReader;
+use crate::node::traffic::auth_sources::AuthReader;
 use crate::node::traffic::options;
 use crate::node::view::View;
 use crate::proxy::exchange::shedding::Shedding;
@@ -185,17 +185,17 @@ fn read_for_traffic(
 ) {
     options::watch_files(&options.traffic, &proxy.target_tls, over);
     follow_certificates(options, server, proxy, clients, over);
-    read_logins(options, server, proxy, over);
+    read_auth_sources(options, server, proxy, over);
 }
 
-/// Reads what logins of rules need.
-fn read_logins(
+/// Starts the task that reads password files and keys.
+fn read_auth_sources(
     options: &NodeOptions,
     server: &peer_server::PeerState,
     proxy: &ProxyConfig,
     over: &watch::Receiver<bool>,
 ) {
-    let reader = LoginReader {
+    let reader = AuthReader {
         directory: options.data.join(disk::LOGINS),
         logins: proxy.logins.clone(),
         routes: server.published.clone(),

@@ -1,4 +1,4 @@
-//! Reads what logins of the active rules need: files of passwords and keys in the directory `logins` of the
+//! Reads what the active rules authenticate with: files of passwords and keys in the directory `logins` of the
 //! data, and the keys of issuers.
 //!
 //! What was read stays in use while a file is damaged or an issuer does not answer.
@@ -25,8 +25,8 @@ use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::resolve::AddressPolicy;
 use crate::telemetry::clock::Clock;
 
-/// Keeps logins up to date.
-pub(crate) struct LoginReader {
+/// Keeps users and keys up to date.
+pub(crate) struct AuthReader {
     pub(crate) directory: PathBuf,
     pub(crate) logins: Arc<AuthState>,
     pub(crate) routes: Arc<ArcSwap<Routes>>,
@@ -36,7 +36,7 @@ pub(crate) struct LoginReader {
     pub(crate) told: Mutex<HashMap<String, String>>,
 }
 
-impl LoginReader {
+impl AuthReader {
     /// Reads until the node ends.
     pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
         let destination = Destination::Filtered(self.policy.clone());

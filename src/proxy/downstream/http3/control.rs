@@ -97,18 +97,23 @@ fn ended(error: ReadExactError) -> Option<VarInt> {
     (!is_lost).then_some(codes::CLOSED_CRITICAL_STREAM)
 }
 
+/// Only a server sends this frame (RFC 9114, section 7.2.5).
+const PUSH_PROMISE: u64 = 0x5;
+/// PRIORITY, PING, WINDOW_UPDATE and CONTINUATION, which HTTP/3 forbids (RFC 9114, section 7.2.8).
+const HTTP2_FRAMES: [u64; 4] = [0x2, 0x6, 0x8, 0x9];
+
 async fn read_control(stream: &mut RecvStream) -> Result<Option<VarInt>, ReadExactError> {
     let mut is_first = true;
     loop {
         let (kind, length) = (number(stream).await?, number(stream).await?);
-        if std::mem::take(&mut is_first) != (kind == SETTINGS) {
-            let code =
-                if kind == SETTINGS { codes::FRAME_UNEXPECTED } else { codes::MISSING_SETTINGS };
-            return Ok(Some(code));
+        if is_first && kind != SETTINGS {
+            return Ok(Some(codes::MISSING_SETTINGS));
         }
-        if matches!(kind, DATA | HEADERS | 0x2 | 0x5 | 0x6 | 0x8 | 0x9) {
+        let is_misplaced = matches!(kind, DATA | HEADERS | PUSH_PROMISE);
+        if is_misplaced || HTTP2_FRAMES.contains(&kind) || (kind == SETTINGS && !is_first) {
             return Ok(Some(codes::FRAME_UNEXPECTED));
         }
+        is_first = false;
         // Neither the settings nor anything else changes what this side sends.
         skip(stream, length).await?;
     }
