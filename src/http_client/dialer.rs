@@ -6,7 +6,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -62,11 +62,7 @@ impl Dialer {
     pub(crate) fn external(ca_file: Option<&Path>) -> Result<Dialer, UnusableFile> {
         let tls = client::config(Trust::read(ca_file)?, None)
             .map_err(|why| CertificateError::Tls(why).at(ca_file.unwrap_or(Path::new("TLS"))))?;
-        let variable = |name: &str| {
-            std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).unwrap_or_default()
-        };
-        let proxy = Matcher::builder().https(variable("HTTPS_PROXY")).no(variable("NO_PROXY"));
-        let proxy = Some(Arc::new(proxy.build()));
+        let proxy = PROXY.clone();
         Ok(Dialer { destination: Destination::Host, tls: Some(Arc::new(tls)), proxy })
     }
 
@@ -131,6 +127,30 @@ impl Service<Uri> for Dialer {
     }
 }
 
+/// The proxy that the environment names. It is read once, so that a bad value is logged once.
+static PROXY: LazyLock<Option<Arc<Matcher>>> =
+    LazyLock::new(|| read_proxy(|name| std::env::var(name).ok()).map(Arc::new));
+
+/// Reads `HTTPS_PROXY` and `NO_PROXY`, or their names in lower case. An empty variable is not set.
+/// A proxy that cannot be used is ignored, because the variable may be meant for other programs.
+fn read_proxy(environment: impl Fn(&str) -> Option<String>) -> Option<Matcher> {
+    let variable = |name: &str| {
+        let values = [environment(name), environment(&name.to_lowercase())].into_iter().flatten();
+        values.map(|value| value.trim().to_owned()).find(|value| !value.is_empty())
+    };
+    let url = variable("HTTPS_PROXY")?;
+    let authority = url.strip_prefix("http://").unwrap_or(&url).trim_end_matches('/');
+    if authority.parse::<http::uri::Authority>().is_err() {
+        // The value is not logged, because it may contain a password.
+        tracing::warn!(
+            "HTTPS_PROXY is ignored: write it as http://HOST:PORT or \
+             http://USER:PASSWORD@HOST:PORT, with special characters percent-encoded"
+        );
+        return None;
+    }
+    Some(Matcher::builder().https(url).no(variable("NO_PROXY").unwrap_or_default()).build())
+}
+
 /// Connects to the first address that answers (Happy Eyeballs, RFC 8305).
 async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, BoxError> {
     let resolved = move |_| std::future::ready(io::Result::Ok(addresses.clone().into_iter()));
@@ -153,3 +173,33 @@ async fn tunnel(proxy: &Intercept, url: Uri) -> Result<TcpStream, String> {
 
 /// The time for all addresses of a host together, so that a silent one leaves time for the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_proxied(variables: &[(&str, &str)]) -> bool {
+        let environment = |name: &str| {
+            variables.iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_string())
+        };
+        let url = Uri::from_static("https://issuer.example/keys");
+        read_proxy(environment).is_some_and(|proxy| proxy.intercept(&url).is_some())
+    }
+
+    #[test]
+    fn only_a_well_formed_http_proxy_is_used() {
+        for url in ["http://p:3128", "p:3128", "http://u:a%2Fb@p:3128/", " http://p:3128 "] {
+            assert!(is_proxied(&[("HTTPS_PROXY", url)]), "{url}");
+        }
+        for url in ["", "socks5://p:1080", "https://p", "htp://p", "http://u:a/b#c@p:3128"] {
+            assert!(!is_proxied(&[("HTTPS_PROXY", url)]), "{url}");
+        }
+    }
+
+    #[test]
+    fn an_empty_variable_does_not_hide_its_name_in_lower_case() {
+        let proxy = ("https_proxy", "http://p:3128");
+        assert!(is_proxied(&[("HTTPS_PROXY", ""), proxy]));
+        assert!(!is_proxied(&[proxy, ("NO_PROXY", ""), ("no_proxy", "issuer.example")]));
+    }
+}
