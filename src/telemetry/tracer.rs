@@ -187,7 +187,8 @@ impl Exporter {
             self.last_warning = Some(now);
             tracing::warn!(
                 collector = %self.collector, %why,
-                "the collector does not take traces: --otlp needs its port for OTLP over HTTP, as a rule 4318"
+                "the collector does not take traces: --otlp needs its port for OTLP over HTTP \
+                 (usually 4318), and a private CA needs --otlp-ca"
             );
         }
     }

@@ -227,7 +227,11 @@ impl std::fmt::Display for CertificateError {
                 "has only authorities with keys on the curve {curve}, which TLS here cannot \
                  verify: use an authority with RSA, P-256, P-384 or Ed25519"
             ),
-            CertificateError::X509(why) => write!(f, "has a malformed certificate: {why}"),
+            CertificateError::X509(why) => write!(
+                f,
+                "has a CERTIFICATE block that is not an X.509 certificate ({why}): check it with \
+                 `openssl x509 -text`"
+            ),
             CertificateError::Tls(why) => write!(f, "is not usable: {why}"),
         }
     }
