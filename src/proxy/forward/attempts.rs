@@ -32,8 +32,7 @@ use crate::routing::pick::{self, Candidate, Criteria, Picked};
 /// the way.
 pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBody>, Failure> {
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);
-    let exchange = &*exchange;
-    let Exchange { worker, recorder, .. } = exchange;
+    let Exchange { worker, recorder, .. } = &*exchange;
     let route = exchange.route.as_deref().ok_or(Failure::NoRoute)?;
     let bodiless = body.is_end_stream();
     let progress = Progress::new(worker.clock, exchange.begun());
@@ -41,8 +40,7 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
     let mut now = recorder.begun_at();
     if !bodiless && !recorder.is_limit_reached() {
         // Boxed, as most requests have no body.
-        let buffering = route.payload.policy.buffering.request;
-        body = Box::pin(take_in(body, exchange, buffering)).await?;
+        body = Box::pin(take_in(body, exchange, route.payload.policy.buffering.request)).await?;
         now = worker.clock.now();
     }
     if let Err(full) = recorder.enter_limit() {

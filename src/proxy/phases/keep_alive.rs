@@ -77,7 +77,7 @@ fn must_close(worker: &Worker, failure: Option<Failure>) -> bool {
 
 /// Whether few places for connections are left: then none waits for another request.
 fn is_crowded(worker: &Worker) -> bool {
-    // A thread that drains takes all places itworker.
+    // A thread that drains takes all places itself.
     !worker.draining.get()
         && worker.connections.available_permits() < worker.bounds.connections / CROWDED_DIVISOR
 }

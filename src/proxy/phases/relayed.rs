@@ -104,7 +104,7 @@ async fn pass_on(
     match attempt.send(exchange, &mut retries, body, &mut waited).await {
         Ok(answered) => {
             recorder.attempt_ended(Ok(answered.head.status().as_u16()));
-            let mut response = response::for_client(attempt, answered, &exchange).map_err(own)?;
+            let mut response = response::for_client(attempt, answered, exchange).map_err(own)?;
             let headers = response.headers_mut();
             relay_headers::remove_all(headers);
             let waited = format!("{:.1}", waited.as_secs_f64() * 1e3);
