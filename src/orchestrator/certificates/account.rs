@@ -9,6 +9,7 @@ use tokio::sync::Mutex;
 use super::authority_client::AuthorityClient;
 use super::failed::{Failed, is_of_type};
 use super::names::replace_all;
+use super::nonce::with_fresh_nonce;
 use super::writing::{put, write};
 use crate::identity::sealing::SealingKey;
 use crate::model::certificate::{AcmeAccount, CertificateRecord};
@@ -108,8 +109,9 @@ impl Authority {
         };
         let external =
             external_account.as_ref().map(|(id, key)| ExternalAccountKey::new(id.clone(), key));
-        let builder = Account::builder_with_http(Box::new(self.client.clone()));
-        let created = builder.create(&new, directory.clone(), external.as_ref()).await;
+        let builder = || Account::builder_with_http(Box::new(self.client.clone()));
+        let created =
+            with_fresh_nonce!(builder().create(&new, directory.clone(), external.as_ref()).await);
         let (account, credentials) =
             created.map_err(|error| Failed::at_authority(&error, self.client.wait()))?;
         let sealed = serde_json::to_vec(&credentials).map_err(|error| error.to_string());

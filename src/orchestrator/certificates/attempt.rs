@@ -12,6 +12,7 @@ use super::failed::{Failed, Retry};
 use super::issued::Issued;
 use super::keeper::Keeper;
 use super::names::{self, NameError, forget_unneeded};
+use super::nonce::with_fresh_nonce;
 use super::order;
 use super::permission::agrees;
 use super::rehearsal::rehearse;
@@ -213,7 +214,8 @@ async fn revoke(keeper: &Keeper, name: &str, former: &HeldName) {
     let request = RevocationRequest { certificate: &certificate, reason };
     let revoked = async {
         let account: Account = keeper.account().await?;
-        account.revoke(&request).await.map_err(|error| keeper.authority.failed(&error, &account))
+        let revoked = with_fresh_nonce!(account.revoke(&request).await);
+        revoked.map_err(|error| keeper.authority.failed(&error, &account))
     };
     match revoked.await {
         Ok(()) => tracing::info!(name, "revoked the certificate before"),

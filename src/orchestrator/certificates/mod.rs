@@ -15,6 +15,7 @@ mod authority_client;
 mod dns_hook;
 mod failed;
 mod issued;
+mod nonce;
 mod order;
 mod rehearsal;
 

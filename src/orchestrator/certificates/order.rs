@@ -12,6 +12,7 @@ use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use super::dns_hook::TxtRecord;
 use super::failed::{Failed, words};
 use super::issued::{Issued, identifier};
+use super::nonce::with_fresh_nonce;
 
 /// Begins an order for a name. Says which certificate it replaces, where the CA wants to know: such
 /// orders do not count towards its limits.
@@ -27,18 +28,18 @@ pub(super) async fn begin(
         profile.into_iter().fold(order, NewOrder::profile)
     };
     if let Some(former) = former.and_then(identifier) {
-        match account.new_order(&new().replaces(former)).await {
+        match with_fresh_nonce!(account.new_order(&new().replaces(former.clone())).await) {
             // The CA has no renewal information, or knows of another replacement.
             Err(Error::Unsupported(_) | Error::Api(_) | Error::Other(_)) => {}
             result => return result,
         }
     }
-    account.new_order(&new()).await
+    with_fresh_nonce!(account.new_order(&new()).await)
 }
 
 /// An order that another orchestrator began. One that is further has a key that went with it.
 pub(super) async fn resume(account: &Account, url: &str) -> Option<Order> {
-    let mut order = account.order(url.to_owned()).await.ok()?;
+    let mut order = with_fresh_nonce!(account.order(url.to_owned()).await).ok()?;
     let can_go_on = matches!(order.state().status, OrderStatus::Pending | OrderStatus::Ready);
     can_go_on.then_some(order)
 }
@@ -52,7 +53,7 @@ pub(super) async fn prove(
 ) -> Result<(), Failed> {
     let mut records = Vec::new();
     let status = match answer_challenges(order, name, hook, &mut records, fail).await {
-        Ok(()) => Ok(order.poll_ready(&POLL_POLICY).await),
+        Ok(()) => Ok(with_fresh_nonce!(order.poll_ready(&POLL_POLICY).await)),
         Err(failed) => Err(failed),
     };
     for record in records {
@@ -83,6 +84,7 @@ async fn answer_challenges(
     fail: &impl Fn(&Error) -> Failed,
 ) -> Result<(), Failed> {
     let kind = if name.starts_with("*.") { ChallengeType::Dns01 } else { ChallengeType::Http01 };
+    with_fresh_nonce!(fetch_authorizations(order).await).map_err(|error| fail(&error))?;
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization.map_err(|error| fail(&error))?;
@@ -99,7 +101,16 @@ async fn answer_challenges(
             let value = challenge.key_authorization().dns_value();
             records.push(TxtRecord::add(hook, name, value).await?);
         }
-        challenge.set_ready().await.map_err(|error| fail(&error))?;
+        with_fresh_nonce!(challenge.set_ready().await).map_err(|error| fail(&error))?;
+    }
+    Ok(())
+}
+
+/// Fetches the authorizations of an order, which keeps them.
+async fn fetch_authorizations(order: &mut Order) -> Result<(), Error> {
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        authorization?;
     }
     Ok(())
 }
@@ -109,8 +120,8 @@ async fn refusal(order: &mut Order) -> Option<String> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization.ok()?;
-        let state = authorization.refresh().await.ok()?;
-        let mut errors = state.challenges.iter().filter_map(|challenge| challenge.error.as_ref());
+        with_fresh_nonce!(authorization.refresh().await.map(drop)).ok()?;
+        let mut errors = authorization.challenges.iter().filter_map(|it| it.error.as_ref());
         if let Some(problem) = errors.next() {
             return Some(words(problem));
         }
@@ -130,10 +141,20 @@ pub(super) async fn finish(
         Ok((parameters.serialize_request(&key)?, key))
     });
     let (request, key) = made.map_err(|error| Failed::late(error.to_string()))?;
-    order.finalize_csr(request.der()).await.map_err(|error| fail(&error))?;
-    let text = order.poll_certificate(&POLL_POLICY).await.map_err(|error| fail(&error))?;
+    with_fresh_nonce!(order.finalize_csr(request.der()).await).map_err(|error| fail(&error))?;
+    let text = with_fresh_nonce!(fetch_certificate(order).await).map_err(|error| fail(&error))?;
     let issued = Issued::read(&text, key.serialize_der());
     issued.map_err(|why| Failed::late(format!("the certificate authority cannot be used: {why}")))
+}
+
+/// Downloads the certificate of a finalized order, after waiting for it if that is still necessary.
+async fn fetch_certificate(order: &mut Order) -> Result<String, Error> {
+    if order.state().status == OrderStatus::Valid
+        && let Some(text) = order.certificate().await?
+    {
+        return Ok(text);
+    }
+    order.poll_certificate(&POLL_POLICY).await
 }
 
 /// Why there is no certificate for a wildcard.

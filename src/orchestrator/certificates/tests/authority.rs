@@ -50,7 +50,7 @@ pub(crate) struct State {
     pub(crate) holds: bool,
     /// The next orders get this problem and status.
     pub(crate) refusal: Option<(u16, Value)>,
-    /// Every so many requests are refused with a new nonce.
+    /// Each signed request is refused this many times for its nonce before it is accepted.
     pub(crate) bad_nonces: u64,
     pub(crate) orders: Vec<Order>,
     pub(crate) accounts: u64,
@@ -59,6 +59,7 @@ pub(crate) struct State {
     /// Which node was asked for each challenge.
     pub(crate) asked: Vec<SocketAddr>,
     requests: u64,
+    signed: u64,
     root: Issuer<'static, KeyPair>,
 }
 
@@ -92,6 +93,7 @@ impl Authority {
             revoked: 0,
             asked: Vec::new(),
             requests: 0,
+            signed: 0,
             root: issuer,
         };
         let state = Arc::new(Mutex::new(state));
@@ -181,7 +183,8 @@ async fn answer(
     }
     let mut state = state.lock().unwrap();
     state.requests += 1;
-    let bad = state.bad_nonces > 0 && state.requests.is_multiple_of(state.bad_nonces);
+    state.signed += u64::from(head.method == Method::POST);
+    let bad = !state.signed.is_multiple_of(state.bad_nonces + 1);
     let (status, location, text) = match &*parts[0] {
         _ if bad && head.method == Method::POST => (400, None, problem("badNonce", "an old nonce")),
         "directory" => (200, None, state.directory(&base)),

@@ -76,7 +76,6 @@ async fn add_name(shared: &Shared) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_is_renewed_when_the_authority_says() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
-    authority.state().bad_nonces = 4;
     // In the past: at once.
     authority.state().window = Some((1_000, 2_000));
     let orchestrator = start(home.path(), &authority).await;
@@ -95,6 +94,25 @@ async fn a_certificate_is_renewed_when_the_authority_says() {
     assert_eq!((ledger.live_count(), ledger.certificates().count()), (0, 3), "they are no rules");
     assert!(shared.records.recent_changes().is_empty());
     orchestrator.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_nonces_fail_an_order_only_if_the_refusals_do_not_end() {
+    for (refusals, is_issued) in [(4, true), (u64::from(u32::MAX), false)] {
+        let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
+        authority.state().bad_nonces = refusals;
+        let orchestrator = start(home.path(), &authority).await;
+        add_name(orchestrator.shared()).await;
+        let held = until(orchestrator.shared(), NAME, "a result", |state, certificate| {
+            certificate.is_some() || !state.failure.is_empty()
+        })
+        .await;
+        let failure = held.state.value.failure;
+        assert_eq!(held.certificate.is_some(), is_issued, "{failure}");
+        assert_eq!(failure.contains("an old nonce"), !is_issued, "{failure}");
+        assert_eq!(authority.state().orders.len(), usize::from(is_issued));
+        orchestrator.shutdown().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
