@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, InvalidMessage};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
@@ -35,7 +35,13 @@ pub(crate) async fn accept(
     let accepting = async {
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first[0] == HANDSHAKE {
-            let stream = TlsAcceptor::from(config).accept(stream).await?;
+            let stream = match TlsAcceptor::from(config).accept(stream).into_fallible().await {
+                Ok(stream) => stream,
+                Err((error, stream)) => {
+                    close_after_alert(stream).await;
+                    return Err(error);
+                }
+            };
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
             let peer = tls.peer(chain);
             return Ok((ServerStream::Tls(Box::new(stream)), peer));
@@ -43,6 +49,19 @@ pub(crate) async fn accept(
         Ok((ServerStream::Plain(stream), None))
     };
     tokio::time::timeout(PATIENCE, accepting).await?
+}
+
+/// Closes a connection whose handshake has failed, in such a way that the client reads the alert.
+///
+/// In TLS 1.3 a client sends its request before it learns that its certificate was refused. A closed
+/// socket would answer that with a reset, and the client would see a failed write instead of the reason.
+async fn close_after_alert(mut stream: TcpStream) {
+    let discard = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream.take(LINGER_BYTES), &mut tokio::io::sink()).await
+    };
+    // The handshake's error is the one to report.
+    let _ = tokio::time::timeout(LINGER_TIMEOUT, discard).await;
 }
 
 /// Opens TLS over a connection; returns who is there.
@@ -158,3 +177,35 @@ const NO_TLS: &str =
 const HANDSHAKE: u8 = 0x16;
 /// From the accept to the end of the handshake.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a refused client has to read the alert and close the connection.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
+/// What a refused client may send meanwhile: more than the initial window of HTTP/2.
+const LINGER_BYTES: u64 = 128 << 10;
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    // The clock stands still while a blocking task runs, so the time limit cannot end the test.
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_client_can_write_until_it_has_read_the_alert() {
+        use std::io::{Read, Write};
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let client = tokio::task::spawn_blocking(move || {
+            let mut client = std::net::TcpStream::connect(address)?;
+            let mut alert = Vec::new();
+            client.read_to_end(&mut alert)?;
+            // A closed socket would answer the first write with a reset, and fail the others.
+            (0..100).try_for_each(|_| client.write_all(b"request"))?;
+            io::Result::Ok(alert)
+        });
+        let (mut server, _) = listener.accept().await.unwrap();
+        server.write_all(b"alert").await.unwrap();
+        close_after_alert(server).await;
+        assert_eq!(client.await.unwrap().unwrap(), b"alert");
+    }
+}

@@ -28,21 +28,6 @@ pub(super) struct Observed<T> {
     pub(super) seen: Seen,
 }
 
-impl<T: AsyncRead + Unpin> Observed<T> {
-    /// A write to a connection that the server has closed can fail before its alert was read.
-    fn after_write<R>(
-        &mut self,
-        result: io::Result<R>,
-        cx: &mut Context<'_>,
-    ) -> Poll<io::Result<R>> {
-        if result.is_err() {
-            // Only the alert is of interest, which `poll_read` records.
-            let _ = Pin::new(self).poll_read(cx, &mut ReadBuf::new(&mut [0]));
-        }
-        Poll::Ready(result)
-    }
-}
-
 impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -60,19 +45,17 @@ impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
     }
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Observed<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for Observed<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let result = ready!(Pin::new(&mut self.line).poll_write(cx, bytes));
-        self.after_write(result, cx)
+        Pin::new(&mut self.line).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let result = ready!(Pin::new(&mut self.line).poll_flush(cx));
-        self.after_write(result, cx)
+        Pin::new(&mut self.line).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -82,30 +65,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Observed<T> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::AsyncReadExt;
     use tokio_util::io::StreamReader;
 
     use super::*;
 
-    /// A connection that the server has closed with this alert.
-    fn closed_with(alert: AlertDescription) -> Observed<impl AsyncRead + AsyncWrite + Unpin> {
-        let error = io::Error::other(rustls::Error::AlertReceived(alert));
-        let reader = StreamReader::new(tokio_stream::iter([Err::<&[u8], _>(error)]));
-        let (writer, _) = tokio::io::duplex(1);
-        Observed { line: tokio::io::join(reader, writer), seen: Seen::default() }
-    }
-
     #[tokio::test]
-    async fn a_refused_ca_is_seen_whether_a_read_or_a_write_fails_first() {
+    async fn a_refused_ca_is_told_from_other_alerts() {
         for alert in [AlertDescription::UnknownCA, AlertDescription::InternalError] {
-            let mut read = closed_with(alert);
-            assert!(read.read_u8().await.is_err());
-            let mut written = closed_with(alert);
-            assert!(written.write_u8(0).await.is_err());
-            for connection in [read, written] {
-                let expected = alert == AlertDescription::UnknownCA;
-                assert_eq!(connection.seen.unknown_ca.load(Relaxed), expected, "{alert:?}");
-            }
+            let error = io::Error::other(rustls::Error::AlertReceived(alert));
+            let line = StreamReader::new(tokio_stream::iter([Err::<&[u8], _>(error)]));
+            let mut connection = Observed { line, seen: Seen::default() };
+            assert!(connection.read_u8().await.is_err());
+            let expected = alert == AlertDescription::UnknownCA;
+            assert_eq!(connection.seen.unknown_ca.load(Relaxed), expected, "{alert:?}");
         }
     }
 }

@@ -81,12 +81,11 @@ pub(crate) async fn run(
         drop(requests);
         tokio::time::sleep(TIMES.close_stream).await;
     };
-    tokio::select! {
-            failure = listen(&receiver, endpoint, token, (connector, connected), outgoing) => {
-     if unknown_ca.load(Relaxed) { FollowFailure::revoked() } else { failure }
-    }
-            () = sending => ended(),
-        }
+    let failure = tokio::select! {
+        failure = listen(&receiver, endpoint, token, (connector, connected), outgoing) => failure,
+        () = sending => ended(),
+    };
+    if unknown_ca.load(Relaxed) { FollowFailure::revoked() } else { failure }
 }
 
 /// Turns the messages of an orchestrator into inputs.
