@@ -96,6 +96,11 @@ fn further(
     findings: &mut Findings,
 ) -> FurtherConditions {
     let client_addresses = section.read_list("clientAddress", CLIENT_ADDRESSES, network, findings);
+    if state.is_new() && section.has_empty_list("clientAddress") {
+        let flaw = Flaw::new("has no address, so that it would match every client");
+        let hint = "list the addresses, or leave it out for all clients";
+        findings.add(&section.place("clientAddress"), flaw.hint(hint));
+    }
     let host = |text: &str| regex(text, state, expression::compiled_bytes);
     let host = section.read("hostRegex", host, findings);
     let headers = texts(section, ("headerText", header_name), state, findings);
@@ -314,6 +319,7 @@ mod tests {
     fn what_is_no_condition_is_refused_with_the_way_out() {
         for (condition, at, says) in [
             ("clientAddress: [10.0.0.0/33]", "clientAddress/0", "10.0.0.0/8"),
+            ("clientAddress: []", "clientAddress", "would match every client"),
             ("clientAddress: ['::ffff:10.0.0.1']", "clientAddress/0", "write it as IPv4"),
             ("headerText: [{ name: a }]", "headerText/0", "needs one of exact, contains, regex"),
             ("headerText: [{ contains: a }]", "headerText/0/name", "is required"),

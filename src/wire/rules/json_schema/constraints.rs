@@ -92,6 +92,7 @@ pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
         (message.name.as_str(), field.name.as_str()),
         ("RuleData", "targets")
             | ("Filter", "when")
+            | ("Alternative" | "Condition", "clientAddress")
             | ("Cors", "origins")
             | ("Errors", "pages")
             | ("ErrorPage", "statuses")
