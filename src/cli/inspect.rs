@@ -29,6 +29,9 @@ pub(crate) async fn explain(arguments: &ExplainArguments) -> Result<(), Failure>
     output::print(format, &value, || {
         let mut text = found_text(&value);
         text.push_str(&sites_text(&value));
+        for id in list(&value["protectedBy"]).iter().filter_map(Value::as_str) {
+            text.push_str(&format!("\nthe protection of {} applies, too", one_line(id)));
+        }
         for one in list(&value["rejected"]).iter().take(OTHERS) {
             let (rule, why) = (word(one, "rule"), word(one, "why"));
             text.push_str(&format!("\nnot {}: {}", one_line(&rule), one_line(&why)));
@@ -132,6 +135,9 @@ fn own_response(explained: &Value) -> Option<String> {
         "redirect" => format!("redirects to {} with status {status}", one_line(location)),
         "access" => format!("a filter refuses the request with status {status}"),
         "close" => "a filter closes the connection without a response".to_owned(),
+        "rejected" => {
+            format!("the proxy responds with status {status} until that rule is corrected")
+        }
         "preflight" => format!("a filter responds to the preflight with status {status}"),
         "maintenance" if status == 503 => {
             "the host is in maintenance: the proxy responds with status 503".to_owned()

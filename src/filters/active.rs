@@ -19,12 +19,13 @@ use crate::model::rule::{Alternative, Filter, Redirect, Rewrite};
 use crate::routing::captures::Captured;
 use crate::routing::condition::Conditions;
 use crate::routing::matcher::MatchInput;
+use crate::routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
 
 /// What the filters of an active rule do, by stage.
 #[derive(Debug, Default)]
 pub(crate) struct ActiveFilters {
     /// The `when` of each conditional filter, by its number.
-    pub(super) conditions: Vec<Arc<Conditions>>,
+    pub(super) conditions: Vec<Arc<When>>,
     /// May respond before a target is looked for.
     pub(crate) answer: Stage<dyn AnswerRequest>,
     /// Limit how many requests are let in.
@@ -45,6 +46,14 @@ pub(crate) struct ActiveFilters {
     pub(crate) errors: Stage<dyn ReplaceError>,
     /// Compress responses: the first that applies.
     pub(crate) compression: Stage<dyn CompressResponse>,
+}
+
+/// The conditions of one filter.
+#[derive(Debug)]
+pub(super) enum When {
+    Plain(Conditions),
+    /// The filter protects, so it applies if any reading of the request meets them.
+    Protecting(ProtectingConditions),
 }
 
 /// What filters do at one stage, in order.
@@ -86,6 +95,11 @@ pub(crate) trait AnswerRequest: Debug + Send + Sync {
     fn is_for_preflights(&self) -> bool {
         false
     }
+
+    /// Whether it keeps requests out, as `FilterSettings::protects` says of its settings.
+    fn protects(&self) -> bool {
+        false
+    }
 }
 
 /// A response of a filter.
@@ -122,7 +136,7 @@ impl ActiveFilters {
             .map(|filter| {
                 let (filter, when) = filter.parts();
                 let number = (!when.is_empty()).then(|| {
-                    active.conditions.push(Arc::new(compiled(when)));
+                    active.conditions.push(Arc::new(When::of(filter, when)));
                     active.conditions.len() - 1
                 });
                 (filter, number)
@@ -158,10 +172,23 @@ impl ActiveFilters {
     }
 }
 
-/// Conditions of a filter as they are checked.
-pub(super) fn compiled(alternatives: &[Alternative]) -> Conditions {
-    // `Route::compile` has looked at the size of every expression of the rule.
-    Conditions::compile(alternatives).expect("an expression that has a size compiles")
+impl When {
+    fn of(filter: &Filter, when: &[Alternative]) -> When {
+        if filter.protects() {
+            let conditions =
+                ProtectingConditions::new(when, Sense::Possibly, Expressions::Compiled);
+            return When::Protecting(conditions);
+        }
+        // `Route::compile` has looked at the size of every expression of the rule.
+        When::Plain(Conditions::compile(when).expect("an expression that has a size compiles"))
+    }
+
+    fn hold(&self, request: &MatchInput<'_>) -> bool {
+        match self {
+            When::Plain(conditions) => conditions.hold(request),
+            When::Protecting(conditions) => conditions.hold(request),
+        }
+    }
 }
 
 impl Activation<'_> {

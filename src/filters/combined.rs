@@ -4,12 +4,9 @@
 //! everything else the most specific level that applies counts. Edits of a site are also made to errors of
 //! the proxy itself, for which no rule has any.
 
-use std::sync::Arc;
-
 use http::HeaderName;
 
 use super::active::{ActiveFilters, EditHead, Stage, Step};
-use crate::routing::condition::Conditions;
 
 /// The filters of one level, and how far the numbers of its conditions are moved.
 struct Level<'l> {
@@ -18,29 +15,24 @@ struct Level<'l> {
 }
 
 impl ActiveFilters {
-    /// Those of a rule, if there is one, and of the sites of a host, the most specific first. Nothing comes
-    /// before the response of a rule for maintenance.
+    /// Those of a rule, if there is one, and of the sites of a host, the most specific first. Of
+    /// `protecting`, only the filters that protect are added. Nothing comes before the response of a rule
+    /// for maintenance.
     pub(crate) fn combined(
         rule: Option<&ActiveFilters>,
         sites: &[&ActiveFilters],
+        protecting: &[&ActiveFilters],
         is_maintenance: bool,
     ) -> ActiveFilters {
-        let mut conditions: Vec<Arc<Conditions>> = Vec::new();
-        let mut level = |filters: &&'_ ActiveFilters| {
-            let moved = conditions.len();
+        let protecting: Vec<ActiveFilters> = protecting.iter().map(|it| it.protection()).collect();
+        let mut conditions = Vec::new();
+        let mut levels: Vec<Level<'_>> = Vec::new();
+        for filters in rule.into_iter().chain(sites.iter().copied()).chain(&protecting) {
+            levels.push(Level { filters, moved: conditions.len() });
             conditions.extend(filters.conditions.iter().cloned());
-            moved
-        };
-        let moved: Vec<usize> = rule.iter().chain(sites).map(&mut level).collect();
-        let levels: Vec<Level<'_>> = rule
-            .iter()
-            .chain(sites)
-            .zip(moved)
-            .map(|(filters, moved)| Level { filters, moved })
-            .collect();
-        let of_sites = &levels[usize::from(rule.is_some())..];
-        let answering =
-            if is_maintenance { &levels[..levels.len() - of_sites.len()] } else { &levels };
+        }
+        let (of_rule, of_sites) = levels.split_at(usize::from(rule.is_some()));
+        let answering = if is_maintenance { of_rule } else { &levels };
         let mut answer = most_specific_first(answering, |filters| &filters.answer);
         answer.0.sort_by_key(|step| step.order);
         ActiveFilters {
@@ -55,6 +47,20 @@ impl ActiveFilters {
             errors: most_specific_first(&levels, |filters| &filters.errors),
             compression: most_specific_first(&levels, |filters| &filters.compression),
             conditions,
+        }
+    }
+
+    /// The filters that protect, without the others.
+    fn protection(&self) -> ActiveFilters {
+        let own = [Level { filters: self, moved: 0 }];
+        let mut answer = most_specific_first(&own, |filters| &filters.answer);
+        answer.0.retain(|step| step.does.protects());
+        ActiveFilters {
+            conditions: self.conditions.clone(),
+            answer,
+            limits: most_specific_first(&own, |filters| &filters.limits),
+            auth: most_specific_first(&own, |filters| &filters.auth),
+            ..ActiveFilters::default()
         }
     }
 }

@@ -548,6 +548,11 @@ impl Rule {
             Action::Redirect(_) | Action::Respond(_) | Action::Maintenance(_) | Action::Site => &[],
         }
     }
+
+    /// Whether one of its filters refuses requests that must not reach a target.
+    pub fn protects(&self) -> bool {
+        self.filters.iter().any(|filter| filter.parts().0.protects())
+    }
 }
 
 impl TargetAddress {

@@ -2,7 +2,7 @@
 //! compiled.
 //!
 //! The route table checks hosts, paths and the usual conditions by its own order, and comes here for the
-//! further ones. Filters come here for everything in `when`.
+//! further ones. Filters come here for everything in `when`; those that protect use `protection`.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -163,11 +163,7 @@ impl TextMatcher {
     }
 
     fn holds_for_query(&self, query: Option<&str>) -> bool {
-        let pairs = query.into_iter().flat_map(|query| query.split('&'));
-        let pairs = pairs.filter(|pair| !pair.is_empty());
-        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        let named = pairs.filter(|(name, _)| *decoded(name) == *self.condition.name.as_bytes());
-        self.holds_for(named.map(|(_, value)| decoded(value)))
+        self.holds_for(parameters(query, self.condition.name.as_bytes()))
     }
 
     /// Whether one of the values is as it has to be. One is enough: a client could hide a value behind
@@ -196,8 +192,19 @@ impl TextMatcher {
     }
 }
 
+/// The decoded values of the query parameters with this decoded name.
+pub(super) fn parameters<'q>(
+    query: Option<&'q str>,
+    name: &[u8],
+) -> impl Iterator<Item = Cow<'q, [u8]>> {
+    let pairs = query.into_iter().flat_map(|query| query.split('&'));
+    let pairs = pairs.filter(|pair| !pair.is_empty());
+    let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.filter(move |(sent, _)| *decoded(sent) == *name).map(|(_, value)| decoded(value))
+}
+
 /// A part of a query as it is meant: without percent-encoding, `+` as a space.
-fn decoded(part: &str) -> Cow<'_, [u8]> {
+pub(super) fn decoded(part: &str) -> Cow<'_, [u8]> {
     if !part.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
         return Cow::Borrowed(part.as_bytes());
     }

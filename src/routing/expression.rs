@@ -12,6 +12,7 @@ use regex_automata::meta::{self, Regex};
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input};
+use regex_syntax::hir::Hir;
 
 use crate::model::limits::REGEX_NFA_BYTES;
 
@@ -55,14 +56,28 @@ pub fn compile_capturing(pattern: &str) -> Result<Regex, RegexRefused> {
     built.map_err(|error| refused(pattern, &error, error.size_limit().is_some()))
 }
 
+/// The syntax tree of a path expression, as `compile` reads it.
+pub(super) fn parse(pattern: &str) -> Option<Hir> {
+    let whole = whole(pattern);
+    syntax::parse_with(&whole, &syntax_of(&whole)).ok()
+}
+
+/// Compiles a syntax tree; `None` if it is too large.
+pub(super) fn compile_parsed(expression: &Hir) -> Option<Regex> {
+    Regex::builder().configure(without_captures()).build_from_hir(expression).ok()
+}
+
 fn compile_text(pattern: &str, text: &str) -> Result<Regex, RegexRefused> {
-    // Captures, and the engine that only serves them, take memory and are never asked for.
-    let config = meta::Config::new()
+    let built = Regex::builder().syntax(syntax_of(text)).configure(without_captures()).build(text);
+    built.map_err(|error| refused(pattern, &error, error.size_limit().is_some()))
+}
+
+/// Captures, and the engine that only serves them, take memory and are never asked for.
+fn without_captures() -> meta::Config {
+    meta::Config::new()
         .which_captures(WhichCaptures::None)
         .onepass(false)
-        .nfa_size_limit(Some(REGEX_NFA_BYTES * 4));
-    let built = Regex::builder().syntax(syntax_of(text)).configure(config).build(text);
-    built.map_err(|error| refused(pattern, &error, error.size_limit().is_some()))
+        .nfa_size_limit(Some(REGEX_NFA_BYTES * 4))
 }
 
 /// The memory that an expression takes once compiled, in bytes: an estimate that is the same on

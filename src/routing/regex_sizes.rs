@@ -27,7 +27,8 @@ pub fn of_rule(rule: &Rule) -> Result<usize, RegexRefused> {
     rule.conditions().map(of_alternative).sum()
 }
 
-fn of_alternative(alternative: &Alternative) -> Result<usize, RegexRefused> {
+/// The same for one alternative.
+pub(crate) fn of_alternative(alternative: &Alternative) -> Result<usize, RegexRefused> {
     let path = match &alternative.path {
         Some(PathMatch::Regex(pattern)) => expression::compiled_bytes(pattern)?,
         Some(PathMatch::Exact(_) | PathMatch::Prefix(_)) | None => 0,

@@ -30,6 +30,7 @@ macro_rules! impl_default {
 
 mod branch;
 mod bucket;
+pub(crate) mod guards;
 mod hosts;
 mod trie;
 
@@ -292,7 +293,8 @@ impl<T> Table<T> {
         self.hosts.find(self.seed, request, header, wanted)
     }
 
-    /// The sites of a host, the most specific one first. Of several for one pattern the oldest counts.
+    /// The sites of a host, the most specific one first. Of several for one pattern it returns the
+    /// oldest; of the others only the protection applies.
     pub fn sites(&self, host: &str) -> Vec<&Arc<Route<T>>> {
         if self.sited == 0 { Vec::new() } else { self.sites.levels(self.seed, host) }
     }

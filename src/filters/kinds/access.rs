@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use http::StatusCode;
 
-use crate::filters::active::{Activation, Answer, AnswerRequest, compiled};
+use crate::filters::active::{Activation, Answer, AnswerRequest};
 use crate::filters::kind::{Kind, Reading};
 use crate::model::limits::ALTERNATIVES_PER_RULE;
 use crate::model::rule::{Alternative, Filter, FilterSettings, same};
-use crate::routing::condition::Conditions;
 use crate::routing::matcher::MatchInput;
+use crate::routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
 use crate::schema::conditions;
 use crate::schema::problems::{Findings, ProblemCode};
 use crate::schema::section::Section;
@@ -35,8 +35,8 @@ enum Refusal {
 /// The same as requests are checked.
 #[derive(Debug)]
 struct ActiveAccess {
-    allow: Conditions,
-    deny: Conditions,
+    allow: ProtectingConditions,
+    deny: ProtectingConditions,
     refusal: Refusal,
 }
 
@@ -68,7 +68,8 @@ fn read(
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     let Some(Access { allow, deny, refusal }) = filter.settings() else { return };
-    let (allow, deny) = (compiled(allow), compiled(deny));
+    let allow = ProtectingConditions::new(allow, Sense::Certainly, Expressions::Compiled);
+    let deny = ProtectingConditions::new(deny, Sense::Possibly, Expressions::Compiled);
     let access = ActiveAccess { allow, deny, refusal: *refusal };
     activation.answer(Arc::new(access));
 }
@@ -96,5 +97,9 @@ impl AnswerRequest for ActiveAccess {
             Refusal::Status(status) => Some(Answer::Refuse(status)),
             Refusal::Close => Some(Answer::Close),
         }
+    }
+
+    fn protects(&self) -> bool {
+        true
     }
 }

@@ -3,7 +3,7 @@
 //! The driver activates a small change itself, because waking another thread costs several times
 //! more. A separate thread does the rest, so that 100,000 rules delay neither the engine nor
 //! traffic. If a rule cannot be activated, its last active version stays active; the disk keeps
-//! that version for the next start. Costs O(changed rules).
+//! that version for the next start. Requests that the newest version would protect get a 503. Costs O(changed rules).
 
 mod staged;
 #[cfg(test)]

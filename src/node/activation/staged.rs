@@ -12,6 +12,7 @@ use super::worker::LocalNode;
 use crate::model::ids::Version;
 use crate::model::rule::Rule;
 use crate::model::traffic::Figures;
+use crate::wire::rules::outline::Outline;
 use crate::wire::rules::rollout_proto::{self, StagedData};
 
 /// A rule as this node is to use it.
@@ -63,6 +64,25 @@ impl LocalNode {
         }
         let rule = old.map_or(Ok(None), |old| self.try_check(&old))?;
         Ok(Chosen { rule, stage: Some(side) })
+    }
+
+    /// What can be read of the version that this node is meant to use, although it has rejected it.
+    pub(super) fn outline(&self, data: &Bytes) -> Option<Outline> {
+        let data = self.meant_version(data)?;
+        // The reason for the rejection may have been a panic.
+        catch_unwind(AssertUnwindSafe(|| Outline::read(&data))).ok().flatten()
+    }
+
+    fn meant_version(&self, data: &Bytes) -> Option<Bytes> {
+        match rollout_proto::decode(data) {
+            Ok(None) => Some(data.clone()),
+            Ok(Some(staged)) if staged.rollout.includes(&self.id, &self.region) => {
+                Some(staged.rollout.next)
+            }
+            Ok(Some(staged)) => staged.old,
+            // A node that cannot read a rollout takes no part in it.
+            Err(_) => rollout_proto::old_version(data),
+        }
     }
 
     /// A rule that causes a panic is rejected like any other.

@@ -1,7 +1,7 @@
 //! Applies changed rules to the route table, and keeps the state of each rule.
 //!
 //! A rule that cannot be activated never affects others: it is recorded as rejected, and the others
-//! are activated.
+//! are activated. The requests that it would protect are refused, from the same swap of the table on.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -95,13 +95,15 @@ impl Worker {
         let mut ids: BTreeSet<RuleId> = match changed {
             Changed::Rules(ids) => ids.into_iter().collect(),
             Changed::Everything => {
-                set.ids().into_iter().chain(self.active.keys().cloned()).collect()
+                let states = lock(&self.states);
+                let known = self.active.keys().chain(states.rejected.keys()).cloned();
+                set.ids().into_iter().chain(known).collect()
             }
         };
         ids.extend(self.refused.drain(..self.refused.len().min(RETRIED)));
         let mut changes = Vec::new();
         let mut accepted = BTreeMap::new();
-        for id in ids {
+        for id in ids.iter().cloned() {
             match set.serving(&id) {
                 None => changes.extend(self.remove(&id)),
                 // The active version is the newest again, for example after an overlay was
@@ -126,10 +128,42 @@ impl Worker {
             }
         }
         self.apply(changes, accepted);
+        self.publish(set, &ids);
         lock(&self.states).rejected.values().cloned().collect()
     }
 
-    /// Changes the route table. `accepted` are the rules that become active unless the table
+    /// Publishes the route table, once it knows which of these rules are rejected.
+    fn publish(&self, set: &RuleSet, ids: &BTreeSet<RuleId>) {
+        let rejected: BTreeSet<&RuleId> = {
+            let states = lock(&self.states);
+            ids.iter().filter(|id| states.rejected.contains_key(*id)).collect()
+        };
+        let mut routes = lock(&self.routes);
+        for id in ids {
+            let serving = rejected.contains(id).then(|| set.serving(id)).flatten();
+            // A rejected overlay ends at once, and changes nothing.
+            if serving.as_ref().is_some_and(|serving| serving.overlay) {
+                continue;
+            }
+            let outline = serving.and_then(|serving| {
+                let outline = self.node.outline(&serving.data)?;
+                // A person who may not write a rule for some hosts must not be able to close them.
+                let is_allowed =
+                    refused_hosts(set, &serving, || Some(outline.rule.clone())).is_none();
+                is_allowed.then_some((outline, serving.created))
+            });
+            match outline {
+                Some(newest) => {
+                    let is_here = newest.0.rule.nodes.selects(&self.node.region, &self.node.labels);
+                    routes.set_rejected(id, is_here.then_some(newest));
+                }
+                None => routes.clear_rejected(id),
+            }
+        }
+        routes.publish();
+    }
+
+    /// Changes the next route table. `accepted` are the rules that become active unless the table
     /// refuses them; all other changes are removals, and earlier versions of rejected rules.
     fn apply(&mut self, changes: Vec<RouteChange>, mut accepted: Accepted) {
         let in_stages = accepted.iter().filter(|(_, (_, stage))| stage.is_some());
@@ -142,7 +176,6 @@ impl Worker {
             let from = in_stages.iter().map(|id| routes.figures(id));
             let figures: BTreeMap<&RuleId, (Figures, Figures)> =
                 in_stages.iter().zip(before.into_iter().zip(from)).collect();
-            routes.publish();
             (refused, figures)
         };
         let mut fallbacks = Vec::new();
@@ -262,16 +295,22 @@ impl Worker {
 
 /// What a rule means for this node, if the person who wrote it at a node may have its hosts.
 fn choose(node: &LocalNode, set: &RuleSet, serving: &Serving) -> Result<Chosen, String> {
-    let held = set.overrides.of(&serving.id).filter(|held| Some(held.version) == serving.version);
-    let writer = held.and_then(|held| held.writer.as_ref()).filter(|_| !serving.overlay);
-    if let Some(writer) = writer
-        && let Ok(rule) = decode_rule_data(&serving.data)
-        // The node where it was written has compared it with the rules of others.
-        && let Some(why) = Identity::from(&writer.certificate).refuses_hosts(&rule, |_| None)
-    {
-        return Err(why);
+    match refused_hosts(set, serving, || decode_rule_data(&serving.data).ok()) {
+        Some(why) => Err(why),
+        None => node.choose(&serving.data),
     }
-    node.choose(&serving.data)
+}
+
+/// Why the person who wrote a rule at a node may not have its hosts. Only such a rule is read.
+fn refused_hosts(
+    set: &RuleSet,
+    serving: &Serving,
+    read: impl FnOnce() -> Option<Rule>,
+) -> Option<String> {
+    let held = set.overrides.of(&serving.id).filter(|held| Some(held.version) == serving.version);
+    let writer = held?.writer.as_ref().filter(|_| !serving.overlay)?;
+    // The node where it was written has compared it with the rules of others.
+    Identity::from(&writer.certificate).refuses_hosts(&read()?, |_| None)
 }
 
 impl LocalNode {

@@ -49,6 +49,7 @@ pub(super) async fn explain(
         "why": "the first match by host, path, method, scheme, headers, query and age",
         "rejected": rejected,
         "sites": found.sites.iter().map(RuleId::as_str).collect::<Vec<_>>(),
+        "protectedBy": found.protecting.iter().map(RuleId::as_str).collect::<Vec<_>>(),
         "settings": settings(&server, &found),
         "setsOut": out,
         "targets": targets.into_iter().map(|it| target_json(&server, it)).collect::<Vec<_>>(),
@@ -59,6 +60,9 @@ pub(super) async fn explain(
         body["location"] = json!(response.location);
         if response.action == "maintenance" {
             body["why"] = json!("maintenance takes precedence over all other rules of the host");
+        }
+        if response.action == "rejected" {
+            body["why"] = json!("it would protect the request, and this node rejects it");
         }
     }
     problem::json(StatusCode::OK, &body)

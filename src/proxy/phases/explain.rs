@@ -17,7 +17,7 @@ use crate::proxy::phases::access;
 use crate::proxy::phases::redirect;
 use crate::proxy::phases::route;
 use crate::proxy::phases::url_template::Filler;
-use crate::proxy::routes::active::{ActiveRule, Upstream};
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule, Upstream};
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::transport::failure::Failure;
 use crate::routing::explain::{self, Explained};
@@ -34,10 +34,13 @@ pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
 /// The rule that matches a request, and its targets.
 pub(crate) struct Explanation {
-    /// A site, where its filters respond to a request that no rule takes.
+    /// A site, where its filters respond to a request that no rule takes; or a rejected rule or site
+    /// that would protect the request.
     pub(crate) rule: RuleId,
     /// The sites of the host, the most specific one first.
     pub(crate) sites: Vec<RuleId>,
+    /// Further sites and rules, of which only the protecting filters apply.
+    pub(crate) protecting: Vec<RuleId>,
     pub(crate) version: Option<Version>,
     pub(crate) alternative: usize,
     /// What the proxy answers itself; none where a target does.
@@ -47,7 +50,8 @@ pub(crate) struct Explanation {
 
 /// The response of a filter, or of a rule without targets.
 pub(crate) struct ExplainedResponse {
-    /// `redirect`, `respond` or `maintenance`, as the field of the rule; `access`, `close` or `preflight`.
+    /// `redirect`, `respond` or `maintenance`, as the field of the rule; `access`, `close` or `preflight`;
+    /// `rejected` for a rule that this node cannot use.
     pub(crate) action: &'static str,
     pub(crate) status: u16,
     pub(crate) location: Option<String>,
@@ -81,14 +85,46 @@ pub(crate) fn explain(
     let matched = route::rule_for(routes, &url, request.method(), &asked);
     let sites = routes.sites(&url.authority.host);
     let names = sites.iter().map(|site| site.id.clone()).collect();
+    let further = routes.further_protection(&asked, matched.as_ref(), &sites);
+    if let Some(rejected) = further.rejected {
+        return Ok(Some(Explanation::of_rejected(rejected.clone())));
+    }
     let is_taken = matched.is_some();
     let mut held = None;
-    let Some(matched) = routes.with_sites(&sites, matched, &mut held) else { return Ok(None) };
+    let matched = routes.with_sites(&sites, &further.routes, matched, &mut held);
+    let Some(matched) = matched else { return Ok(None) };
     let response = response(&matched, &url, &asked, request.method());
     if !is_taken && response.is_none() {
         return Ok(None);
     }
-    let running = &matched.route.payload;
+    Ok(Some(Explanation {
+        rule: matched.route.id.clone(),
+        sites: names,
+        protecting: further.routes.iter().map(|route| route.id.clone()).collect(),
+        version: matched.route.payload.version,
+        alternative: matched.alternative,
+        response,
+        targets: targets(matched.route, now),
+    }))
+}
+
+impl Explanation {
+    fn of_rejected(rule: RuleId) -> Explanation {
+        let status = Failure::ProtectionRejected.status().as_u16();
+        Explanation {
+            rule,
+            sites: Vec::new(),
+            protecting: Vec::new(),
+            version: None,
+            alternative: 0,
+            response: Some(ExplainedResponse { action: "rejected", status, location: None }),
+            targets: Vec::new(),
+        }
+    }
+}
+
+fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> {
+    let running = &route.payload;
     let candidates: Vec<Candidate<'_>> =
         running.upstreams.iter().map(Upstream::candidate).collect();
     let policy = &running.policy;
@@ -102,10 +138,10 @@ pub(crate) fn explain(
     let has_sets = |upstream: &Upstream| {
         upstream.set.is_some() && upstream.weight > 0 && policy.balance != Balance::First
     };
-    let targets = running
+    running
         .upstreams
         .iter()
-        .zip(matched.route.rule.targets())
+        .zip(route.rule.targets())
         .zip(explained.into_iter().zip(handicaps))
         .map(|((upstream, target), (explained, handicap))| ExplainedTarget {
             address: upstream.known.endpoint.address.clone(),
@@ -117,15 +153,7 @@ pub(crate) fn explain(
             behind_relay_ms: upstream.known.endpoint.learned.behind_relay.milliseconds(),
             addresses: upstream.known.endpoint.learned.addresses.differences(now),
         })
-        .collect();
-    Ok(Some(Explanation {
-        rule: matched.route.id.clone(),
-        sites: names,
-        version: running.version,
-        alternative: matched.alternative,
-        response,
-        targets,
-    }))
+        .collect()
 }
 
 fn response(

@@ -6,10 +6,12 @@ use http::uri::PathAndQuery;
 use http::{Method, Version, request, uri};
 
 use crate::model::rule::Rewrite;
+use crate::proxy::exchange::url::BadRequest;
 use crate::proxy::exchange::{Exchange, OutgoingUrl};
 use crate::proxy::phases::url_template::Filler;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::headers::{self, X_FORWARDED_PREFIX};
+use crate::routing::protection::readings;
 
 /// Sets the URL for the targets of the rule, if it has any.
 pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
@@ -39,6 +41,10 @@ fn rewritten(exchange: &Exchange, rewrite: &Rewrite) -> Result<OutgoingUrl, Fail
         Some(text) => path_and_query(text)?,
         None => unchanged_path(&exchange.parts)?,
     };
+    // `/public/..;/admin` must not leave the part of the target that the rule maps requests to.
+    if rewrite.removes_prefix() && readings::climbs(&url.path) {
+        return Err(Failure::BadRequest(BadRequest::BadPath.as_str()));
+    }
     let host = match &rewrite.host {
         Some(host) => Some(HeaderValue::from_str(host).map_err(|_| Failure::Internal)?),
         None => url.authority.field(),

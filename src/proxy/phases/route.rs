@@ -1,4 +1,5 @@
-//! Finds the rule that takes a request, and combines it with the sites of the host.
+//! Finds the rule that takes a request, and combines it with the sites of the host and with all other
+//! protection that applies to it.
 
 use http::Method;
 use http::header::{ACCESS_CONTROL_REQUEST_METHOD, ORIGIN};
@@ -14,15 +15,19 @@ use crate::routing::matcher::MatchInput;
 use crate::routing::table::Matched;
 
 /// Finds the rule, and which of its conditional filters apply. A request that only a site matches
-/// goes on until `require_rule`, so that the site's filters can answer or count it.
+/// goes on until `require_rule`, so that the site's filters can answer or count it. Fails for a
+/// request that a rejected rule or site would protect.
 pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     let routes = exchange.worker.routes.load();
     let url = exchange.url();
     let asked = exchange.match_input(&url);
     let matched = rule_for(&routes, &url, &exchange.parts.method, &asked);
     let sites = routes.sites(&url.authority.host);
+    let further = routes.further_protection(&asked, matched.as_ref(), &sites);
+    let refusal = further.rejected.map(|_| Failure::ProtectionRejected);
     let mut held = None;
-    let matched = routes.with_sites(&sites, matched, &mut held).ok_or(Failure::NoRoute)?;
+    let matched = routes.with_sites(&sites, &further.routes, matched, &mut held);
+    let matched = matched.ok_or(refusal.unwrap_or(Failure::NoRoute))?;
     let route = matched.route.clone();
     route.payload.prefetch();
     let captured = route.captured(matched.alternative, &asked);
@@ -30,7 +35,7 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     exchange.prefix = matched.prefix;
     exchange.input = input;
     exchange.set_route(route);
-    Ok(())
+    refusal.map_or(Ok(()), Err)
 }
 
 /// Fails for a request that has matched a site, but no rule.

@@ -14,6 +14,7 @@ use crate::model::rule::{
 use crate::proxy::exchange::url::{self, RequestUrl};
 use crate::proxy::transport::failure::Failure;
 use crate::routing::matcher::MatchInput;
+use crate::routing::protection::readings;
 
 /// What templates are filled in with.
 #[derive(Clone, Copy)]
@@ -103,7 +104,8 @@ impl Filler<'_> {
         }
         let (alone, _) = path.split_once('?').unwrap_or((&path, ""));
         // Two parts may make a `..` together.
-        if url::normal_path(alone).is_err() || alone.starts_with("//") {
+        let is_valid = url::normal_path(alone).is_ok_and(|normal| !readings::climbs(&normal));
+        if !is_valid || alone.starts_with("//") {
             return Err(INVALID);
         }
         Ok(path)

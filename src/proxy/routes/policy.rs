@@ -72,7 +72,12 @@ impl RulePolicy {
 
     /// The policy of a rule within these sites, the most specific first; or of the sites alone. What the
     /// more specific level says counts, but for limits of requests at once: each level has its own.
-    pub(crate) fn within(sites: &[&Arc<ActiveRoute>], rule: Option<&ActiveRoute>) -> RulePolicy {
+    /// The routes in `protecting` add only their protecting filters.
+    pub(crate) fn within(
+        sites: &[&Arc<ActiveRoute>],
+        protecting: &[&Arc<ActiveRoute>],
+        rule: Option<&ActiveRoute>,
+    ) -> RulePolicy {
         let own = rule.map(|route| &*route.payload.policy);
         let of_sites = sites.iter().map(|site| &*site.payload.policy);
         let levels: Vec<&RulePolicy> = own.into_iter().chain(of_sites).collect();
@@ -84,6 +89,8 @@ impl RulePolicy {
         });
         let filters: Vec<&ActiveFilters> = levels.iter().map(|level| &level.filters).collect();
         let (of_rule, of_sites) = filters.split_at(usize::from(own.is_some()));
+        let protecting: Vec<&ActiveFilters> =
+            protecting.iter().map(|route| &route.payload.policy.filters).collect();
         let is_maintenance = rule.is_some_and(ActiveRoute::is_maintenance);
         let site_limits = sites.iter().filter_map(|site| {
             let most = site.payload.policy.limits.max_in_flight?;
@@ -99,7 +106,12 @@ impl RulePolicy {
                 max_request_body: levels.iter().find_map(|level| level.limits.max_request_body),
             },
             buffering: first.buffering.clone(),
-            filters: ActiveFilters::combined(of_rule.first().copied(), of_sites, is_maintenance),
+            filters: ActiveFilters::combined(
+                of_rule.first().copied(),
+                of_sites,
+                &protecting,
+                is_maintenance,
+            ),
             site_limits: site_limits.collect(),
             given: None,
             filter_settings: Vec::new(),

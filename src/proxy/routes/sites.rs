@@ -12,52 +12,71 @@ use imbl::OrdMap;
 
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
 use crate::proxy::routes::policy::RulePolicy;
+use crate::proxy::routes::protection::{FurtherProtection, Protection};
+use crate::routing::matcher::MatchInput;
 use crate::routing::table::{Matched, Table};
 
 /// The routing table of one moment, with the copies of its rules within sites.
 pub(crate) struct Routes {
     table: Table<ActiveRule>,
+    protection: Protection,
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
 }
 
-/// The places in memory of the sites and of the rule, which this snapshot keeps alive.
+/// The places in memory of the sites, the further protecting routes and the rule, which this snapshot
+/// keeps alive. The first number says how many are sites.
 type Key = Vec<usize>;
 
 impl Routes {
-    pub(crate) fn new(table: Table<ActiveRule>) -> Routes {
-        Routes { table, within_sites: ArcSwap::default() }
+    pub(super) fn new(table: Table<ActiveRule>, protection: Protection) -> Routes {
+        Routes { table, protection, within_sites: ArcSwap::default() }
+    }
+
+    /// The protection that applies to a request besides that of its rule and of these sites.
+    #[inline]
+    pub(in crate::proxy) fn further_protection(
+        &self,
+        request: &MatchInput<'_>,
+        matched: Option<&Matched<'_, ActiveRule>>,
+        sites: &[&Arc<ActiveRoute>],
+    ) -> FurtherProtection<'_> {
+        self.protection.of_request(&self.table, request, matched, sites)
     }
 
     /// What takes a request whose host has these sites: the rule that matches, with what they say, or they
-    /// alone. Copies are kept in `held`.
+    /// alone; and with the protection of the routes in `protecting`. Copies are kept in `held`.
     pub(crate) fn with_sites<'r>(
         &self,
         sites: &[&Arc<ActiveRoute>],
+        protecting: &[&Arc<ActiveRoute>],
         matched: Option<Matched<'r, ActiveRule>>,
         held: &'r mut Option<Arc<ActiveRoute>>,
     ) -> Option<Matched<'r, ActiveRule>> {
-        if sites.is_empty() {
+        if sites.is_empty() && (protecting.is_empty() || matched.is_none()) {
             return matched;
         }
         let (alternative, prefix) =
             matched.as_ref().map_or((0, None), |matched| (matched.alternative, matched.prefix));
-        let route = held.insert(self.within(sites, matched.map(|matched| matched.route)));
+        let rule = matched.map(|matched| matched.route);
+        let route = held.insert(self.within(sites, protecting, rule));
         Some(Matched { route, alternative, prefix })
     }
 
     /// A rule with what these sites of a host say; without a rule what they say alone, as the most
-    /// specific of them. Invariant of the caller: there is a site.
+    /// specific of them. Invariant of the caller: there is a site or a rule.
     fn within(
         &self,
         sites: &[&Arc<ActiveRoute>],
+        protecting: &[&Arc<ActiveRoute>],
         rule: Option<&Arc<ActiveRoute>>,
     ) -> Arc<ActiveRoute> {
         let place = |route: &&Arc<ActiveRoute>| Arc::as_ptr(route) as usize;
-        let key: Key = sites.iter().chain(rule.as_ref()).map(place).collect();
+        let places = sites.iter().chain(protecting).chain(rule.as_ref()).map(place);
+        let key: Key = std::iter::once(sites.len()).chain(places).collect();
         if let Some(known) = self.within_sites.load().get(&key) {
             return known.clone();
         }
-        let made = Arc::new(combined(sites, rule));
+        let made = Arc::new(combined(sites, protecting, rule));
         self.within_sites.rcu(|known| {
             // A host may have any number of rules, and a rule any number of sites.
             let mut more = if known.len() < COPIES { (**known).clone() } else { OrdMap::new() };
@@ -76,10 +95,14 @@ impl Deref for Routes {
     }
 }
 
-fn combined(sites: &[&Arc<ActiveRoute>], rule: Option<&Arc<ActiveRoute>>) -> ActiveRoute {
-    let route = rule.unwrap_or(sites[0]);
+fn combined(
+    sites: &[&Arc<ActiveRoute>],
+    protecting: &[&Arc<ActiveRoute>],
+    rule: Option<&Arc<ActiveRoute>>,
+) -> ActiveRoute {
+    let route = rule.unwrap_or_else(|| sites[0]);
     let ActiveRule { upstreams, stats, version, .. } = &route.payload;
-    let policy = RulePolicy::within(sites, rule.map(|route| &**route));
+    let policy = RulePolicy::within(sites, protecting, rule.map(|route| &**route));
     route.with_payload(ActiveRule {
         upstreams: upstreams.clone(),
         stats: stats.clone(),

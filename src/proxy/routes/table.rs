@@ -20,15 +20,18 @@ use crate::model::traffic::Figures;
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule, RuleStats, TargetState, Upstream};
 use crate::proxy::routes::checks::{Check, Checks, Pending};
 use crate::proxy::routes::policy::RecentPolicies;
+use crate::proxy::routes::protection::Protection;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::routing::cell::{Standing, TargetCell};
+use crate::routing::expression::RegexRefused;
 use crate::routing::handicap::Handicap;
 use crate::routing::hash;
 use crate::routing::prior::Prior;
 use crate::routing::sets::{self};
 use crate::routing::table::{Route, Table};
 use crate::telemetry::request_metrics::RequestMetrics;
+use crate::wire::rules::outline::Outline;
 
 /// A rule to be activated, replaced or removed.
 pub(crate) struct RouteChange {
@@ -42,6 +45,7 @@ pub(crate) struct RouteChange {
 /// The control side's state of the routing table.
 pub(crate) struct RoutesState {
     table: Table<ActiveRule>,
+    protection: Protection,
     targets: BTreeMap<TargetKey, Weak<TargetState>>,
     policies: RecentPolicies,
     checks: Checks,
@@ -59,13 +63,18 @@ type TargetKey = (Arc<TargetAddress>, Option<Arc<str>>, bool);
 impl RoutesState {
     pub(crate) fn new(metrics: Arc<RequestMetrics>) -> RoutesState {
         let table = Table::new(rand::random());
+        let protection = Protection::new(rand::random());
         RoutesState {
             targets: BTreeMap::new(),
             policies: RecentPolicies::default(),
             checks: Checks::default(),
             sweep_at: SWEEP_MIN,
-            published: Arc::new(ArcSwap::from_pointee(Routes::new(table.clone()))),
+            published: Arc::new(ArcSwap::from_pointee(Routes::new(
+                table.clone(),
+                protection.clone(),
+            ))),
             table,
+            protection,
             metrics,
             region: Arc::default(),
         }
@@ -94,25 +103,19 @@ impl RoutesState {
             match change.rule {
                 None => {
                     if self.table.remove(&change.id).is_some() {
+                        self.protection.set_active(&change.id, None);
                         self.metrics.forget(&change.id);
                     }
                 }
                 Some(rule) => {
-                    let activate = |rule: &Rule| self.activate(&change.id, change.version, rule);
-                    let (id, created) = (change.id.clone(), change.created);
-                    let compile = || Route::compile(id, rule, created, activate);
-                    match catch_unwind(AssertUnwindSafe(compile)) {
-                        Ok(Ok(route)) => {
-                            if let Err(refused) = self.table.try_insert(Arc::new(route)) {
-                                rejected.push((change.id, refused.reason));
-                            }
-                        }
-                        Ok(Err(refused)) => rejected.push((change.id, refused.reason)),
+                    let insert = || self.insert(&change.id, change.version, rule, change.created);
+                    let inserted = match catch_unwind(AssertUnwindSafe(insert)) {
+                        Ok(inserted) => inserted.map_err(|refused| refused.reason),
                         Err(_) => {
-                            let reason = "an internal error occurred while the rule was compiled";
-                            rejected.push((change.id, reason.to_string()));
+                            Err("an internal error occurred while the rule was compiled".to_owned())
                         }
-                    }
+                    };
+                    rejected.extend(inserted.err().map(|why| (change.id, why)));
                 }
             }
         }
@@ -123,6 +126,19 @@ impl RoutesState {
         rejected
     }
 
+    /// Records in the next snapshot that the newest version of a rule is rejected, so that the requests
+    /// that it would protect are refused. `newest` is what can be read of it, and when the rule was
+    /// created; it is `None` if that version is for other nodes.
+    pub(crate) fn set_rejected(&mut self, id: &RuleId, newest: Option<(Outline, WallTime)>) {
+        let active = self.table.route(id).map(|route| &*route.rule);
+        self.protection.set_rejected(id, newest, active);
+    }
+
+    /// Ends what `set_rejected` has recorded.
+    pub(crate) fn clear_rejected(&mut self, id: &RuleId) {
+        self.protection.clear_rejected(id);
+    }
+
     /// What the requests of a rule were like so far; nothing where there is no such rule.
     pub(crate) fn figures(&self, id: &RuleId) -> Figures {
         self.table.route(id).map_or_else(Figures::default, |route| route.payload.figures())
@@ -130,7 +146,21 @@ impl RoutesState {
 
     /// Publishes the snapshot to the traffic threads: one swap.
     pub(crate) fn publish(&self) {
-        self.published.store(Arc::new(Routes::new(self.table.clone())));
+        self.published.store(Arc::new(Routes::new(self.table.clone(), self.protection.clone())));
+    }
+
+    fn insert(
+        &mut self,
+        id: &RuleId,
+        version: Option<Version>,
+        rule: Arc<Rule>,
+        created: WallTime,
+    ) -> Result<(), RegexRefused> {
+        let activate = |rule: &Rule| self.activate(id, version, rule);
+        let route = Arc::new(Route::compile(id.clone(), rule, created, activate)?);
+        self.table.try_insert(route.clone())?;
+        self.protection.set_active(&route.id, Some(&route));
+        Ok(())
     }
 
     fn activate(&mut self, id: &RuleId, version: Option<Version>, rule: &Rule) -> ActiveRule {

@@ -55,6 +55,8 @@ pub(crate) enum Failure {
     RuleFull,
     /// Nobody can say who the client is.
     AuthUnavailable,
+    /// A rule or site would protect the request, and this node has rejected it.
+    ProtectionRejected,
     /// The client has reached a rate limit of the rule.
     Limited(Quota),
     /// A filter of the rule does not let the request in, and responds with this status.
@@ -88,6 +90,7 @@ impl Failure {
             Failure::Loop => StatusCode::LOOP_DETECTED,
             Failure::NoTarget
             | Failure::AuthUnavailable
+            | Failure::ProtectionRejected
             | Failure::RuleFull
             | Failure::Overloaded
             | Failure::Refused => StatusCode::SERVICE_UNAVAILABLE,
@@ -130,6 +133,7 @@ impl Failure {
             Failure::NoTarget | Failure::AuthUnavailable | Failure::NoRelay => {
                 "destination_unavailable"
             }
+            Failure::ProtectionRejected => "proxy_configuration_error",
             Failure::NameUnknown => "dns_error",
             Failure::AddressRefused => "destination_ip_prohibited",
             Failure::ConnectRefused => "connection_refused",
@@ -173,6 +177,7 @@ impl Failure {
             Failure::Overloaded => "the proxy is overloaded",
             Failure::RuleFull => "the rule's limit of concurrent requests is reached",
             Failure::AuthUnavailable => "logins cannot be checked now",
+            Failure::ProtectionRejected => "a rule that protects this request cannot be used here",
             Failure::Limited(_) => "too many requests; come again later",
             Failure::Denied(_) | Failure::Closed => "the request is not allowed",
             Failure::Internal => "the proxy has an internal error",

@@ -8,6 +8,7 @@ pub(crate) mod included_files;
 pub(crate) mod json_schema;
 pub(crate) mod lines;
 pub(crate) mod other_proxies;
+pub(crate) mod outline;
 pub(crate) mod rollout_proto;
 pub(crate) mod schema;
 pub(crate) mod secrets;

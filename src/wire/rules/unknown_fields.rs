@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::model::limits::{DOCUMENT_DEPTH, PROBLEMS};
-use crate::schema::descriptor::{Content, Kind, MESSAGES, MessageType};
+use crate::schema::descriptor::{Content, Kind, MESSAGES, MessageType, rule_data};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems};
 use crate::schema::section::place;
 
@@ -37,11 +37,18 @@ pub(crate) fn has_later_fields(message: &str, bytes: &[u8]) -> bool {
     !unknown_fields(message, "", bytes).is_empty()
 }
 
-/// Pointer to the message and number of each field that the schema does not have.
+/// All fields of later releases in a rule, as `unknown_fields` names them.
+pub(super) fn later_fields(bytes: &[u8]) -> Vec<(String, u64)> {
+    let mut found = Vec::new();
+    walk(bytes, rule_data(), "", DOCUMENT_DEPTH, usize::MAX, &mut found);
+    found
+}
+
+/// Pointer to the message and number of the first fields that the schema does not have.
 fn unknown_fields(message: &str, at: &str, bytes: &[u8]) -> Vec<(String, u64)> {
     let mut found = Vec::new();
     if let Some(message) = MESSAGES.named(message) {
-        walk(bytes, message, at, DOCUMENT_DEPTH, &mut found);
+        walk(bytes, message, at, DOCUMENT_DEPTH, PROBLEMS, &mut found);
     }
     found
 }
@@ -52,6 +59,7 @@ fn walk(
     message: &MessageType,
     at: &str,
     levels: usize,
+    limit: usize,
     found: &mut Vec<(String, u64)>,
 ) -> Option<()> {
     let levels = levels.checked_sub(1)?;
@@ -59,7 +67,7 @@ fn walk(
     for (field, content) in message.fields(bytes) {
         let field = match field {
             Ok(field) => field,
-            Err(_) if found.len() == PROBLEMS => return None,
+            Err(_) if found.len() == limit => return None,
             Err(number) => {
                 found.push((at.to_owned(), number));
                 continue;
@@ -73,7 +81,7 @@ fn walk(
             if field.repeated {
                 at = format!("{at}/{index}");
             }
-            walk(bytes, MESSAGES.at(*inner), &at, levels, found)?;
+            walk(bytes, MESSAGES.at(*inner), &at, levels, limit, found)?;
         }
         *index += 1;
     }

@@ -1,5 +1,7 @@
 //! Tests of activation: order, rejections, and earlier versions of rejected rules.
 
+mod protection;
+
 use std::path::Path;
 
 use super::*;

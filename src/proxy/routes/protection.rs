@@ -1,0 +1,179 @@
+//! The protection that applies to a request besides that of its own rule and of its host's levels.
+//!
+//! That is the protection of further sites for the same host pattern, of rules that a target may take
+//! the request for, and of rules that this node has rejected. The last kind cannot be checked, so the
+//! requests that it covers are refused. A node without any of them pays one branch per request.
+
+use std::sync::Arc;
+
+use imbl::OrdSet;
+
+use crate::model::ids::RuleId;
+use crate::model::moment::WallTime;
+use crate::model::rule::{Action, Filter, Rule};
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
+use crate::routing::matcher::MatchInput;
+use crate::routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
+use crate::routing::regex_sizes::{self, RegexSizes};
+use crate::routing::table::guards::{Guard, Guards, Routed};
+use crate::routing::table::{Matched, Table};
+use crate::wire::rules::outline::Outline;
+
+/// The memory for the expressions of rejected rules. It is apart from that of active rules, because a
+/// lack of that is one reason for a rejection. Beyond it, an expression closes all that it may match.
+const REJECTED_EXPRESSION_BYTES: usize = 4 << 20;
+
+/// All protection at this node, active or not. A copy is a few pointers.
+#[derive(Clone)]
+pub(crate) struct Protection {
+    active: Guards<Arc<ActiveRoute>>,
+    rejected: Guards<Rejected>,
+    /// Rules whose active version matches other requests than their newest one, which is rejected.
+    outdated: OrdSet<RuleId>,
+    expression_sizes: RegexSizes,
+}
+
+/// The protection of a rule whose newest version is rejected.
+#[derive(Debug)]
+struct Rejected {
+    /// Which requests of the rule its protecting filters can refuse.
+    refusable: ProtectingConditions,
+    /// Whether the active version has the same protecting filters.
+    is_as_active: bool,
+}
+
+/// The further protection of one request.
+#[derive(Default)]
+pub(crate) struct FurtherProtection<'p> {
+    /// Sites and rules whose protecting filters apply.
+    pub(crate) routes: Vec<&'p Arc<ActiveRoute>>,
+    /// A rejected rule or site that would protect the request.
+    pub(crate) rejected: Option<&'p RuleId>,
+}
+
+impl Protection {
+    /// No protection. The seed is as in `Table::new`.
+    pub(super) fn new(seed: u64) -> Protection {
+        Protection {
+            active: Guards::new(seed),
+            rejected: Guards::new(seed),
+            outdated: OrdSet::new(),
+            expression_sizes: RegexSizes::new(REJECTED_EXPRESSION_BYTES),
+        }
+    }
+
+    /// Records the active version of a rule, or that it has none.
+    pub(super) fn set_active(&mut self, id: &RuleId, route: Option<&Arc<ActiveRoute>>) {
+        match route.filter(|route| route.rule.protects()) {
+            None => self.active.remove(id),
+            Some(route) => {
+                let created = (!route.is_site()).then_some(route.created);
+                let (id, rule) = (id.clone(), route.rule.clone());
+                let guard = Guard::new(id, rule, created, Expressions::Compiled, route.clone());
+                self.active.insert(guard);
+            }
+        }
+    }
+
+    /// Records that the newest version of a rule is active, or that the rule does not exist.
+    pub(super) fn clear_rejected(&mut self, id: &RuleId) {
+        self.rejected.remove(id);
+        self.outdated.remove(id);
+        self.expression_sizes.set(id, 0);
+    }
+
+    /// Records the newest version of a rule, which is rejected. `newest` is `None` if it is for other
+    /// nodes, and `active` is the version that stays in its place.
+    pub(super) fn set_rejected(
+        &mut self,
+        id: &RuleId,
+        newest: Option<(Outline, WallTime)>,
+        active: Option<&Rule>,
+    ) {
+        self.clear_rejected(id);
+        let matches_the_same =
+            |active| newest.as_ref().is_some_and(|(outline, _)| outline.matches_as(active));
+        if active.is_some_and(|active| !matches_the_same(active)) {
+            self.outdated.insert(id.clone());
+        }
+        let Some((outline, created)) = newest.filter(|(it, _)| !it.refusable.is_empty()) else {
+            return;
+        };
+        let conditions = outline.rule.alternatives.iter().chain(&outline.refusable);
+        let bytes = conditions.map(regex_sizes::of_alternative).sum::<Result<usize, _>>();
+        let expressions = match bytes {
+            Ok(bytes) if self.expression_sizes.check(id, bytes).is_ok() => {
+                self.expression_sizes.set(id, bytes);
+                Expressions::Compiled
+            }
+            _ => Expressions::Omitted,
+        };
+        let has_the_same_filters = |active: &Rule| {
+            let filters = active.filters.iter().filter(|filter| filter.parts().0.protects());
+            outline.filters.as_deref().is_some_and(|newest: &[Filter]| filters.eq(newest))
+        };
+        let rejected = Rejected {
+            refusable: ProtectingConditions::new(&outline.refusable, Sense::Possibly, expressions),
+            is_as_active: active.is_some_and(has_the_same_filters),
+        };
+        let created = outline.has_precedence_of_rule().then_some(created);
+        let rule = Arc::new(outline.rule);
+        self.rejected.insert(Guard::new(id.clone(), rule, created, expressions, rejected));
+    }
+
+    /// The further protection of a request with this rule and these levels of sites.
+    #[inline]
+    pub(super) fn of_request<'p>(
+        &'p self,
+        table: &Table<ActiveRule>,
+        request: &MatchInput<'_>,
+        taken: Option<&Matched<'_, ActiveRule>>,
+        sites: &[&Arc<ActiveRoute>],
+    ) -> FurtherProtection<'p> {
+        if self.active.is_empty() && self.rejected.is_empty() {
+            return FurtherProtection::default();
+        }
+        let is_current = |id: &RuleId| !self.outdated.contains(id);
+        self.find(&Routed { request, table, taken, is_current: &is_current }, sites)
+    }
+
+    fn find<'p>(
+        &'p self,
+        routed: &Routed<'_, ActiveRule>,
+        sites: &[&Arc<ActiveRoute>],
+    ) -> FurtherProtection<'p> {
+        let taken = routed.taken.map(|taken| taken.route);
+        let is_level = |id: &RuleId| sites.iter().copied().chain(taken).any(|it| it.id == *id);
+        let is_wanted = |guard: &Guard<Arc<ActiveRoute>>| {
+            !is_level(&guard.id) && self.can_be_bypassed(&guard.payload, taken)
+        };
+        let routes: Vec<&Arc<ActiveRoute>> =
+            self.active.find(routed, &is_wanted).into_iter().map(|guard| &guard.payload).collect();
+        if self.rejected.is_empty() || taken.is_some_and(|route| route.is_maintenance()) {
+            return FurtherProtection { routes, rejected: None };
+        }
+        let is_missing = |guard: &Guard<Rejected>| {
+            let applies = is_level(&guard.id) || routes.iter().any(|route| route.id == guard.id);
+            !(applies && guard.payload.is_as_active)
+        };
+        let mut missing = self.rejected.find(routed, &is_missing).into_iter();
+        let rejected = missing.find(|guard| guard.payload.refusable.hold(routed.request));
+        FurtherProtection { routes, rejected: rejected.map(|guard| &guard.id) }
+    }
+
+    /// Whether the rule that takes a request could give it what another route protects.
+    fn can_be_bypassed(&self, protecting: &ActiveRoute, taken: Option<&Arc<ActiveRoute>>) -> bool {
+        if protecting.is_site() {
+            return true;
+        }
+        // Only a target reads a path in another way.
+        let Some(taken) = taken.filter(|taken| !taken.payload.upstreams.is_empty()) else {
+            return false;
+        };
+        match protecting.rule.action {
+            // A redirect leaves the requests for its own destination to the next rule on purpose.
+            Action::Redirect(_) => self.outdated.contains(&taken.id),
+            _ => true,
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! Conditions as protection reads them: for every path that a target may take a request for.
+//!
+//! Routing compares a path in one normal form. Targets go further: nginx and Flask decode `%2F` and
+//! merge slashes, Tomcat drops `;parameters`, and Express ignores case and a trailing slash. A request
+//! has to satisfy the protection of each of these readings. Nothing here changes what a target receives.
+
+pub(crate) mod conditions;
+mod lenient_regex;
+mod path_condition;
+pub(crate) mod readings;
+
+#[cfg(test)]
+mod tests;
