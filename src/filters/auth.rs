@@ -32,15 +32,26 @@ pub(crate) struct BasicAuth {
 }
 
 /// What `forwardAuth` says.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ForwardAuth {
     /// The rule whose targets are asked.
     pub(crate) rule: RuleId,
     pub(crate) path: String,
     /// Headers of its response that the target gets.
     pub(crate) copied: Vec<HeaderName>,
-    /// How long its consent counts for the same cookies and `Authorization`.
+    /// How long an approval is reused.
     pub(crate) remembered: Duration,
+    /// Without this, an approval is reused only for an equal request.
+    pub(crate) remembered_by: Option<RememberBy>,
+}
+
+/// What `forwardAuth.rememberBy` says: the credentials by which the auth service decides.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RememberBy {
+    pub(crate) cookies: Vec<String>,
+    pub(crate) headers: Vec<HeaderName>,
+    /// The header of the service's response that shows that it has recognised the credentials.
+    pub(crate) identity_header: HeaderName,
 }
 
 /// What `jwt` says.
@@ -54,6 +65,18 @@ pub(crate) struct TokenAuth {
     pub(crate) claims: BTreeMap<String, String>,
     /// Claims that the target gets as headers.
     pub(crate) copied: Vec<(String, HeaderName)>,
+}
+
+impl AuthMethod {
+    /// The headers that the method can set for the target.
+    pub(crate) fn headers(&self) -> impl Iterator<Item = &HeaderName> {
+        let (named, claims) = match self {
+            AuthMethod::Basic(basic) => (basic.user_header.as_slice(), &[][..]),
+            AuthMethod::Forward(forward) => (&forward.copied[..], &[][..]),
+            AuthMethod::Token(token) => (&[][..], &token.copied[..]),
+        };
+        named.iter().chain(claims.iter().map(|(_, header)| header))
+    }
 }
 
 /// Reads the name of a header that authentication sets for the target.

@@ -10,6 +10,7 @@ mod coding;
 mod combined;
 mod error_response;
 mod filter_input;
+pub(crate) mod header_spelling;
 mod kind;
 mod received_request;
 
@@ -27,14 +28,14 @@ use crate::schema::tree::Tree;
 
 pub(crate) use active::{ActiveFilters, Answer, EditHead, Stage};
 pub(crate) use active_limit::ActiveLimit;
-pub(crate) use auth::{AuthMethod, BasicAuth, ForwardAuth, TokenAuth};
+pub(crate) use auth::{AuthMethod, BasicAuth, ForwardAuth, RememberBy, TokenAuth};
 pub(crate) use coding::Coding;
 pub(crate) use error_response::ErrorResponse;
 pub(crate) use filter_input::FilterInput;
 pub(crate) use kind::{Reading, RuleMatch};
 pub(crate) use kinds::header_edits::fixed_headers;
 pub(crate) use kinds::redirect::read_redirect;
-pub(crate) use received_request::{ReceivedRequest, cookie};
+pub(crate) use received_request::{ReceivedRequest, cookie, cookies};
 pub(crate) use template::show as shown;
 
 use kind::Kind;

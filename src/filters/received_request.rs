@@ -41,8 +41,13 @@ impl ReceivedRequest<'_> {
 
 /// The first cookie of this name (RFC 6265, section 5.4).
 pub(crate) fn cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h [u8]> {
+    cookies(headers, name).next()
+}
+
+/// All cookies of this name, in the order in which they were sent.
+pub(crate) fn cookies<'h>(headers: &'h HeaderMap, name: &str) -> impl Iterator<Item = &'h [u8]> {
     let fields = headers.get_all(COOKIE).iter();
-    fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';')).find_map(|crumb| {
+    fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';')).filter_map(move |crumb| {
         let crumb = crumb.trim_ascii();
         let at = crumb.iter().position(|byte| *byte == b'=')?;
         (crumb[..at] == *name.as_bytes()).then(|| &crumb[at + 1..])

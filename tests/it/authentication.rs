@@ -97,21 +97,51 @@ fn users_of_a_file_and_of_the_rule_pass_with_their_password() {
 }
 
 #[test]
-fn a_changed_users_file_applies_and_a_damaged_one_is_ignored() {
+fn a_removed_user_is_refused_whatever_happens_to_the_users_file() {
     let filter = json!({ "basicAuth": { "usersFile": "staff" } });
     let node = Node::start(&filter, &[("staff", &format!("anna:{SECRET_HASH}\n"))]);
     let anna = basic("anna", "secret");
     let ben = basic("ben", "secret");
     node.wait_for_status(&anna, 200);
 
-    write_auth_file(node.directory.path(), "staff", &format!("ben:{SECRET_HASH}\n"));
+    let changed = format!("this line has no hash\nben:{SECRET_HASH}\n");
+    write_auth_file(node.directory.path(), "staff", &changed);
     node.wait_for_status(&ben, 200);
     assert_eq!(node.get(&[("authorization", &anna)]).status, 401, "anna was removed");
+    node.wait_for_warning_about("line 1: a user is NAME:HASH");
 
-    write_auth_file(node.directory.path(), "staff", "this line has no hash\n");
-    node.wait_for_warning_about("staff");
-    assert_eq!(node.get(&[("authorization", &ben)]).status, 200);
-    assert_eq!(node.get(&[("authorization", &anna)]).status, 401);
+    node.remove_auth_file("staff");
+    node.wait_for_status(&ben, 503);
+    assert_eq!(node.get(&[]).status, 503);
+    node.wait_for_warning_about("cannot read a file for authentication");
+}
+
+#[test]
+fn only_users_of_the_rule_pass_while_the_users_file_is_missing() {
+    let users = [format!("ben:{SECRET_HASH}")];
+    let node = Node::start(&json!({ "basicAuth": { "users": users, "usersFile": "staff" } }), &[]);
+    assert_eq!(node.get(&[]).status, 401, "browsers have to ask for the password");
+    assert_eq!(node.get(&[("authorization", &basic("ben", "secret"))]).status, 200);
+    assert_eq!(node.get(&[("authorization", &basic("anna", "secret"))]).status, 503);
+
+    write_auth_file(node.directory.path(), "staff", &format!("anna:{SECRET_HASH}\n"));
+    node.wait_for_status(&basic("anna", "secret"), 200);
+}
+
+#[test]
+fn a_key_is_not_kept_when_its_file_is_damaged_or_deleted() {
+    let issuer = Issuer::with_key("issuer.pem");
+    let token = issuer.bearer(&claims());
+    let node =
+        Node::start(&jwt_filter("keysFile", "keys.json"), &[("keys.json", &issuer.key_set())]);
+    node.wait_for_status(&token, 200);
+
+    write_auth_file(node.directory.path(), "keys.json", "{ \"keys\": [");
+    node.wait_for_status(&token, 503);
+    write_auth_file(node.directory.path(), "keys.json", &issuer.key_set());
+    node.wait_for_status(&token, 200);
+    node.remove_auth_file("keys.json");
+    node.wait_for_status(&token, 503);
 }
 
 fn assert_only_valid_tokens_pass(node: &Node, issuer: &Issuer) {
@@ -184,6 +214,10 @@ impl Node {
         eventually(TIMEOUT, &format!("the credentials get a {status}"), || {
             (self.get(&[("authorization", authorization)]).status == status).then_some(())
         });
+    }
+
+    fn remove_auth_file(&self, name: &str) {
+        std::fs::remove_file(self.directory.path().join("data/logins").join(name)).unwrap();
     }
 
     fn wait_for_warning_about(&self, source: &str) {

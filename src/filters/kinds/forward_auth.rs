@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::filters::active::Activation;
-use crate::filters::auth::{AuthMethod, ForwardAuth, header};
+use crate::filters::auth::{AuthMethod, ForwardAuth, RememberBy, header};
 use crate::filters::kind::{Kind, Reading};
 use crate::model::ids::RuleId;
 use crate::model::limits::CONDITIONS;
 use crate::model::rule::{Filter, FilterSettings, same};
-use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
@@ -31,12 +31,40 @@ fn read(
     let copied = settings.read_list("copyHeaders", CONDITIONS, header, findings);
     let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
     let remembered = settings.read("remember", remembered, findings).unwrap_or_default();
+    let remembered_by = settings
+        .section("rememberBy", findings)
+        .and_then(|mut section| read_remember_by(&mut section, findings));
+    if settings.has("rememberBy") && !settings.has("remember") {
+        let flaw = Flaw::new("has no effect without remember").code(ProblemCode::Conflict);
+        findings.add(&settings.place("rememberBy"), flaw.hint("add a time such as remember: 30s"));
+    }
     Some(Filter::Other(Arc::new(ForwardAuth {
         rule: RuleId::parse(&rule?)?,
         path: path?,
         copied,
         remembered,
+        remembered_by,
     })))
+}
+
+fn read_remember_by(section: &mut Section<'_>, findings: &mut Findings) -> Option<RememberBy> {
+    let cookies = section.read_list("cookies", CONDITIONS, text::cookie_name, findings);
+    let headers = section.read_list("headers", CONDITIONS, text::header_name, findings);
+    if !section.has_content("cookies") && !section.has_content("headers") {
+        let flaw = Flaw::new("needs cookies or headers").code(ProblemCode::Missing);
+        findings.add(&section.at, flaw.hint("name the credentials that the auth service reads"));
+    }
+    if !section.has("identityHeader") {
+        let flaw = Flaw::new("is required").code(ProblemCode::Missing);
+        let hint = "name the header in which the auth service returns the user";
+        findings.add(&section.place("identityHeader"), flaw.hint(hint));
+    }
+    let identity_header = section.read("identityHeader", text::header_name, findings)?;
+    Some(RememberBy {
+        cookies,
+        headers: headers.iter().filter_map(|name| name.parse().ok()).collect(),
+        identity_header: identity_header.parse().ok()?,
+    })
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use crate::filters::active::EditHead;
+use crate::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
 use crate::filters::kind::RuleMatch;
 use crate::filters::received_request::ReceivedRequest;
 use crate::filters::template;
@@ -123,6 +124,9 @@ fn header_name(name: &str) -> Result<String, Flaw> {
 #[derive(Clone, Debug)]
 pub(crate) struct ActiveEdits {
     remove: Vec<HeaderName>,
+    /// The headers whose other spellings are removed if the client has sent them. No edit of a more
+    /// specific level replaces these spellings, so `without` keeps the list.
+    remove_spellings: Vec<HeaderName>,
     set: Vec<(HeaderName, ActiveText)>,
     add: Vec<(HeaderName, ActiveText)>,
     security: bool,
@@ -145,17 +149,41 @@ impl ActiveEdits {
         };
         ActiveEdits {
             remove: edits.remove.iter().filter_map(|name| name.parse().ok()).collect(),
+            remove_spellings: Vec::new(),
             set: edits.set.iter().filter_map(field).collect(),
             add: edits.add.iter().filter_map(field).collect(),
             security: edits.security,
         }
     }
+
+    /// The edits of requests, where `remove` also covers what a target may take for the same header.
+    pub(crate) fn of_requests(edits: &HeaderEdits) -> ActiveEdits {
+        let mut active = ActiveEdits::of(edits);
+        active.remove_spellings.clone_from(&active.remove);
+        active.remove_spellings.retain(|name| has_spellings_to_remove(name.as_str()));
+        active
+    }
+}
+
+/// Whether a client can get another spelling of a header to the target. The proxy drops those of the
+/// headers that it writes itself, and `remove: [x_forwarded_for]` must not remove its own header.
+fn has_spellings_to_remove(name: &str) -> bool {
+    let is_own = begins_as(name.as_bytes(), b"x-forwarded-")
+        || is_read_as(name, "x-request-id")
+        || is_read_as(name, "cdn-loop");
+    !is_own && !name.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 impl EditHead for ActiveEdits {
     fn edit(&self, head: &mut HeaderMap, request: &ReceivedRequest<'_>) {
         for name in &self.remove {
             head.remove(name);
+        }
+        for name in &self.remove_spellings {
+            let sent = request.parts.headers.keys();
+            for spelling in sent.filter(|sent| is_misread_as(sent.as_str(), name.as_str())) {
+                head.remove(spelling);
+            }
         }
         for (name, text) in &self.set {
             if let Some(value) = text.value(request) {

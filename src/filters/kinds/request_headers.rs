@@ -34,6 +34,6 @@ fn read(
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Filter::RequestHeaders(edits) = filter {
-        activation.edit_request(Arc::new(ActiveEdits::of(edits)));
+        activation.edit_request(Arc::new(ActiveEdits::of_requests(edits)));
     }
 }

@@ -1,12 +1,13 @@
 //! Reads what the active rules authenticate with: files of passwords and keys in the directory `logins` of the
 //! data, and the keys of issuers.
 //!
-//! What was read stays in use while a file is damaged or an issuer does not answer.
+//! A file applies as it is now: a user or key that was removed is never kept because the rest of the
+//! file is damaged or the file is gone. Fetched keys stay in use while their issuer does not answer.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -19,8 +20,9 @@ use crate::http_client::dialer::{AddressFilter, Destination, Dialer};
 use crate::model::login::{KeySource, User};
 use crate::model::moment::Moment;
 use crate::node::blocking::run_blocking;
-use crate::proxy::phases::auth::key_set::KeySet;
-use crate::proxy::phases::auth::state::{AuthSources, AuthState, read_users};
+use crate::proxy::phases::auth::key_set::{KeySet, KeySetError};
+use crate::proxy::phases::auth::state::{AuthSources, AuthState};
+use crate::proxy::phases::auth::users_file;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::resolve::AddressPolicy;
 use crate::telemetry::clock::Clock;
@@ -32,7 +34,7 @@ pub(crate) struct AuthReader {
     pub(crate) routes: Arc<ArcSwap<Routes>>,
     pub(crate) policy: Arc<AddressPolicy>,
     pub(crate) clock: Clock,
-    /// What was wrong last with each of them.
+    /// The problem that was logged last for each file or URL, for as long as it has one.
     pub(crate) told: Mutex<HashMap<String, String>>,
 }
 
@@ -46,19 +48,21 @@ impl AuthReader {
         };
         let options = Options { follows_redirects: true, ..Options::new(FETCH_TIMEOUT) };
         let client = HttpClient::new(dialer, options);
-        let (mut sources, mut seen) = (AuthSources::default(), 0);
+        let mut sources = AuthSources::default();
+        // Keeps the address of these routes from being used for later ones.
+        let mut seen = Weak::new();
         let mut fetched: HashMap<String, Moment> = HashMap::new();
         loop {
             let routes = self.routes.load_full();
-            let place = Arc::as_ptr(&routes) as usize;
-            if std::mem::replace(&mut seen, place) != place {
+            let had_sources = sources != AuthSources::default();
+            if !std::ptr::eq(seen.as_ptr(), Arc::as_ptr(&routes)) {
+                seen = Arc::downgrade(&routes);
                 sources = run_blocking(|| AuthSources::of(&routes));
             }
             drop(routes);
-            if !sources.files.is_empty() {
+            // What no rule uses any more is forgotten, so that a later rule gets no old content.
+            if had_sources || sources != AuthSources::default() {
                 run_blocking(|| self.read_passwords(&sources));
-            }
-            if !sources.keys.is_empty() {
                 self.read_keys(&sources, &client, &mut fetched).await;
             }
             tokio::select! {
@@ -69,25 +73,27 @@ impl AuthReader {
     }
 
     fn read_passwords(&self, sources: &AuthSources) {
-        let mut files: HashMap<String, Arc<Vec<User>>> = HashMap::new();
-        for name in &sources.files {
-            let before = self.logins.file(name);
-            let read = std::fs::read_to_string(self.directory.join(name));
-            let read = read.map_err(|error| error.to_string()).and_then(|text| read_users(&text));
-            let users = match read {
-                Ok(users) if before.as_ref().is_some_and(|before| **before == users) => before,
-                Ok(users) => {
-                    tracing::info!(file = name, users = users.len(), "read passwords");
-                    Some(Arc::new(users))
-                }
-                Err(why) => {
-                    self.complain(name, &why);
-                    before
-                }
-            };
-            files.extend(users.map(|users| (name.clone(), users)));
+        let read = |name: &String| Some((name.clone(), self.read_password_file(name)?));
+        self.logins.set_files(sources.files.iter().filter_map(read).collect());
+    }
+
+    fn read_password_file(&self, name: &str) -> Option<Arc<Vec<User>>> {
+        let content = std::fs::read(self.directory.join(name));
+        let content = content.inspect_err(|why| self.warn(name, why, UNREADABLE_FILE)).ok()?;
+        let (users, faults) = users_file::read(&content);
+        if faults.is_empty() {
+            self.forget_warning(name);
+        } else {
+            let mut why = faults[..faults.len().min(MAX_LOGGED_LINES)].join("; ");
+            if faults.len() > MAX_LOGGED_LINES {
+                why = format!("{why}; and {} more", faults.len() - MAX_LOGGED_LINES);
+            }
+            self.warn(name, &why, BAD_LINES);
         }
-        self.logins.set_files(files);
+        if self.logins.file(name).is_none_or(|before| *before != users) {
+            tracing::info!(file = name, users = users.len(), "read passwords");
+        }
+        Some(Arc::new(users))
     }
 
     async fn read_keys(
@@ -97,37 +103,56 @@ impl AuthReader {
         fetched: &mut HashMap<String, Moment>,
     ) {
         let (before, now) = (self.logins.keys(), self.clock.now());
+        fetched.retain(|url, _| sources.keys.contains(&KeySource::Url(url.clone())));
         let mut keys = HashMap::new();
         for source in &sources.keys {
-            let held = before.get(source).cloned();
-            let pause = if held.is_some() { RENEWAL } else { RETRY };
-            let name = match source {
-                KeySource::File(name) | KeySource::Url(name) => name,
-            };
-            let is_due = fetched.get(name).is_none_or(|at| now.since(*at) >= pause);
-            if !is_due {
-                keys.extend(held.map(|held| (source.clone(), held)));
-                continue;
-            }
-            fetched.insert(name.clone(), now);
-            let read = match source {
-                KeySource::File(name) => {
-                    let path = self.directory.join(name);
-                    run_blocking(|| std::fs::read(path)).map_err(|error| error.to_string())
-                }
-                KeySource::Url(url) => self.fetch(client, url).await,
-            };
-            let read = read.and_then(|text| KeySet::read(&text).map_err(str::to_owned));
-            let new = match read {
-                Ok(new) => Some(Arc::new(new)),
-                Err(why) => {
-                    self.complain(name, &why);
-                    held
+            let current = match source {
+                KeySource::File(name) => run_blocking(|| self.read_key_file(name)),
+                KeySource::Url(url) => {
+                    let held = before.get(source).cloned();
+                    let pause = if held.is_some() { RENEWAL } else { RETRY };
+                    if fetched.get(url).is_some_and(|at| now.since(*at) < pause) {
+                        held
+                    } else {
+                        fetched.insert(url.clone(), now);
+                        self.renew_keys(client, url, held).await
+                    }
                 }
             };
-            keys.extend(new.map(|new| (source.clone(), new)));
+            keys.extend(current.map(|current| (source.clone(), current)));
         }
         self.logins.set_keys(keys);
+    }
+
+    fn read_key_file(&self, name: &str) -> Option<Arc<KeySet>> {
+        let content = std::fs::read(self.directory.join(name));
+        let content = content.inspect_err(|why| self.warn(name, why, UNREADABLE_FILE)).ok()?;
+        let keys = KeySet::read(&content).inspect_err(|why| self.warn(name, why, NO_KEYS)).ok()?;
+        self.forget_warning(name);
+        Some(Arc::new(keys))
+    }
+
+    /// The keys that the issuer publishes now; `held` where its response is no key set.
+    async fn renew_keys(
+        &self,
+        client: &HttpClient,
+        url: &str,
+        held: Option<Arc<KeySet>>,
+    ) -> Option<Arc<KeySet>> {
+        let why = match self.fetch(client, url).await.map(|content| KeySet::read(&content)) {
+            Ok(Ok(keys)) => {
+                self.forget_warning(url);
+                return Some(Arc::new(keys));
+            }
+            Ok(Err(why @ KeySetError::NoUsableKey)) => {
+                self.warn(url, &why, NO_KEYS);
+                return None;
+            }
+            Ok(Err(why @ KeySetError::Malformed)) => why.to_string(),
+            Err(why) => why,
+        };
+        self.warn(url, &why, if held.is_some() { KEYS_NOT_RENEWED } else { NO_KEYS });
+        held
     }
 
     async fn fetch(&self, client: &HttpClient, url: &str) -> Result<Vec<u8>, String> {
@@ -141,14 +166,17 @@ impl AuthReader {
         }
     }
 
-    /// Logs what is wrong once.
-    fn complain(&self, name: &str, why: &str) {
+    /// Logs the problem of a file or URL, once for as long as it stays the same.
+    fn warn(&self, source: &str, why: &impl ToString, message: &str) {
+        let why = why.to_string();
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.insert(name.to_owned(), why.to_owned()).as_deref() == Some(why) {
-            return;
+        if told.insert(source.to_owned(), why.clone()).as_ref() != Some(&why) {
+            tracing::warn!(source, why, directory = %self.directory.display(), "{message}");
         }
-        tracing::warn!(source = name, why, directory = %self.directory.display(),
-            "cannot read what logins need; what was read before stays in use");
+    }
+
+    fn forget_warning(&self, source: &str) {
+        self.told.lock().unwrap_or_else(PoisonError::into_inner).remove(source);
     }
 }
 
@@ -166,3 +194,13 @@ const RENEWAL: Duration = Duration::from_secs(300);
 const RETRY: Duration = Duration::from_secs(10);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const KEY_BYTES: usize = 1 << 20;
+/// The most bad lines of a password file that one warning names.
+const MAX_LOGGED_LINES: usize = 10;
+
+const UNREADABLE_FILE: &str =
+    "cannot read a file for authentication; requests that need it get a 503 until it is readable";
+const BAD_LINES: &str =
+    "lines of a password file are ignored; make new ones with `tradewind password NAME`";
+const NO_KEYS: &str =
+    "cannot load the keys of a jwt filter; its requests get a 503 until they load";
+const KEYS_NOT_RENEWED: &str = "cannot renew the keys of a jwt filter; the former keys stay in use";

@@ -144,7 +144,6 @@ impl Exchange {
         let mut subrequest = Exchange {
             trusted: self.trusted.clone(),
             stored_url: self.stored_url.clone(),
-            added_headers: self.added_headers.clone(),
             ..Exchange::new(worker, client, recorder, parts, ClientBody::Empty)
         };
         subrequest.set_route(route);

@@ -111,16 +111,21 @@ pub(crate) fn request_body(
     body: ClientBody,
     progress: &Rc<Progress>,
 ) -> Result<RequestBody, Failure> {
+    let policy = &route.payload.policy;
+    let mut dropped_trailers = Vec::new();
     if !body.is_end_stream() {
         exchange.client.activity.reads(progress.clone());
         exchange.recorder.upload.set(Some(progress.clone()));
+        dropped_trailers = headers::named_by_connection(&exchange.parts.headers, exchange.presence);
+        // A client must not name its own user in a trailer either.
+        for method in policy.filters.auth.all() {
+            dropped_trailers.extend(method.headers().cloned());
+        }
     }
-    let named = headers::named_by_connection(&exchange.parts.headers, exchange.presence);
-    let policy = &route.payload.policy;
     let timeouts = BodyTimeouts { idle: policy.timeouts.idle, until: exchange.deadline };
     RequestBody::new(
         body,
-        named,
+        dropped_trailers,
         timeouts,
         policy.room(exchange.worker.bounds.body),
         progress.clone(),

@@ -4,6 +4,8 @@
 //! binary; here stand the claims that need the proxy's own counters, bounds and state.
 
 mod access_log;
+mod approvals;
+mod auth_bed;
 mod bed;
 mod bounds;
 mod buffering;
@@ -24,6 +26,7 @@ mod http2_stalled_uploads;
 mod http3;
 mod http3_limits;
 mod http3_moves;
+mod identity_headers;
 mod idle_connections;
 mod kept_connections;
 mod limits;

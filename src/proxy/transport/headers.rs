@@ -13,6 +13,7 @@ use http::header::{
     RETRY_AFTER, TRAILER, TRANSFER_ENCODING, VIA,
 };
 
+use crate::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::relay_headers::is_between_nodes;
 
@@ -50,9 +51,7 @@ pub(crate) fn is_hop_by_hop(name: &HeaderName) -> bool {
 /// Whether only this proxy may write a field for a target: fields of message framing and about the
 /// path of the request.
 ///
-/// This includes every spelling that a target may take for such a field: descendants of CGI (WSGI,
-/// FastCGI, Rack) turn field names into variables, where `_` stands for `-` and, in some servers,
-/// for any other punctuation.
+/// This includes every spelling that a target may take for such a field.
 fn is_replaced(name: &HeaderName) -> bool {
     let name = name.as_str();
     match name.as_bytes()[0] {
@@ -68,22 +67,6 @@ fn is_replaced(name: &HeaderName) -> bool {
 /// Whether a target may take a field for a proxy's statement about the client.
 pub(crate) fn is_forwarding_header(name: &[u8]) -> bool {
     begins_as(name, b"x-forwarded-") || name.len() == REAL_IP.len() && begins_as(name, REAL_IP)
-}
-
-/// Whether a target may take one name for the other; true for equal names.
-fn is_read_as(name: &str, other: &str) -> bool {
-    name.len() == other.len() && begins_as(name.as_bytes(), other.as_bytes())
-}
-
-/// Whether a target may take one name for the other although they differ.
-fn is_misread_as(name: &str, other: &str) -> bool {
-    is_read_as(name, other) && name != other
-}
-
-fn begins_as(name: &[u8], with: &[u8]) -> bool {
-    let same =
-        |(one, other): (&u8, &u8)| one == other || *other == b'-' && !one.is_ascii_alphanumeric();
-    name.len() >= with.len() && name.iter().zip(with).all(same)
 }
 
 /// Whether a forwarding header is passed on from trusted proxies because this proxy does not write
@@ -300,10 +283,11 @@ pub(crate) fn have_surrounding_whitespace(fields: &HeaderMap) -> bool {
 }
 
 /// Removes from trailers the fields that are allowed only in a head (RFC 9110, section 6.5.1), and
-/// those that Connection names.
+/// those in `named`, in any spelling.
 pub(crate) fn for_trailers(trailers: &mut HeaderMap, named: &[HeaderName]) {
     remove_matching(trailers, |name| {
-        is_hop_by_hop(name) || is_for_heads(name) || named.contains(name)
+        let is_named = named.iter().any(|named| is_read_as(name.as_str(), named.as_str()));
+        is_hop_by_hop(name) || is_for_heads(name) || is_named
     });
 }
 

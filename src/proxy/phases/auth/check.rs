@@ -2,10 +2,10 @@
 //! upload is read.
 
 use http::Response;
-use http::header::WWW_AUTHENTICATE;
+use http::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
 
 use super::state::AuthState;
-use super::{basic, forward, jwt};
+use super::{basic, forward, identity, jwt};
 use crate::filters::AuthMethod;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
@@ -24,14 +24,51 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
     // The methods change the exchange, so they cannot be borrowed from it.
     let Some(route) = exchange.route.clone() else { return Ok(()) };
     let input = exchange.input.clone();
-    for method in route.payload.policy.filters.auth.applying(&input) {
-        match method {
+    let stage = &route.payload.policy.filters.auth;
+    identity::remove_from_client(stage, &mut exchange.parts.headers);
+    let methods: Vec<&AuthMethod> = stage.applying(&input).collect();
+    if methods.is_empty() {
+        return Ok(());
+    }
+    keep_first_authorization(&mut exchange.parts.headers);
+    for method in &methods {
+        let found = match method {
             AuthMethod::Basic(settings) => basic::check(state, settings, exchange).await?,
             AuthMethod::Token(settings) => jwt::check(state, settings, exchange)?,
             AuthMethod::Forward(settings) => forward::check(state, settings, exchange).await?,
-        }
+        };
+        // The most specific filter comes first, so its values take precedence.
+        identity::merge(&mut exchange.added_headers, found);
+    }
+    // Only now, because every method reads it.
+    if withholds_authorization(&methods) {
+        exchange.parts.headers.remove(AUTHORIZATION);
     }
     Ok(())
+}
+
+/// Only the first `Authorization` is checked, and a target might use the last one.
+fn keep_first_authorization(headers: &mut HeaderMap) {
+    if let Some(first) = headers.get(AUTHORIZATION).cloned() {
+        headers.insert(AUTHORIZATION, first);
+    }
+}
+
+/// Whether the target does not get the client's `Authorization`: a method replaces it, or it holds
+/// a password that no `basicAuth` forwards.
+fn withholds_authorization(methods: &[&AuthMethod]) -> bool {
+    let mut is_password = false;
+    let mut is_forwarded = false;
+    for method in methods {
+        if method.headers().any(|name| *name == AUTHORIZATION) {
+            return true;
+        }
+        if let AuthMethod::Basic(settings) = method {
+            is_password = true;
+            is_forwarded |= settings.forwards;
+        }
+    }
+    is_password && !is_forwarded
 }
 
 /// Says in a 401 how the client can authenticate. This follows the filters, so none can remove it.

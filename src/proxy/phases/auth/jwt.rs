@@ -4,20 +4,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 
+use super::identity::Identity;
 use super::state::AuthState;
 use crate::filters::TokenAuth;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::transport::failure::Failure;
 
-/// Verifies the token, and gives the target the claims that the rule copies.
+/// Verifies the token, and returns the claims that the rule copies.
 pub(super) fn check(
     state: &AuthState,
     settings: &TokenAuth,
     exchange: &mut Exchange,
-) -> Result<(), Failure> {
-    for (_, header) in &settings.copied {
-        exchange.parts.headers.remove(header);
-    }
+) -> Result<Identity, Failure> {
     let keys = state.keys().get(&settings.keys).cloned().ok_or(Failure::AuthUnavailable)?;
     let Some(token) = bearer_token(&exchange.parts.headers) else {
         return Err(exchange.unauthorized("Bearer"));
@@ -26,6 +24,7 @@ pub(super) fn check(
     let Some(claims) = keys.claims(token, settings, now) else {
         return Err(exchange.unauthorized("Bearer error=\"invalid_token\""));
     };
+    let mut identity = Identity::new();
     for (claim, header) in &settings.copied {
         let text = match &claims[claim.as_str()] {
             serde_json::Value::Null => continue,
@@ -33,10 +32,10 @@ pub(super) fn check(
             other => other.to_string(),
         };
         if let Ok(value) = HeaderValue::from_str(&text) {
-            exchange.added_headers.push((header.clone(), value));
+            identity.push((header.clone(), value));
         }
     }
-    Ok(())
+    Ok(identity)
 }
 
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {

@@ -31,17 +31,23 @@ enum KeyKind {
     Ed25519(Vec<u8>),
 }
 
+/// Why a document gives no keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum KeySetError {
+    #[error("it is not JSON with a list `keys`")]
+    Malformed,
+    /// The document is a key set, so its issuer has withdrawn all keys that are not in it.
+    #[error("it has no key for RS256, ES256 or EdDSA")]
+    NoUsableKey,
+}
+
 impl KeySet {
     /// Reads a JWKS document; keys of other kinds are passed over.
-    pub(crate) fn read(text: &[u8]) -> Result<KeySet, &'static str> {
-        let document: Value = serde_json::from_slice(text).map_err(|_| "it is no JSON")?;
-        let listed = document["keys"].as_array().ok_or("it has no list `keys`")?;
+    pub(crate) fn read(text: &[u8]) -> Result<KeySet, KeySetError> {
+        let document: Value = serde_json::from_slice(text).map_err(|_| KeySetError::Malformed)?;
+        let listed = document["keys"].as_array().ok_or(KeySetError::Malformed)?;
         let keys: Vec<Key> = listed.iter().filter_map(Key::read).collect();
-        if keys.is_empty() {
-            Err("it has no key for RS256, ES256 or EdDSA")
-        } else {
-            Ok(KeySet(keys))
-        }
+        if keys.is_empty() { Err(KeySetError::NoUsableKey) } else { Ok(KeySet(keys)) }
     }
 
     /// The claims of a valid token that is what the rule asks for; `now` in seconds since 1970.
@@ -218,6 +224,7 @@ mod tests {
         }
         let altered = token.replacen('.', ".e", 1);
         assert!(keys.claims(&altered, &rule(), 900).is_none());
-        assert!(KeySet::read(b"{\"keys\":[]}").is_err() && KeySet::read(b"<html>").is_err());
+        assert_eq!(KeySet::read(b"{\"keys\":[]}").err(), Some(KeySetError::NoUsableKey));
+        assert_eq!(KeySet::read(b"<html>").err(), Some(KeySetError::Malformed));
     }
 }

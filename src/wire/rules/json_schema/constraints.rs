@@ -34,6 +34,10 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
         "BasicAuth" => json!({ "anyOf": each_required(&["users", "usersFile"]) }),
         "Redirect" | "Rewrite" => json!({ "minProperties": 1 }),
         "ForwardAuth" => json!({ "required": ["rule", "path"] }),
+        "RememberBy" => json!({
+            "required": ["identityHeader"],
+            "anyOf": each_required(&["cookies", "headers"]),
+        }),
         "RateLimit" => json!({ "required": ["rate"] }),
         "Cors" => json!({ "required": ["origins"] }),
         "Errors" => json!({ "required": ["pages"] }),

@@ -1,0 +1,127 @@
+//! For which requests the approval of an auth service is reused (`remember` and `rememberBy`).
+//!
+//! An approval is stored under a digest of what it may depend on. By default that is everything
+//! that the service receives. With `rememberBy`, the credentials take the place of the path, the
+//! query and the other headers, but only where the service has recognised them: services approve
+//! public pages for everybody, also for a client with a made-up cookie.
+
+use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+
+use super::identity::Identity;
+use super::results::{Digest, Key};
+use super::service_request::ServiceRequest;
+use super::state::AuthState;
+use crate::filters::header_spelling::is_read_as;
+use crate::filters::{ForwardAuth, RememberBy, cookies};
+use crate::model::ids::Version;
+use crate::model::moment::Moment;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::routes::active::ActiveRoute;
+
+/// The keys under which an approval that is valid for a request can be stored.
+pub(super) struct ApprovalKeys {
+    /// Equal for requests that the service cannot tell apart.
+    same_request: Key,
+    /// Equal for requests with the same credentials; `None` where the request has none.
+    same_credentials: Option<Key>,
+}
+
+impl ApprovalKeys {
+    /// The keys of a request; `None` where the filter remembers nothing.
+    pub(super) fn of(
+        state: &AuthState,
+        settings: &ForwardAuth,
+        service: &ActiveRoute,
+        request: &ServiceRequest,
+        exchange: &Exchange,
+    ) -> Option<ApprovalKeys> {
+        if settings.remembered.is_zero() {
+            return None;
+        }
+        let mut common = state.digest();
+        common.add(settings);
+        common.add(&service.payload.version.map(Version::get));
+        common.add(exchange.scheme().as_bytes());
+        common.add(exchange.url().authority.whole.as_bytes());
+        common.add(exchange.client_text().as_bytes());
+        common.add(request.method.as_bytes());
+        add_headers(&mut common, request.identity.iter().map(|(name, value)| (name, value)));
+
+        let received = &request.parts.headers;
+        let same_credentials = settings
+            .remembered_by
+            .as_ref()
+            .and_then(|named| credentials_key(common.clone(), named, received));
+
+        let mut whole = common;
+        whole.add("request");
+        whole.add(request.uri.as_bytes());
+        whole.add(&exchange.trusted.as_ref().map(|trusted| &trusted.forwarded_for));
+        add_headers(&mut whole, received.iter().filter(|(name, _)| !is_for_tracing(name)));
+        Some(ApprovalKeys { same_request: whole.finish(), same_credentials })
+    }
+
+    /// The headers for the target, if an approval is remembered under one of the keys.
+    pub(super) fn find(&self, state: &AuthState, now: Moment) -> Option<Identity> {
+        let mut keys = self.same_credentials.iter().chain([&self.same_request]);
+        keys.find_map(|key| state.approvals.get(key, now))
+    }
+
+    /// The key under which the approval with these response headers is stored.
+    pub(super) fn for_approval(&self, settings: &ForwardAuth, response: &HeaderMap) -> Key {
+        let user = settings.remembered_by.as_ref().and_then(|it| response.get(&it.identity_header));
+        match self.same_credentials {
+            Some(key) if user.is_some_and(|user| !user.is_empty()) => key,
+            _ => self.same_request,
+        }
+    }
+}
+
+/// Completes a digest with the credentials of a request; `None` where it has none of those named.
+fn credentials_key(mut digest: Digest, named: &RememberBy, received: &HeaderMap) -> Option<Key> {
+    let is_named = |name: &HeaderName| {
+        named.headers.iter().any(|credential| is_read_as(name.as_str(), credential.as_str()))
+    };
+    let mut has_credentials =
+        received.iter().any(|(name, value)| is_named(name) && !value.is_empty());
+    digest.add("credentials");
+    // A service may prefer `Authorization` to the credentials that the rule names.
+    let credentials = received.iter().filter(|(name, _)| is_named(name) || **name == AUTHORIZATION);
+    add_headers(&mut digest, credentials);
+    for name in &named.cookies {
+        // Servers differ in which of several cookies of one name they use.
+        let values: Vec<&[u8]> = cookies(received, name).collect();
+        has_credentials |= values.iter().any(|value| !value.is_empty());
+        digest.add(&values);
+    }
+    has_credentials.then(|| digest.finish())
+}
+
+/// Adds headers whatever the order of their names. The values of one name keep their order.
+fn add_headers<'h>(
+    digest: &mut Digest,
+    headers: impl Iterator<Item = (&'h HeaderName, &'h HeaderValue)>,
+) {
+    let mut sorted: Vec<(&str, &[u8])> =
+        headers.map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
+    sorted.sort_by_key(|(name, _)| *name);
+    digest.add(&sorted);
+}
+
+/// Whether a header only identifies one request or its trace, and so differs in every request.
+fn is_for_tracing(name: &HeaderName) -> bool {
+    matches!(
+        name.as_str(),
+        "x-request-id"
+            | "traceparent"
+            | "tracestate"
+            | "b3"
+            | "x-b3-traceid"
+            | "x-b3-spanid"
+            | "x-b3-parentspanid"
+            | "x-b3-sampled"
+            | "x-amzn-trace-id"
+            | "x-cloud-trace-context"
+            | "cf-ray"
+    )
+}

@@ -1,0 +1,46 @@
+//! The headers in which authentication tells a target who the client is.
+//!
+//! Invariant: nothing that the client sent under such a name reaches a target or an auth service,
+//! in any spelling, in the head or in trailers, whether or not the filter applies to the request.
+//! `Authorization` is the exception, because it carries credentials: `check` decides about it.
+
+use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, TRAILER};
+
+use crate::filters::header_spelling::is_read_as;
+use crate::filters::{AuthMethod, Stage};
+use crate::proxy::transport::headers;
+
+/// The headers that one authentication method has for the target.
+pub(super) type Identity = Vec<(HeaderName, HeaderValue)>;
+
+/// Removes the client's own values of the headers that these methods can set. Trailers arrive
+/// later, so only their announcement is removed here (see `attempts::request_body`).
+pub(super) fn remove_from_client(methods: &Stage<AuthMethod>, received: &mut HeaderMap) {
+    let is_reserved = |name: &HeaderName| {
+        let mut reserved = methods.all().flat_map(AuthMethod::headers);
+        *name != AUTHORIZATION && reserved.any(|it| is_read_as(name.as_str(), it.as_str()))
+    };
+    remove_all(received, is_reserved);
+    if received.contains_key(TRAILER) {
+        let mut announced = headers::names_of_trailers(received);
+        announced.retain(|name| !is_reserved(name));
+        received.remove(TRAILER);
+        received.extend(headers::announcement(&announced).map(|names| (TRAILER, names)));
+    }
+}
+
+/// Adds the headers of a method, except those for which an earlier method has given a value.
+pub(super) fn merge(known: &mut Identity, mut more: Identity) {
+    more.retain(|(name, _)| {
+        !known.iter().any(|(earlier, _)| is_read_as(name.as_str(), earlier.as_str()))
+    });
+    known.append(&mut more);
+}
+
+/// Removes the matching headers in one pass, because a client can send thousands of spellings.
+pub(super) fn remove_all(headers: &mut HeaderMap, matches: impl Fn(&HeaderName) -> bool) {
+    let names: Vec<HeaderName> = headers.keys().filter(|name| matches(name)).cloned().collect();
+    for name in names {
+        headers.remove(name);
+    }
+}

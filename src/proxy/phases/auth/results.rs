@@ -1,0 +1,120 @@
+//! Results of authentication that are remembered for a limited time, under keyed digests from which
+//! no password or cookie can be recovered.
+
+use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::model::moment::Moment;
+
+/// The most results of one kind.
+const MAX_RESULTS: usize = 16_384;
+
+/// Results of one kind, each with the time at which it expires.
+#[derive(Debug, Default)]
+pub(super) struct Results<T>(Mutex<HashMap<Key, (Moment, T)>>);
+
+/// A digest of everything that a result depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Key([u8; 32]);
+
+/// A key that is being computed. Different sequences of parts give different keys.
+#[derive(Clone)]
+pub(super) struct Digest(blake3::Hasher);
+
+impl<T: Clone> Results<T> {
+    /// The result under this key, unless it has expired.
+    pub(super) fn get(&self, key: &Key, now: Moment) -> Option<T> {
+        let results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        results.get(key).filter(|(until, _)| *until > now).map(|(_, result)| result.clone())
+    }
+
+    /// Remembers a result for at most `lifetime`.
+    pub(super) fn insert(&self, key: Key, result: T, now: Moment, lifetime: Duration) {
+        let mut results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if results.len() >= MAX_RESULTS {
+            results.retain(|_, (until, _)| *until > now);
+            // With little room, the next insertions would go through all results again.
+            if results.len() > MAX_RESULTS / 4 * 3 {
+                results.clear();
+            }
+        }
+        results.insert(key, (now + lifetime, result));
+    }
+}
+
+impl Digest {
+    /// Begins a key; `secret` is known to this process only.
+    pub(super) fn new(secret: &[u8; 32]) -> Digest {
+        Digest(blake3::Hasher::new_keyed(secret))
+    }
+
+    /// Adds a value. `Hash` writes the lengths of lists and the ends of strings.
+    pub(super) fn add(&mut self, value: &(impl Hash + ?Sized)) {
+        value.hash(&mut Input(&mut self.0));
+    }
+
+    pub(super) fn finish(&self) -> Key {
+        Key(*self.0.finalize().as_bytes())
+    }
+}
+
+/// Passes on what `Hash` writes.
+struct Input<'h>(&'h mut blake3::Hasher);
+
+impl Hasher for Input<'_> {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        let [a, b, c, d, e, f, g, h, ..] = *self.0.finalize().as_bytes();
+        u64::from_le_bytes([a, b, c, d, e, f, g, h])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn key(value: &impl Hash) -> Key {
+        let mut digest = Digest::new(&[7; 32]);
+        digest.add(value);
+        digest.finish()
+    }
+
+    #[test]
+    fn the_boundaries_between_parts_belong_to_the_key() {
+        assert_eq!(key(&("ab", "c")), key(&("ab", "c")));
+        assert_ne!(key(&("ab", "c")), key(&("a", "bc")));
+        assert_ne!(key(&(&b"ab"[..], &b"c"[..])), key(&(&b"a"[..], &b"bc"[..])));
+    }
+
+    #[test]
+    fn a_result_expires() {
+        let results = Results::default();
+        results.insert(key(&1), true, Moment::START, MINUTE);
+        assert_eq!(results.get(&key(&1), Moment::START + MINUTE / 2), Some(true));
+        assert_eq!(results.get(&key(&1), Moment::START + MINUTE), None);
+        assert_eq!(results.get(&key(&2), Moment::START), None);
+    }
+
+    #[test]
+    fn expired_results_make_room_first_and_the_number_is_bounded() {
+        let results = Results::default();
+        let later = Moment::START + MINUTE;
+        results.insert(key(&"lasting"), true, Moment::START, MINUTE * 5);
+        for number in 1..MAX_RESULTS {
+            results.insert(key(&number), true, Moment::START, MINUTE);
+        }
+        results.insert(key(&"new"), true, later, MINUTE);
+        assert_eq!(results.get(&key(&"lasting"), later), Some(true));
+        for number in 0..MAX_RESULTS {
+            results.insert(key(&number), true, later, MINUTE);
+        }
+        assert!(results.0.lock().unwrap().len() <= MAX_RESULTS);
+    }
+}

@@ -1,0 +1,123 @@
+//! The GET with which an auth service is asked about a request.
+//!
+//! Invariant: only this node tells the service the method, host and path. Load balancers pass on
+//! most headers as their clients sent them, so those of trusted proxies are left out, too.
+
+use std::sync::Arc;
+
+use http::header::{
+    ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HeaderName,
+    HeaderValue, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE,
+    SEC_WEBSOCKET_KEY, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+};
+use http::{Method, Version, request};
+
+use super::identity::{Identity, remove_all};
+use crate::filters::header_spelling::is_read_as;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers;
+
+/// What an auth service is asked, without the headers that every target gets from the proxy.
+pub(super) struct ServiceRequest {
+    /// The client's head, with the headers that the service receives.
+    pub(super) parts: request::Parts,
+    /// Who the client is according to the authentication methods that have succeeded so far.
+    pub(super) identity: Identity,
+    /// The value of `X-Forwarded-Method`.
+    pub(super) method: HeaderValue,
+    /// The value of `X-Forwarded-Uri`.
+    pub(super) uri: HeaderValue,
+}
+
+impl ServiceRequest {
+    /// Describes the request of a client.
+    pub(super) fn about(exchange: &Exchange) -> Result<ServiceRequest, Failure> {
+        let original = &exchange.parts;
+        let mut parts = original.clone();
+        parts.method = Method::GET;
+        parts.version = Version::HTTP_11;
+        // The service must not decide by a header that `Connection` keeps from the target.
+        let hop_by_hop = headers::named_by_connection(&original.headers, exchange.presence);
+        for name in hop_by_hop.into_iter().chain(OMITTED_HEADERS) {
+            parts.headers.remove(name);
+        }
+        remove_all(&mut parts.headers, describes_request);
+
+        // Every service checks the client's own `Authorization`, not one that is for the target.
+        let mut identity = exchange.added_headers.clone();
+        identity.retain(|(name, _)| *name != AUTHORIZATION && !describes_request(name));
+
+        let uri = match original.uri.query() {
+            Some(query) => HeaderValue::try_from(format!("{}?{query}", original.uri.path())),
+            None => HeaderValue::from_str(original.uri.path()),
+        };
+        let uri = uri.map_err(|_| Failure::Internal)?;
+        let method = HeaderValue::from_str(original.method.as_str());
+        Ok(ServiceRequest { parts, identity, method: method.map_err(|_| Failure::Internal)?, uri })
+    }
+
+    /// The sub-request of `exchange` for the targets of `service`.
+    pub(super) fn into_subrequest(
+        self,
+        exchange: &Exchange,
+        service: Arc<ActiveRoute>,
+    ) -> Exchange {
+        let mut subrequest = exchange.subrequest(self.parts, service);
+        subrequest.added_headers = self.identity;
+        subrequest.added_headers.push((FORWARDED_URI, self.uri));
+        subrequest.added_headers.push((FORWARDED_METHOD, self.method));
+        if let Some(trusted) = &mut subrequest.trusted {
+            // Both can name another host than the one by which the rule was chosen.
+            trusted.host = None;
+            trusted.forwarded = None;
+        }
+        subrequest
+    }
+}
+
+/// Whether an auth service may take the method or a part of the URL from this header.
+fn describes_request(name: &HeaderName) -> bool {
+    REQUEST_DESCRIPTIONS.iter().any(|known| is_read_as(name.as_str(), known))
+}
+
+const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
+const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
+/// The headers in which proxies and web servers commonly state the original request.
+const REQUEST_DESCRIPTIONS: [&str; 15] = [
+    "x-envoy-original-path",
+    "x-forwarded-host",
+    "x-forwarded-method",
+    "x-forwarded-path",
+    "x-forwarded-prefix",
+    "x-forwarded-server",
+    "x-forwarded-uri",
+    "x-forwarded-url",
+    "x-original-host",
+    "x-original-method",
+    "x-original-path",
+    "x-original-uri",
+    "x-original-url",
+    "x-request-uri",
+    "x-rewrite-url",
+];
+/// Headers about the body, the connection or a cached copy, which do not apply to the sub-request.
+const OMITTED_HEADERS: [HeaderName; 16] = [
+    ACCEPT_ENCODING,
+    CONNECTION,
+    CONTENT_LENGTH,
+    CONTENT_TYPE,
+    EXPECT,
+    IF_MATCH,
+    IF_MODIFIED_SINCE,
+    IF_NONE_MATCH,
+    IF_RANGE,
+    IF_UNMODIFIED_SINCE,
+    RANGE,
+    SEC_WEBSOCKET_KEY,
+    TE,
+    TRAILER,
+    TRANSFER_ENCODING,
+    UPGRADE,
+];

@@ -1,0 +1,109 @@
+//! A proxy with a protected rule, its target and an auth service.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use serde_json::{Value, json};
+
+use super::bed::{Bed, Origin, Setup, field, ok, status};
+use crate::model::network::Network;
+use crate::model::rule::Rule;
+use crate::wire::rules::document::rule_data_from_json;
+
+/// The header with the password `secret` of the user `anna`.
+pub(super) const ANNA: &str = "authorization: Basic YW5uYTpzZWNyZXQ=\r\n";
+
+/// The rule `one` takes every host but `login`, which is that of the auth service. Clients on
+/// loopback are trusted proxies.
+pub(super) struct AuthBed {
+    pub(super) bed: Bed,
+    pub(super) target: Origin,
+    pub(super) service: Origin,
+}
+
+impl AuthBed {
+    pub(super) fn start(filters: &[Value]) -> AuthBed {
+        AuthBed::with_target(filters, Origin::start(ok))
+    }
+
+    pub(super) fn with_target(filters: &[Value], target: Origin) -> AuthBed {
+        let service = Origin::start(decide);
+        let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
+        let setup = Setup { trusted_proxies, ..Setup::default() };
+        let mut bed = Bed::set_up(protected(filters, &format!("http://{}", target.address)), setup);
+        let targets = json!([{ "url": format!("http://{}", service.address) }]);
+        let login = rule(&json!({ "match": { "hosts": ["login"] }, "targets": targets }));
+        assert!(bed.put("login", login).is_empty());
+        AuthBed { bed, target, service }
+    }
+
+    /// Replaces the filters of the rule.
+    pub(super) fn set_filters(&mut self, filters: &[Value]) {
+        let rule = protected(filters, &format!("http://{}", self.target.address));
+        assert!(self.bed.put("one", rule).is_empty());
+    }
+
+    /// Gives the host `shop` a site with these filters.
+    pub(super) fn set_site(&mut self, filters: &[Value]) {
+        let site = json!({ "match": { "hosts": ["shop"] }, "site": {}, "filters": filters });
+        assert!(self.bed.put("site", rule(&site)).is_empty());
+    }
+
+    /// The status of a request such as `GET /` to the host `shop`, with these header lines.
+    pub(super) fn status(&self, request: &str, headers: &str) -> u16 {
+        let head =
+            format!("{request} HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{headers}\r\n");
+        status(&self.bed.raw(&head))
+    }
+
+    /// The head that the target receives of a request that passes.
+    pub(super) fn forwarded(&self, request: &str, headers: &str) -> String {
+        assert_eq!(self.status(request, headers), 200, "{request} with {headers}");
+        self.target.next().1
+    }
+}
+
+/// A rule for all hosts with these filters and one target.
+pub(super) fn protected(filters: &[Value], url: &str) -> Rule {
+    rule(&json!({ "filters": filters, "targets": [{ "url": url }] }))
+}
+
+/// A `basicAuth` filter for `anna`, with further settings.
+pub(super) fn basic_auth(mut settings: Value) -> Value {
+    settings["users"] = json!(["anna:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi."]);
+    json!({ "basicAuth": settings })
+}
+
+/// A `forwardAuth` filter for the service of the bed, with further settings.
+pub(super) fn forward_auth(mut settings: Value) -> Value {
+    settings["rule"] = json!("login");
+    settings["path"] = json!("/check");
+    json!({ "forwardAuth": settings })
+}
+
+/// The values that a CGI program gets for a header, in whatever spelling it was sent.
+pub(super) fn variable<'h>(head: &'h str, name: &str) -> Vec<&'h str> {
+    let normal = |key: &str| key.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "-");
+    let fields = head.lines().filter_map(|line| line.split_once(':'));
+    fields.filter(|(key, _)| normal(key) == name).map(|(_, value)| value.trim()).collect()
+}
+
+fn rule(data: &Value) -> Rule {
+    rule_data_from_json("one", data).unwrap_or_else(|problems| panic!("{problems}")).rule
+}
+
+/// The auth service. It knows bob by a cookie or an API key and anna by her password, and lets
+/// everybody have `/public`.
+fn decide(head: &str, stream: &mut TcpStream) -> bool {
+    let has_session = field(head, "cookie").is_some_and(|cookie| cookie.contains("session=bob"));
+    let answer = if has_session || field(head, "x-api-key") == Some("bob") {
+        "200 OK\r\nremote-user: bob\r\nauthorization: Bearer for-bob"
+    } else if head.contains(ANNA) {
+        "200 OK\r\nremote-user: anna@example.com\r\nremote-groups: staff"
+    } else if field(head, "x-forwarded-uri") == Some("/public") {
+        "200 OK\r\nremote-user: "
+    } else {
+        "401 Unauthorized"
+    };
+    stream.write_all(format!("HTTP/1.1 {answer}\r\ncontent-length: 0\r\n\r\n").as_bytes()).is_ok()
+}
