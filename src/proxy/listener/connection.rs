@@ -103,7 +103,8 @@ async fn serve_tls(
         Ok(Ok(Handshake::Node(stream, node))) => {
             let address = client(None).address();
             let client = Rc::new(Client::of_node(address, node));
-            return serve_http(stream, ConnectionService { pipeline, client }, phase).await;
+            let service = ConnectionService { pipeline, client };
+            return Box::pin(serve_node(stream, service, phase)).await;
         }
         Ok(Ok(Handshake::PlainHttp(mut stream))) => {
             pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
@@ -119,6 +120,21 @@ async fn serve_tls(
     };
     let service = ConnectionService { pipeline, client: client(Some(identity)) };
     serve_http(stream, service, phase).await;
+}
+
+/// Serves the requests that another node relays, until its certificate is revoked.
+async fn serve_node(
+    stream: Box<TlsStream<WriteTimeout<TcpStream>>>,
+    service: ConnectionService,
+    phase: watch::Receiver<Phase>,
+) {
+    let client = service.client.clone();
+    let Some(node) = client.node() else { return };
+    tokio::select! {
+        () = serve_http(stream, service, phase) => {}
+        // A tunnel that has not begun yet would keep `client` alive.
+        () = node.revoked() => drop(client.take_tunnel()),
+    }
 }
 
 /// Serves requests in the protocol that was agreed on.

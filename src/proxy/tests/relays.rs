@@ -2,7 +2,7 @@
 //!
 //! Two beds: `fra` has the clients, `sin` is the relay and connects to the target.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -94,7 +94,12 @@ fn relay(rule: Rule, revoked: &Arc<AtomicBool>) -> Bed {
 
 /// A node in `fra` that knows these relays.
 fn first(rule: Rule, relays: &[SocketAddr]) -> Bed {
-    let mut relaying = node("fra", &Arc::default());
+    first_with(rule, relays, &Arc::default())
+}
+
+/// The same, for which the certificates of all relays are invalid once `revoked` is set.
+fn first_with(rule: Rule, relays: &[SocketAddr], revoked: &Arc<AtomicBool>) -> Bed {
+    let mut relaying = node("fra", revoked);
     let named = relays
         .iter()
         .enumerate()
@@ -204,6 +209,63 @@ fn a_revoked_node_is_refused_at_once() {
     let later = first(only_from_sin(&[origin.address]), &[address(&relay)]);
     assert_eq!(status(&later.get()), 502, "over a new one");
     assert!(origin.is_left_alone());
+}
+
+/// A relay and a node in front of it, for each of the two that may learn that the other one is
+/// revoked. The revoked node itself goes on as before.
+fn revocable_pairs(origin: &Origin) -> [(Bed, Bed, Arc<AtomicBool>); 2] {
+    [0, 1].map(|informed| {
+        let revoked = [(); 2].map(|()| Arc::<AtomicBool>::default());
+        let relay = relay(only_from_sin(&[origin.address]), &revoked[0]);
+        let bed = first_with(only_from_sin(&[origin.address]), &[address(&relay)], &revoked[1]);
+        (relay, bed, revoked[informed].clone())
+    })
+}
+
+/// Waits until neither node has a request under way.
+fn until_all_has_ended(relay: &Bed, bed: &Bed) {
+    let is_idle = |bed: &Bed| bed.metrics.in_flight.load(Relaxed) == 0;
+    eventually("both nodes end the exchange", || is_idle(relay) && is_idle(bed));
+}
+
+#[test]
+fn a_tunnel_ends_when_either_node_is_revoked() {
+    let origin = Origin::start(shouting);
+    for (relay, bed, revoked) in revocable_pairs(&origin) {
+        let mut client = bed.client();
+        client.write_all(format!("{ASK}before").as_bytes()).unwrap();
+        assert!(read_until(&mut client, "BEFORE").is_some());
+        revoked.store(true, Relaxed);
+        let end = client.read(&mut [0]).map_err(|error| error.kind());
+        assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
+        drop(client);
+        until_all_has_ended(&relay, &bed);
+    }
+}
+
+#[test]
+fn a_request_under_way_ends_when_either_node_is_revoked() {
+    let origin = Origin::start(silent);
+    for (relay, bed, revoked) in revocable_pairs(&origin) {
+        let mut client = bed.client();
+        client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+        origin.next();
+        revoked.store(true, Relaxed);
+        assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 502);
+        until_all_has_ended(&relay, &bed);
+    }
+}
+
+#[test]
+fn an_idle_connection_to_a_revoked_relay_is_closed_and_not_replaced() {
+    let origin = Origin::start(ok);
+    let [_, (relay, bed, revoked)] = revocable_pairs(&origin);
+    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(relay.metrics.connections.load(Relaxed), 1);
+    revoked.store(true, Relaxed);
+    eventually("the connection is closed", || relay.metrics.connections.load(Relaxed) == 0);
+    assert_eq!(status(&bed.get()), 502);
+    assert_eq!(relay.metrics.relayed.load(Relaxed), 1);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! say, and which count, is known above this layer.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
@@ -25,6 +26,19 @@ pub(crate) struct NodePeer {
     /// Whether its certificate still counts: it may be revoked while the connection is open.
     pub(crate) counts: Box<dyn Fn() -> bool + Send + Sync>,
 }
+
+impl NodePeer {
+    /// Returns once its certificate was revoked. Its connection has to end then, with all requests
+    /// and tunnels that it carries.
+    pub(crate) async fn revoked(&self) {
+        while (self.counts)() {
+            tokio::time::sleep(REVOCATION_CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// How often an open connection between nodes looks for a revocation of the other node.
+const REVOCATION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The protocol of requests between nodes, as ALPN names it: HTTP/2, many requests at once.
 pub(crate) const RELAY_ALPN: &[u8] = b"tradewind-relay";

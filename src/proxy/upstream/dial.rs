@@ -223,7 +223,7 @@ impl Dialer {
             Scheme::Https if endpoint.is_relay => {
                 let region = endpoint.address.via.as_deref();
                 let stream = Box::pin(self.relaying.connect(stream, region, for_tunnel)).await?;
-                (Box::new(ClosingTls::new(stream)) as Box<dyn Stream>, !for_tunnel)
+                (stream, !for_tunnel)
             }
             Scheme::Https => {
                 // Boxed: the state of a TLS handshake is large, and plain targets do not need it.

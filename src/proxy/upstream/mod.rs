@@ -12,6 +12,7 @@ pub(in crate::proxy) mod http2;
 pub(crate) mod idle_limit;
 pub(crate) mod known_addresses;
 pub(crate) mod pool;
+mod relay_stream;
 pub(crate) mod relays;
 pub(crate) mod resolve;
 pub(in crate::proxy) mod stream;

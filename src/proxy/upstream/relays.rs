@@ -12,7 +12,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
 use crate::model::moment::Moment;
 use crate::model::rule::TargetAddress;
@@ -21,7 +20,9 @@ use crate::proxy::transport::node_identity::{
     NodeIdentity, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
 };
 use crate::proxy::upstream::endpoint::Endpoint;
+use crate::proxy::upstream::relay_stream::RelayStream;
 use crate::proxy::upstream::stream::Stream;
+use crate::proxy::upstream::tls::ClosingTls;
 
 /// What traffic threads need to relay requests.
 #[derive(Clone, Default)]
@@ -56,13 +57,13 @@ impl Relaying {
         target.via.as_deref().filter(|_| !target.is_reached_from(&self.region))
     }
 
-    /// Sets up TLS with a relay of this region.
+    /// Sets up TLS with a relay of this region. The connection fails once the relay is revoked.
     pub(super) async fn connect(
         &self,
         stream: Box<dyn Stream>,
         region: Option<&str>,
         for_tunnel: bool,
-    ) -> Result<TlsStream<Box<dyn Stream>>, Failure> {
+    ) -> Result<Box<dyn Stream>, Failure> {
         let identity = self.identity.as_deref().ok_or(Failure::TlsCertificate)?;
         let alpn = if for_tunnel { RELAY_HTTP1_ALPN } else { RELAY_ALPN };
         let connector = TlsConnector::from(Arc::new(client_config(identity, alpn)));
@@ -74,11 +75,12 @@ impl Relaying {
         })?;
         let session = stream.get_ref().1;
         let peer = identity.peer(session.peer_certificates().unwrap_or_default());
-        let is_relay = peer.is_some_and(|peer| Some(&*peer.region) == region);
-        if !is_relay {
-            return Err(Failure::TlsCertificate);
+        let relay = peer.filter(|peer| Some(&*peer.region) == region);
+        let relay = relay.ok_or(Failure::TlsCertificate)?;
+        if session.alpn_protocol() != Some(alpn) {
+            return Err(Failure::TlsFailed);
         }
-        if session.alpn_protocol() == Some(alpn) { Ok(stream) } else { Err(Failure::TlsFailed) }
+        Ok(Box::new(RelayStream::new(ClosingTls::new(stream), relay)))
     }
 }
 

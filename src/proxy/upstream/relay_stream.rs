@@ -1,0 +1,85 @@
+//! The connection to a relay, which fails once the certificate of the relay is revoked.
+//!
+//! Requests, tunnels and the pool see that as any other broken connection, so none of them needs to
+//! know of revocations.
+
+use std::future::Future;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::proxy::transport::node_identity::NodePeer;
+use crate::proxy::upstream::stream::Stream;
+
+/// A connection to a relay.
+pub(super) struct RelayStream<T> {
+    inner: T,
+    /// Resolves when the relay is revoked; `None` after that.
+    revocation: Option<Pin<Box<dyn Future<Output = ()>>>>,
+}
+
+impl<T: Unpin> RelayStream<T> {
+    pub(super) fn new(inner: T, relay: NodePeer) -> RelayStream<T> {
+        let revocation = Box::pin(async move { relay.revoked().await });
+        RelayStream { inner, revocation: Some(revocation) }
+    }
+
+    /// The connection, unless the relay was revoked. A revocation wakes the task.
+    fn checked(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut T>> {
+        if let Some(revocation) = &mut self.revocation
+            && revocation.as_mut().poll(cx).is_pending()
+        {
+            return Ok(Pin::new(&mut self.inner));
+        }
+        self.revocation = None;
+        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the relay was revoked"))
+    }
+}
+
+impl<T: Stream> Stream for RelayStream<T> {
+    fn reset_on_drop(&mut self) {
+        self.inner.reset_on_drop();
+    }
+}
+
+impl<T: Stream> AsyncRead for RelayStream<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.checked(cx)?.poll_read(cx, buffer)
+    }
+}
+
+impl<T: Stream> AsyncWrite for RelayStream<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.checked(cx)?.poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.checked(cx)?.poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.checked(cx)?.poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.checked(cx)?.poll_shutdown(cx)
+    }
+}
