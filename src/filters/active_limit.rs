@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use http::header::HeaderValue;
 
 use super::received_request::{ReceivedRequest, cookie};
-use super::template;
+use super::{client_name, template};
 use crate::model::ids::RuleId;
 use crate::model::rate_limit::{BucketId, RateLimit};
-use crate::model::rule::TemplatePart;
+use crate::model::rule::{RequestValue, TemplatePart};
 
 /// Whose requests are counted together.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,6 +17,22 @@ pub(super) enum ClientKey {
     Header(String),
     Cookie(String),
     Template(Vec<TemplatePart>),
+}
+
+impl ClientKey {
+    /// Whether its values may be credentials.
+    fn may_be_secret(&self) -> bool {
+        use RequestValue::{ClientAddress, Host, Method, Path, Query, Scheme};
+        match self {
+            ClientKey::Address => false,
+            ClientKey::Header(_) | ClientKey::Cookie(_) => true,
+            ClientKey::Template(parts) => parts.iter().any(|part| match part {
+                TemplatePart::Text(_) => false,
+                TemplatePart::Value(ClientAddress | Host | Scheme | Method) => false,
+                TemplatePart::Value(Path | Query) | TemplatePart::Captured(_) => true,
+            }),
+        }
+    }
 }
 
 /// A limit of an active rule.
@@ -47,7 +63,7 @@ impl ActiveLimit {
         ActiveLimit { rule, rate, limit, is_shared, is_dry_run, key, own }
     }
 
-    /// Whose requests are counted together with this one, as people know it.
+    /// Whose requests are counted together with this one. It may be a secret: see `reported`.
     pub(crate) fn client(&self, request: &ReceivedRequest<'_>) -> String {
         let headers = &request.parts.headers;
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
@@ -58,6 +74,11 @@ impl ActiveLimit {
             ClientKey::Template(parts) => Some(template::filled(parts, request)),
         };
         named.filter(|named| !named.is_empty()).unwrap_or_else(|| network(request.client))
+    }
+
+    /// The name of this client in everything that leaves the node.
+    pub(crate) fn reported(&self, client: &str) -> String {
+        if self.key.may_be_secret() { client_name::redact(client) } else { client.to_owned() }
     }
 
     /// The bucket of this client.
@@ -86,6 +107,41 @@ fn network(address: &HeaderValue) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn limit(key: ClientKey) -> ActiveLimit {
+        let window = std::time::Duration::from_secs(60);
+        let rate = ("5/min".to_owned(), RateLimit { count: 5, window, burst: 5 });
+        ActiveLimit::new((RuleId::parse("shop").unwrap(), 0), rate, key, (true, false))
+    }
+
+    #[test]
+    fn a_key_that_may_be_a_credential_is_reported_as_a_digest() {
+        let template = |part| {
+            ClientKey::Template(vec![TemplatePart::Value(RequestValue::ClientAddress), part])
+        };
+        for key in [
+            ClientKey::Header("x-api-key".to_owned()),
+            ClientKey::Cookie("session".to_owned()),
+            template(TemplatePart::Value(RequestValue::Query)),
+            template(TemplatePart::Value(RequestValue::Path)),
+            template(TemplatePart::Captured("key".to_owned())),
+        ] {
+            let limit = limit(key);
+            assert_eq!(limit.reported("secret"), "sha256:2bb80d53");
+            assert_eq!(limit.reported("198.51.100.7"), "198.51.100.7", "a request without a key");
+        }
+        let by_host = limit(template(TemplatePart::Value(RequestValue::Host)));
+        assert_eq!(by_host.reported("198.51.100.7 shop.example"), "198.51.100.7 shop.example");
+    }
+
+    /// Nodes of all releases have to agree on it, or a shared limit counts a client twice.
+    #[test]
+    fn a_bucket_is_named_by_the_whole_key() {
+        let own = blake3::hash(b"shop\n0\n5/min\n5");
+        let expected = blake3::hash(&[own.as_bytes().as_slice(), b"secret"].concat());
+        let bucket = limit(ClientKey::Header("x-api-key".to_owned())).bucket("secret");
+        assert_eq!(bucket.0, expected.as_bytes()[..16]);
+    }
 
     #[test]
     fn a_client_is_the_network_that_it_has() {

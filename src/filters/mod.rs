@@ -6,6 +6,7 @@
 
 mod active;
 mod active_limit;
+pub(crate) mod client_name;
 mod coding;
 mod combined;
 mod error_response;

@@ -43,7 +43,7 @@ pub struct RefusedClient {
     pub rule: RuleId,
     /// The limit as the rule has it: `5/min`.
     pub limit: String,
-    /// Its address, or what else the limit goes by.
+    /// Its address, or what else the limit goes by; a digest in place of what may be a secret.
     pub client: String,
     /// Requests beyond the limit.
     pub requests: u64,

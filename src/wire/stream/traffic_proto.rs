@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use prost::Message;
 
+use crate::filters::client_name;
 use crate::model::ids::Version;
 use crate::model::latencies::{BUCKETS, Latencies};
 use crate::model::moment::WallTime;
@@ -101,14 +102,16 @@ fn refused_message(refused: &RefusedClient) -> proto::RefusedClient {
         client: beginning(&refused.client),
         requests: refused.requests,
         dry_run: refused.is_dry_run,
+        redacted: true,
     }
 }
 
 fn read_refused(message: &proto::RefusedClient) -> Result<RefusedClient, WireError> {
+    let client = field::word(message.client.clone(), "client")?;
     Ok(RefusedClient {
         rule: field::rule_id(&message.rule)?,
         limit: field::word(message.limit.clone(), "limit")?,
-        client: field::word(message.client.clone(), "client")?,
+        client: if message.redacted { client } else { client_name::redact(&client) },
         requests: field::number(message.requests, "refused")?,
         is_dry_run: message.dry_run,
     })
@@ -337,6 +340,21 @@ mod tests {
             assert_eq!(received.rules[..], all.rules[..received.rules.len()]);
             assert_eq!(received.rollouts[..], all.rollouts[..received.rollouts.len()]);
             assert_eq!(received.total, all.total);
+        }
+    }
+
+    #[test]
+    fn a_key_that_an_earlier_release_reports_is_replaced_by_its_digest() {
+        for (client, redacted, read) in [
+            ("secret", false, "sha256:2bb80d53"),
+            ("198.51.100.7", false, "198.51.100.7"),
+            // Passed on by an orchestrator of an earlier release.
+            ("sha256:2bb80d53", false, "sha256:2bb80d53"),
+            ("198.51.100.7 shop.example", true, "198.51.100.7 shop.example"),
+        ] {
+            let client = client.to_owned();
+            let message = proto::RefusedClient { client, redacted, ..refused_message(&refused()) };
+            assert_eq!(read_refused(&message).unwrap().client, read);
         }
     }
 

@@ -86,7 +86,7 @@ impl RateLimiter {
             entry.bucket.take(&limit.limit, now)
         };
         if taken.is_err() {
-            self.note_refusal(limit, client);
+            self.note_refusal(limit, limit.reported(client));
         }
         taken
     }
@@ -134,7 +134,7 @@ impl RateLimiter {
         refused
     }
 
-    fn note_refusal(&self, limit: &ActiveLimit, client: &str) {
+    fn note_refusal(&self, limit: &ActiveLimit, client: String) {
         self.refusals[usize::from(limit.is_dry_run)].fetch_add(1, Relaxed);
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let is_same = |one: &&mut RefusedClient| {
@@ -147,7 +147,7 @@ impl RateLimiter {
         let new = RefusedClient {
             rule: limit.rule.clone(),
             limit: limit.rate.clone(),
-            client: client.to_owned(),
+            client,
             requests: 1,
             is_dry_run: limit.is_dry_run,
         };
