@@ -10,6 +10,7 @@ pub(crate) mod descriptor;
 pub(crate) mod hints;
 pub(crate) mod message;
 pub(crate) mod never_matches;
+mod password_hashes;
 pub(crate) mod problems;
 pub(crate) mod quantity;
 pub(crate) mod read_state;

@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use super::password_hashes::without_hashes;
 use crate::model::limits::{PROBLEMS, QUOTED_CHARS};
 
 /// One thing that is wrong.
@@ -203,7 +204,9 @@ impl Findings {
     pub(crate) fn add(&mut self, at: &str, flaw: Flaw) {
         if self.listed.len() < PROBLEMS {
             let Flaw { code, detail, hint, meant } = flaw;
-            self.listed.push(Problem { pointer: at.to_owned(), code, detail, hint, meant });
+            let (pointer, detail) = (without_hashes(at.to_owned()), without_hashes(detail));
+            let hint = hint.map(without_hashes);
+            self.listed.push(Problem { pointer, code, detail, hint, meant });
         } else {
             self.more += 1;
         }
