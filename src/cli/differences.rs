@@ -16,6 +16,7 @@ use crate::console::output::{self, Format, say};
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
 use crate::wire::rules::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
+use crate::wire::rules::secrets::{hide_json, is_hidden};
 use crate::wire::rules::yaml::to_yaml;
 
 /// Which rules are deleted because no file has them.
@@ -119,6 +120,7 @@ impl HeldRules {
     pub(super) fn changed_by(&self, rules: &[ParsedRule]) -> Vec<Value> {
         let changed = rules.iter().filter_map(|rule| match self.0.get(&rule.id) {
             Some(held) if held.data == rule.data => None,
+            Some(held) if is_hidden(&held.data) => self.difference_without_passwords(rule),
             _ => Some(self.difference(&rule.id, Some(&rule.data))),
         });
         changed.collect()
@@ -127,6 +129,17 @@ impl HeldRules {
     /// A value per rule that is deleted.
     pub(super) fn deleted(&self, gone: &[Write]) -> Vec<Value> {
         gone.iter().map(|write| self.difference(&write.id, None)).collect()
+    }
+
+    /// The difference to a rule whose password hashes this token may not see.
+    fn difference_without_passwords(&self, rule: &ParsedRule) -> Option<Value> {
+        eprintln!(
+            "note: the passwords of {} are not compared: this token may not see them",
+            rule.id
+        );
+        let mut difference = self.difference(&rule.id, Some(&rule.data));
+        hide_json(&mut difference);
+        (difference["before"] != difference["after"]).then_some(difference)
     }
 
     fn difference(&self, id: &RuleId, after: Option<&Bytes>) -> Value {

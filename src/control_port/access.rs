@@ -173,11 +173,11 @@ impl Access {
         let caller = self.caller(request).or_else(|why| logged_in().ok_or(why));
         let caller = caller
             .map_err(|why| Box::new(problem::of(StatusCode::UNAUTHORIZED, "unauthorized", why)))?;
-        if caller.has(required(method, path)) {
+        let right = required(method, path);
+        if caller.has(right) {
             return Ok(caller);
         }
-        let detail = format!("{caller} may not do this");
-        Err(Box::new(problem::of(StatusCode::FORBIDDEN, "forbidden", &detail)))
+        Err(Box::new(problem::of(StatusCode::FORBIDDEN, "forbidden", &caller.refusal(right))))
     }
 
     /// Whether a node with a certificate that counts has sent this, whatever token it has besides.

@@ -1,10 +1,12 @@
 //! Who sent a request to a control port, and what that allows.
 //!
-//! One table lists what each endpoint and each RPC requires; what is not in it requires an operator.
-//! docs/SECURITY.md shows it, and a test compares it with what is served.
+//! One table lists what each endpoint and each RPC requires; what is not in it requires an operator
+//! without limits. docs/SECURITY.md shows it, and a test compares it with what is served.
 
+use bytes::Bytes;
 use http::Method;
 
+use super::host_rights::has_hosts_of;
 use crate::identity::name::{Identity, Role};
 use crate::model::commit_note::CommitNote;
 use crate::model::record_kind::RecordKind;
@@ -31,7 +33,10 @@ pub(crate) enum Right {
     Read,
     /// To write rules.
     Write,
-    /// To change the fleet.
+    /// To be an operator. The endpoint compares what is asked for with the prefixes and hosts of the
+    /// token.
+    OperateOwn,
+    /// To change what all hosts depend on: for operators that are not limited to prefixes or hosts.
     Operate,
     /// To be a node.
     Node,
@@ -56,14 +61,26 @@ impl Caller {
             Caller::Trusted => true,
             Caller::Expired(_) => right == Right::Renew,
             Caller::Nobody => false,
-            Caller::Known(Identity { role, .. }) => match right {
+            Caller::Known(identity @ Identity { role, .. }) => match right {
                 Right::Open | Right::Read => true,
                 // Nodes pass on what is written at their peer ports.
                 Right::Write => *role != Role::Reader,
-                Right::Operate => matches!(role, Role::Operator | Role::Orchestrator),
+                Right::OperateOwn => matches!(role, Role::Operator | Role::Orchestrator),
+                Right::Operate => self.has(Right::OperateOwn) && !identity.is_limited(),
                 Right::Node | Right::Renew => *role == Role::Node,
             },
         }
+    }
+
+    /// Why this caller is refused something that requires a right which it lacks.
+    pub(crate) fn refusal(&self, right: Right) -> String {
+        if right == Right::Operate && self.has(Right::OperateOwn) {
+            return format!(
+                "{self} may not do this, because it affects all hosts: use an operator's token \
+                 without --prefix and --host"
+            );
+        }
+        format!("{self} may not do this")
     }
 
     /// Whether this caller may write a rule with this id.
@@ -71,14 +88,24 @@ impl Caller {
         match self {
             _ if RecordKind::of(id) != RecordKind::Rule => false,
             Caller::Trusted => true,
-            Caller::Known(identity) => identity.may_write(id),
+            Caller::Known(identity) => self.has(Right::Write) && identity.may_write(id),
             Caller::Expired(_) | Caller::Nobody => false,
         }
     }
 
-    /// Whether this caller sees the passwords of a rule: nodes check them, and who may write it has them.
-    pub(crate) fn sees(&self, id: &str) -> bool {
-        self.certificate().is_some() || self.may_write(id)
+    /// What its token says, if that limits its hosts.
+    pub(crate) fn limited_to_hosts(&self) -> Option<&Identity> {
+        match self {
+            Caller::Known(identity) if !identity.hosts.is_empty() => Some(identity),
+            _ => None,
+        }
+    }
+
+    /// Whether this caller sees the password hashes in this data of a rule. Nodes need them to check
+    /// passwords, and those who may write the rule need them to edit it.
+    pub(crate) fn sees(&self, id: &str, data: &Bytes) -> bool {
+        let has_hosts = || self.limited_to_hosts().is_none_or(|own| has_hosts_of(own, data));
+        self.certificate().is_some() || self.may_write(id) && has_hosts()
     }
 
     /// The name of a person or a program, for the history of rules.
@@ -213,23 +240,23 @@ const GRPC: &[Endpoint] = &[
     ("POST", "/grpc.health.v1.Health/Watch", Right::Open),
     ("POST", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Right::Read),
     ("POST", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Right::Read),
-    ("POST", "/tradewind.v1.CertificateService/AddCertificates", Right::Operate),
+    ("POST", "/tradewind.v1.CertificateService/AddCertificates", Right::OperateOwn),
     ("POST", "/tradewind.v1.CertificateService/GetSealingKeys", Right::Node),
     ("POST", "/tradewind.v1.CertificateService/ListCertificates", Right::Read),
-    ("POST", "/tradewind.v1.CertificateService/RemoveCertificate", Right::Operate),
-    ("POST", "/tradewind.v1.CertificateService/RenewCertificate", Right::Operate),
+    ("POST", "/tradewind.v1.CertificateService/RemoveCertificate", Right::OperateOwn),
+    ("POST", "/tradewind.v1.CertificateService/RenewCertificate", Right::OperateOwn),
     ("POST", "/tradewind.v1.CertificateService/RequestCertificate", Right::Node),
-    ("POST", "/tradewind.v1.ControlService/DiscardArchived", Right::Operate),
+    ("POST", "/tradewind.v1.ControlService/DiscardArchived", Right::OperateOwn),
     ("POST", "/tradewind.v1.ControlService/ListArchived", Right::Read),
     ("POST", "/tradewind.v1.ControlService/Recover", Right::Operate),
-    ("POST", "/tradewind.v1.ControlService/RestoreArchived", Right::Operate),
+    ("POST", "/tradewind.v1.ControlService/RestoreArchived", Right::OperateOwn),
     ("POST", "/tradewind.v1.FleetService/ForgetNode", Right::Operate),
     ("POST", "/tradewind.v1.FleetService/GetFleet", Right::Read),
     ("POST", "/tradewind.v1.FleetService/GetPropagation", Right::Read),
     ("POST", "/tradewind.v1.FleetService/ListNodes", Right::Read),
     ("POST", "/tradewind.v1.FleetService/SetDraining", Right::Operate),
     ("POST", "/tradewind.v1.FollowService/Follow", Right::Node),
-    ("POST", "/tradewind.v1.IdentityService/CreateToken", Right::Operate),
+    ("POST", "/tradewind.v1.IdentityService/CreateToken", Right::OperateOwn),
     ("POST", "/tradewind.v1.IdentityService/Join", Right::Open),
     ("POST", "/tradewind.v1.IdentityService/ListKeys", Right::Read),
     ("POST", "/tradewind.v1.IdentityService/Renew", Right::Renew),
@@ -263,11 +290,19 @@ mod tests {
     use crate::model::ids::ClusterId;
     use crate::model::moment::WallTime;
 
-    fn known(role: Role) -> Caller {
-        let (name, region, writes) = ("a".to_owned(), String::new(), vec!["shop-".to_owned()]);
+    fn with_prefixes(role: Role, writes: Vec<String>) -> Caller {
+        let (name, region) = ("a".to_owned(), String::new());
         let (cluster, issued) = (ClusterId([0; 32]), WallTime(0));
         let hosts = Vec::new();
         Caller::Known(Identity { cluster, role, name, region, writes, hosts, issued })
+    }
+
+    fn known(role: Role) -> Caller {
+        with_prefixes(role, Vec::new())
+    }
+
+    fn limited(role: Role) -> Caller {
+        with_prefixes(role, vec!["shop-".to_owned()])
     }
 
     /// Each RPC and each route is in the table, and the table has no other.
@@ -308,11 +343,13 @@ mod tests {
             Caller::Nobody,
             known(Role::Reader),
             known(Role::Writer),
+            limited(Role::Operator),
             known(Role::Operator),
             known(Role::Node),
         ];
         let mut table = String::from(
-            "| request | no credentials | reader | writer | operator | node |\n|---|---|---|---|---|---|\n",
+            "| request | no credentials | reader | writer | limited operator | operator | node |\n\
+             |---|---|---|---|---|---|---|\n",
         );
         for (method, path, right) in rights() {
             let yes = |caller: &Caller| if caller.has(*right) { "yes" } else { "" };
@@ -337,6 +374,8 @@ mod tests {
         assert_eq!(required(&Method::GET, "/v1/configuration/"), Right::Operate);
         assert_eq!(required(&Method::PUT, "/v1/configuration"), Right::Operate);
         assert!(!Caller::Trusted.may_write("tradewind.revoked.node.fra1"), "it would revoke");
-        assert!(!known(Role::Writer).may_write("blog") && known(Role::Writer).may_write("shop-a"));
+        let writer = limited(Role::Writer);
+        assert!(!writer.may_write("blog") && writer.may_write("shop-a"));
+        assert!(!known(Role::Reader).may_write("blog"));
     }
 }

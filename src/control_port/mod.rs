@@ -14,6 +14,7 @@ pub(crate) mod caller;
 pub(crate) mod connections;
 pub(crate) mod described_request;
 pub(crate) mod exposition;
+pub(crate) mod host_rights;
 pub(crate) mod lasting;
 pub(crate) mod own_address;
 pub(crate) mod page;

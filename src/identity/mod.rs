@@ -8,6 +8,7 @@
 
 pub(crate) mod authority;
 pub(crate) mod grant;
+pub(crate) mod host_expression;
 pub(crate) mod hosts;
 pub(crate) mod name;
 pub(crate) mod sealing;

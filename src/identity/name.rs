@@ -77,6 +77,11 @@ impl Identity {
         may_write(&self.writes, id)
     }
 
+    /// Whether it is limited to some prefixes or hosts.
+    pub(crate) fn is_limited(&self) -> bool {
+        !self.writes.is_empty() || !self.hosts.is_empty()
+    }
+
     pub(crate) fn uri(&self) -> String {
         let Identity { cluster, role, name, region, writes, hosts, issued } = self;
         let (role, name) = (role.as_str(), encoded(name));
@@ -129,9 +134,14 @@ impl std::fmt::Display for Identity {
 }
 
 /// The id of the record that revokes what was issued to a holder of this name before it was written.
-/// Nodes have names of their own; all other roles share theirs.
+/// Nodes have names of their own, and the roles of people share theirs. Orchestrators have the cluster
+/// key and cannot be revoked, also not by revoking a person who is called like them.
 pub(crate) fn revocation(role: Role, name: &str) -> Option<RuleId> {
-    if role == Role::Node { revocation_of_node(name) } else { revocation_of_person(name) }
+    match role {
+        Role::Reader | Role::Writer | Role::Operator => revocation_of_person(name),
+        Role::Node => revocation_of_node(name),
+        Role::Orchestrator => None,
+    }
 }
 
 /// Parses 64 hexadecimal digits.
@@ -155,6 +165,12 @@ const RESERVED: &AsciiSet =
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn revoking_a_person_revokes_no_orchestrator() {
+        assert!(revocation(Role::Reader, "orchestrator").is_some());
+        assert_eq!(revocation(Role::Orchestrator, "orchestrator"), None);
+    }
 
     #[test]
     fn an_identity_is_read_as_it_was_written() {

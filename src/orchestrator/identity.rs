@@ -217,7 +217,7 @@ fn is_due((from, _): (u64, u64), now: WallTime) -> bool {
 }
 
 /// Who the commands on this machine are.
-const LOCAL: &str = "local";
+pub(super) const LOCAL: &str = "local";
 /// In the data directory, readable for its owner only.
 const LOCAL_TOKEN_FILE: &str = "operator.token";
 const DAY: Duration = Duration::from_secs(86_400);

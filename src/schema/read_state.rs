@@ -16,6 +16,7 @@ const TRIAL_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug)]
 pub(crate) struct ReadState {
     is_new: bool,
+    allows_hidden_passwords: bool,
     regex_bytes_in_rule: usize,
     regex_bytes: usize,
     trial_bytes: usize,
@@ -24,13 +25,30 @@ pub(crate) struct ReadState {
 impl ReadState {
     /// For new rules.
     pub(crate) fn of_new_rules() -> ReadState {
-        ReadState { is_new: true, regex_bytes_in_rule: 0, regex_bytes: 0, trial_bytes: 0 }
+        ReadState {
+            is_new: true,
+            allows_hidden_passwords: false,
+            regex_bytes_in_rule: 0,
+            regex_bytes: 0,
+            trial_bytes: 0,
+        }
     }
 
     /// For a rule that was accepted before, maybe by another release. It stays in force although
     /// parts of it can never match, and may take twice the memory: estimates may differ a little.
-    pub(crate) fn of_accepted_rule() -> ReadState {
+    pub(crate) fn of_accepted_file() -> ReadState {
         ReadState { is_new: false, ..ReadState::of_new_rules() }
+    }
+
+    /// The same for a rule as a node or an orchestrator has it or shows it. A reader gets `…` in place
+    /// of its password hashes.
+    pub(crate) fn of_accepted_rule() -> ReadState {
+        ReadState { allows_hidden_passwords: true, ..ReadState::of_accepted_file() }
+    }
+
+    /// Whether `…` may stand in place of a password hash.
+    pub(crate) fn allows_hidden_passwords(&self) -> bool {
+        self.allows_hidden_passwords
     }
 
     /// Runs `read` with a state of its own, for a changed copy of a rule that takes `size` bytes.

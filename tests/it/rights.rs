@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, StatusCode};
+use http::request::Builder;
+use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::Full;
+use hyper::body::Incoming;
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -16,11 +18,11 @@ use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use crate::harness::{eventually, respond_rule};
+use crate::harness::eventually;
 use crate::identity::Cluster;
 
 /// The table: each request, and for whom it is, in the order of `COLUMNS`.
-fn table() -> Vec<(String, String, Vec<bool>)> {
+pub fn table() -> Vec<(String, String, Vec<bool>)> {
     let manual = include_str!("../../docs/SECURITY.md");
     let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
     let rows = rows.filter_map(|line| line.split_once("` |"));
@@ -32,10 +34,11 @@ fn table() -> Vec<(String, String, Vec<bool>)> {
     .collect()
 }
 
-const COLUMNS: [&str; 5] = ["no credentials", "reader", "writer", "operator", "node"];
+const COLUMNS: [&str; 6] =
+    ["no credentials", "reader", "writer", "limited operator", "operator", "node"];
 
 /// A connection with one credential to one port.
-struct Client {
+pub struct Client {
     sender: SendRequest<Full<Bytes>>,
     token: Option<String>,
 }
@@ -47,7 +50,7 @@ struct Said {
 }
 
 impl Client {
-    async fn connect(at: SocketAddr, token: Option<&str>, membership: Option<&Path>) -> Client {
+    pub async fn connect(at: SocketAddr, token: Option<&str>, membership: Option<&Path>) -> Client {
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -79,29 +82,34 @@ impl Client {
         Client { sender, token: token.map(str::to_owned) }
     }
 
+    /// Sends a request with the credential.
+    pub async fn send(&mut self, mut request: Builder, body: Bytes) -> Response<Incoming> {
+        if let Some(token) = &self.token {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
+        let request = request.header("te", "trailers").body(Full::new(body)).unwrap();
+        let what = format!("{} {}", request.method(), request.uri());
+        self.sender.ready().await.unwrap();
+        let answer = tokio::time::timeout(PATIENCE, self.sender.send_request(request)).await;
+        answer.unwrap_or_else(|_| panic!("{what} was not answered")).unwrap()
+    }
+
     async fn ask(&mut self, at: SocketAddr, method: &str, path: &str) -> Said {
         let is_grpc = path.starts_with("/tradewind.") || path.starts_with("/grpc.");
         let uri = format!("https://{at}{}", path.replace("{}", "other"));
         let mut request = Request::builder().method(method).uri(uri);
-        if let Some(token) = &self.token {
-            request = request.header("authorization", format!("Bearer {token}"));
-        }
         let (kind, body) = match is_grpc {
             // An empty message.
             true => ("application/grpc", Bytes::from_static(&[0; 5])),
             false if method == "POST" && path.starts_with("/v1/configuration/") => {
-                ("application/json", Bytes::from(respond_rule("other")))
+                ("application/json", Bytes::from_static(RULE.as_bytes()))
             }
             false => ("application/json", Bytes::new()),
         };
         if method == "POST" && path != "/login" {
             request = request.header("content-type", kind);
         }
-        let request = request.header("te", "trailers").body(Full::new(body)).unwrap();
-        self.sender.ready().await.unwrap();
-        let answer = tokio::time::timeout(PATIENCE, self.sender.send_request(request)).await;
-        let answer = answer.unwrap_or_else(|_| panic!("{method} {path} was not answered")).unwrap();
-        let (head, _) = answer.into_parts();
+        let (head, _) = self.send(request, body).await.into_parts();
         Said { status: head.status, headers: head.headers }
     }
 }
@@ -115,7 +123,7 @@ impl Said {
 }
 
 /// At which port a request is served; the page and health are at two.
-fn ports(cluster: &Cluster, peer: SocketAddr, path: &str) -> Vec<SocketAddr> {
+pub fn ports(cluster: &Cluster, peer: SocketAddr, path: &str) -> Vec<SocketAddr> {
     let of_orchestrator = ["/v1/rules", "/v1/nodes", "/v1/propagation", "/v1/history"];
     let of_both = ["/v1/fleet", "/v1/explain"];
     let begins = |starts: &[&str]| starts.iter().any(|start| path.starts_with(start));
@@ -142,6 +150,10 @@ fn every_port_keeps_to_the_table_whatever_the_credential() {
         ("reader", make("bob", "reader")),
         ("writer", make("anna", "writer")),
         ("operator", make("eve", "operator")),
+        (
+            "limited operator",
+            cluster.ok(&["token", "ops", "--role", "operator", "--host", "a.test"]),
+        ),
         ("revoked", make("mallory", "operator")),
         ("expired", cluster.ok(&["token", "old", "--role", "operator", "--valid", "1ms"])),
         ("of another cluster", elsewhere.ok(&["token", "eve", "--role", "operator"])),
@@ -234,4 +246,6 @@ impl ServerCertVerifier for Anybody {
     }
 }
 
+/// For the host of the limited operator.
+const RULE: &str = r#"{"data":{"match":{"hosts":["a.test"]},"respond":{}}}"#;
 const PATIENCE: Duration = Duration::from_secs(10);

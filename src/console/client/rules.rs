@@ -13,7 +13,7 @@ use crate::wire::grpc_status::was_not_sent;
 use crate::wire::proto::rule_service_client::RuleServiceClient;
 use crate::wire::proto::{self, rule_write};
 use crate::wire::rules::document::{
-    ParsedRule, rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
+    ParsedRule, accepted_rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
 };
 use crate::wire::rules::rollout_proto;
 
@@ -390,7 +390,7 @@ fn stored(rule: proto::StoredRule) -> Stored {
     let (id, data) = match rule.rule {
         Some(inner) => {
             let id = inner.id.clone();
-            let data = rule_from_proto(inner).ok().map(|parsed| parsed.data);
+            let data = accepted_rule_from_proto(inner).ok().map(|parsed| parsed.data);
             (id, data)
         }
         None => (String::new(), None),

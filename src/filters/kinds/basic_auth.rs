@@ -15,11 +15,13 @@ pub(crate) const KIND: Kind =
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    reading: &mut Reading<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let realm = settings.read("realm", some_text, findings);
-    let users = settings.read_list("users", USERS, passwords::read_line, findings);
+    let allows_hidden = reading.state.allows_hidden_passwords();
+    let user = if allows_hidden { passwords::read_shown_line } else { passwords::read_line };
+    let users = settings.read_list("users", USERS, user, findings);
     let file = settings.read("usersFile", file_name, findings);
     if !settings.has_content("users") && !settings.has("usersFile") {
         let detail = "needs users or usersFile";

@@ -39,6 +39,14 @@ pub(crate) fn read_line(line: &str) -> Result<User, Flaw> {
     Ok(User { name: name.to_owned(), hash: hash.to_owned() })
 }
 
+/// Reads one line that may have `…` in place of its hash. No password matches such a line.
+pub(crate) fn read_shown_line(line: &str) -> Result<User, Flaw> {
+    match line.split_once(':') {
+        Some((name, HIDDEN)) => Ok(User { name: name.to_owned(), hash: HIDDEN.to_owned() }),
+        _ => read_line(line),
+    }
+}
+
 /// Whether this is the password; takes its time.
 pub(crate) fn verify(password: &str, hash: &str) -> bool {
     if let Some(rest) = hash.strip_prefix("$apr1$") {
@@ -144,6 +152,7 @@ mod tests {
         }
         let bcrypt = bcrypt::hash("secret", 4).unwrap();
         assert!(verify("secret", &bcrypt) && !verify("Secret", &bcrypt));
+        assert!(!verify(HIDDEN, HIDDEN) && !verify("", HIDDEN));
         assert!(!verify("secret", "$2y$nonsense") && !verify("secret", "$5$"));
     }
 

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::staged::{Chosen, Side, Staged};
+use crate::control_port::host_rights::refuse_changes;
 use crate::engine::port::Changed;
 use crate::identity::name::Identity;
 use crate::model::follow::RejectedRule;
@@ -145,13 +146,9 @@ impl Worker {
             if serving.as_ref().is_some_and(|serving| serving.overlay) {
                 continue;
             }
-            let outline = serving.and_then(|serving| {
-                let outline = self.node.outline(&serving.data)?;
-                // A person who may not write a rule for some hosts must not be able to close them.
-                let is_allowed =
-                    refused_hosts(set, &serving, || Some(outline.rule.clone())).is_none();
-                is_allowed.then_some((outline, serving.created))
-            });
+            // A person who may not write a rule for some hosts must not be able to close them.
+            let serving = serving.filter(|serving| refused_hosts(set, serving).is_none());
+            let outline = serving.and_then(|it| Some((self.node.outline(&it.data)?, it.created)));
             match outline {
                 Some(newest) => {
                     let is_here = newest.0.rule.nodes.selects(&self.node.region, &self.node.labels);
@@ -295,22 +292,16 @@ impl Worker {
 
 /// What a rule means for this node, if the person who wrote it at a node may have its hosts.
 fn choose(node: &LocalNode, set: &RuleSet, serving: &Serving) -> Result<Chosen, String> {
-    match refused_hosts(set, serving, || decode_rule_data(&serving.data).ok()) {
-        Some(why) => Err(why),
-        None => node.choose(&serving.data),
-    }
+    refused_hosts(set, serving).map_or_else(|| node.choose(&serving.data), Err)
 }
 
-/// Why the person who wrote a rule at a node may not have its hosts. Only such a rule is read.
-fn refused_hosts(
-    set: &RuleSet,
-    serving: &Serving,
-    read: impl FnOnce() -> Option<Rule>,
-) -> Option<String> {
+/// Why the person who wrote a rule at a node may not have its hosts.
+fn refused_hosts(set: &RuleSet, serving: &Serving) -> Option<String> {
     let held = set.overrides.of(&serving.id).filter(|held| Some(held.version) == serving.version);
     let writer = held?.writer.as_ref().filter(|_| !serving.overlay)?;
+    let change = (serving.id.clone(), Some(serving.data.clone()));
     // The node where it was written has compared it with the rules of others.
-    Identity::from(&writer.certificate).refuses_hosts(&read()?, |_| None)
+    refuse_changes(&Identity::from(&writer.certificate), &[change], std::iter::empty())
 }
 
 impl LocalNode {

@@ -86,7 +86,7 @@ pub(super) async fn one(
         return match overlay_json(set, &id, now) {
             Some(overlay) => {
                 let entry = json!({ "overlay": overlay });
-                problem::json(StatusCode::OK, &visible(entry, &id, &caller))
+                problem::json(StatusCode::OK, &visible(entry, set, &id, &caller))
             }
             None => problem::answer(&no_such_rule(&rule)),
         };
@@ -102,12 +102,14 @@ pub(super) async fn one(
         return not_modified(&tag);
     }
     let entry = entry_json(set, &effective, (&server.node, &server.region), now);
-    with_tag(problem::json(StatusCode::OK, &visible(entry, &id, &caller)), &tag)
+    with_tag(problem::json(StatusCode::OK, &visible(entry, set, &id, &caller)), &tag)
 }
 
 /// The entry of a rule without the passwords that a caller may not see.
-fn visible(mut entry: Value, id: &RuleId, caller: &Caller) -> Value {
-    if !caller.sees(id.as_str()) {
+fn visible(mut entry: Value, set: &RuleSet, id: &RuleId, caller: &Caller) -> Value {
+    let stored = set.effective(id).and_then(|effective| effective.body.data().cloned());
+    let overlay = set.overlays.get(id).map(|overlay| &overlay.data);
+    if !stored.iter().chain(overlay).all(|data| caller.sees(id.as_str(), data)) {
         hide_json(&mut entry);
     }
     entry
@@ -119,8 +121,9 @@ fn hides_something(view: &View, caller: &Caller) -> bool {
     let records = set.ledger.iter().flat_map(|ledger| ledger.records());
     let records = records.map(|record| (&record.id, &record.body));
     let overrides = set.overrides.iter().map(|held| (&held.id, &held.body));
-    let mut hidden = records.chain(overrides).filter(|(id, _)| !caller.sees(id.as_str()));
-    hidden.any(|(_, body)| body.data().is_some_and(has_secrets))
+    let rules = records.chain(overrides).filter(|(id, _)| id.kind() == RecordKind::Rule);
+    let mut rules = rules.filter_map(|(id, body)| Some((id.as_str(), body.data()?)));
+    rules.any(|(id, data)| !caller.sees(id, data) && has_secrets(data))
 }
 
 /// The parameters of a query.
@@ -262,12 +265,12 @@ fn whole_json(
         match set.effective(&id).filter(|effective| !effective.body.is_retired()) {
             Some(effective) => {
                 let entry = entry_json(set, &effective, here, now);
-                rules.insert(id.to_string(), visible(entry, &id, caller));
+                rules.insert(id.to_string(), visible(entry, set, &id, caller));
             }
             None => {
                 if let Some(overlay) = overlay_json(set, &id, now) {
                     let entry = json!({ "overlay": overlay });
-                    rules.insert(id.to_string(), visible(entry, &id, caller));
+                    rules.insert(id.to_string(), visible(entry, set, &id, caller));
                 }
             }
         }

@@ -26,16 +26,15 @@ use super::preconditions::Condition;
 use super::refusals::{not_json, refuse, refused_by_orchestrator, unreadable};
 use super::state::PeerState;
 use crate::control_port::caller::Caller;
+use crate::control_port::host_rights::refuse_changes;
 use crate::control_port::problem;
 use crate::engine::port::{Expected, OverrideWrite, WriteRefused};
 use crate::identity::grant::Grant;
-use crate::identity::hosts::overlap;
 use crate::model::commit_note::CommitNote;
 use crate::model::head::Position;
 use crate::model::ids::{RuleId, Version, WriteId};
 use crate::model::limits;
 use crate::model::record::Body;
-use crate::model::rule::HostPattern;
 use crate::model::rule_set::RuleSet;
 use crate::model::writer::WriterKey;
 use crate::schema::quantity::parse_duration;
@@ -43,7 +42,7 @@ use crate::wire::commit_note::note_from_headers;
 use crate::wire::peer::write_proto::ForwardedWrite;
 use crate::wire::problem_document::ProblemDocument;
 use crate::wire::rules::by_id::{ReadError, read_rule, read_rules};
-use crate::wire::rules::document::{ParsedRule, decode_rule_data};
+use crate::wire::rules::document::ParsedRule;
 use crate::wire::rules::rollout_proto::rollout_of;
 
 /// How a write is to be made.
@@ -202,16 +201,19 @@ fn read(
 
 /// Why the caller may not write rules for these hosts.
 fn refused_hosts(server: &PeerState, writes: &[OverrideWrite], caller: &Caller) -> Option<String> {
-    let Caller::Known(identity) = caller else { return None };
-    let data = writes.iter().filter(|_| !identity.hosts.is_empty()).filter_map(|it| it.body.data());
-    let mut rules = data.filter_map(|data| decode_rule_data(data).ok());
-    rules.find_map(|rule| {
-        identity.refuses_hosts(&rule, |hosts| {
-            let routes = server.published.load();
-            let is_claim = |other: &HostPattern| hosts.iter().any(|host| overlap(host, other));
-            let mut others = routes.routes().filter(|it| !identity.may_write(it.id.as_str()));
-            others.find(|route| route.rule.hosts.iter().any(is_claim)).map(|route| route.id.clone())
-        })
+    let identity = caller.limited_to_hosts()?;
+    let changes = writes.iter().map(|write| (write.id.clone(), write.body.data().cloned()));
+    let changes: Vec<_> = changes.collect();
+    let view = server.view.load_full();
+    let set = &view.status.rule_set;
+    // Not the routes: rules that are rejected here, or are for other nodes, have their hosts, too.
+    run_blocking(|| {
+        let stored = set.ids().into_iter().filter_map(|id| {
+            let data = set.effective(&id)?.body.data()?.clone();
+            Some((id, data))
+        });
+        let overlays = set.overlays.iter().map(|(id, overlay)| (id.clone(), overlay.data.clone()));
+        refuse_changes(identity, &changes, stored.chain(overlays))
     })
 }
 

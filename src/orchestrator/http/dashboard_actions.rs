@@ -23,6 +23,7 @@ use crate::model::commit_note::CommitNote;
 use crate::model::ids::{NodeId, RuleId};
 use crate::orchestrator::records::Records;
 use crate::orchestrator::service::fleet;
+use crate::orchestrator::service::rights::Rights;
 use crate::orchestrator::shared::Shared;
 use crate::orchestrator::store::history::HistoryEntry;
 use crate::wire::rules::document::rule_data_to_json;
@@ -75,7 +76,7 @@ async fn history(
     };
     let versions = entries.iter().take(VERSIONS).map(|HistoryEntry { filed, .. }| {
         let record = &filed.record;
-        json!({
+        let mut version = json!({
             "version": record.version.get(),
             "revision": record.revision.0,
             "at": record.changed.0,
@@ -83,12 +84,13 @@ async fn history(
             "message": filed.note.message(),
             "kind": filed.kind.as_str(),
             "data": record.body.data().and_then(|data| rule_data_to_json(data).ok()),
-        })
+        });
+        if record.body.data().is_some_and(|data| !caller.sees(id.as_str(), data)) {
+            hide_json(&mut version);
+        }
+        version
     });
-    let mut versions: Value = versions.collect();
-    if !caller.sees(id.as_str()) {
-        hide_json(&mut versions);
-    }
+    let versions: Value = versions.collect();
     problem::json(StatusCode::OK, &json!({ "rule": id.to_string(), "versions": versions }))
 }
 
@@ -158,6 +160,10 @@ async fn rollback(
         return problem::response(StatusCode::CONFLICT, "not_done", &detail);
     }
     let body = without_rollout(body);
+    let rights = Rights::new(Some(caller.clone()));
+    if let Err(refusal) = rights.check_rollback(&shared.records, &id, &body).await {
+        return problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message());
+    }
     let intents = vec![Intent { id, body, expected: from, version: None }];
     let author = caller.author().unwrap_or("page");
     let note = CommitNote::new(author, &format!("roll back to version {to}"));

@@ -158,7 +158,7 @@ async fn rules(
         if let Some(rollout) = record.body.data().and_then(rollout_of) {
             rule["rollout"] = rollout_json(&rollout);
         }
-        if !caller.sees(record.id.as_str()) {
+        if record.body.data().is_some_and(|data| !caller.sees(record.id.as_str(), data)) {
             hide_json(&mut rule);
         }
         shown.insert(record.id.to_string(), both_cases(rule));

@@ -66,7 +66,7 @@ impl<S> Authorized<S> {
                 }
                 Ok(caller)
             }
-            Ok(caller) => Err(Status::permission_denied(format!("{caller} may not do this"))),
+            Ok(caller) => Err(Status::permission_denied(caller.refusal(right))),
             // For those that have no credentials yet.
             Err(_) if Caller::Nobody.has(right) => Ok(Caller::Nobody),
             Err(why) => {

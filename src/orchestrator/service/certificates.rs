@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tonic::{Request, Response, Status};
 
 use super::grpc_connection::GrpcConnectInfo;
+use super::rights::Rights;
 use super::{Reply, status};
 use crate::control_port::caller::Caller;
 use crate::identity::sealing::SealingKey;
@@ -18,6 +19,7 @@ use crate::orchestrator::certificates::permission::agrees;
 use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::indexes::certificate_records::HeldName;
 use crate::orchestrator::records::Records;
+use crate::schema::text::host_pattern;
 use crate::wire::proto::certificate_service_server::CertificateService;
 use crate::wire::proto::{
     AddCertificatesRequest, AddCertificatesResponse, CertificateStatus, GetSealingKeysRequest,
@@ -32,6 +34,24 @@ pub(crate) struct FleetCertificates {
     pub(crate) cluster: Arc<ClusterIdentity>,
     /// Where this orchestrator orders certificates; none if it does not.
     pub(crate) acme: Option<AcmeSettings>,
+}
+
+impl FleetCertificates {
+    /// The names in their normal form, if the caller may manage their certificates.
+    async fn allowed_names(&self, rights: Rights, names: &[String]) -> Result<Vec<String>, Status> {
+        let names: Result<Vec<String>, NameError> =
+            names.iter().map(|name| read_name(name)).collect();
+        let names = names.map_err(|error| refused(&error))?;
+        let patterns: Result<Vec<_>, _> = names.iter().map(|name| host_pattern(name)).collect();
+        let patterns = patterns.map_err(|flaw| Status::invalid_argument(flaw.detail))?;
+        rights.check_certificates(&self.records, patterns).await?;
+        Ok(names)
+    }
+
+    /// The same for one name.
+    async fn allowed_name(&self, rights: Rights, name: &str) -> Result<String, Status> {
+        Ok(self.allowed_names(rights, &[name.to_owned()]).await?.remove(0))
+    }
 }
 
 #[tonic::async_trait]
@@ -49,9 +69,7 @@ impl CertificateService for FleetCertificates {
         if names.is_empty() || names.len() > limits::MANAGED_NAMES {
             return Err(Status::invalid_argument("give at least one name"));
         }
-        let names: Result<Vec<String>, NameError> =
-            names.iter().map(|name| read_name(name)).collect();
-        let mut names = names.map_err(|error| refused(&error))?;
+        let mut names = self.allowed_names(Rights::of(&request), names).await?;
         names.sort_unstable();
         names.dedup();
         let has_no_hook = self.acme.as_ref().is_some_and(|acme| acme.dns_hook.is_none());
@@ -80,7 +98,7 @@ impl CertificateService for FleetCertificates {
         request: Request<RenewCertificateRequest>,
     ) -> Reply<RenewCertificateResponse> {
         let author = author(&request);
-        let name = read_name(&request.get_ref().name).map_err(|error| refused(&error))?;
+        let name = self.allowed_name(Rights::of(&request), &request.get_ref().name).await?;
         let renewed = names::renew(&self.records, &name, &author).await;
         renewed.map_err(|error| refused(&error))?;
         Ok(Response::new(RenewCertificateResponse {}))
@@ -91,7 +109,7 @@ impl CertificateService for FleetCertificates {
         request: Request<RemoveCertificateRequest>,
     ) -> Reply<RemoveCertificateResponse> {
         let author = author(&request);
-        let name = read_name(&request.get_ref().name).map_err(|error| refused(&error))?;
+        let name = self.allowed_name(Rights::of(&request), &request.get_ref().name).await?;
         let removed = names::forget(&self.records, &name, &author).await;
         removed.map_err(|error| refused(&error))?;
         Ok(Response::new(RemoveCertificateResponse {}))

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
+use super::rights::Rights;
 use super::rules::read_id;
 use super::status::{self, WriteMethod};
+use crate::control_port::caller::Caller;
 use crate::engine::recovery::{Consent, Recovered};
 use crate::engine::write::{Intent, Write};
 use crate::model::head::Position;
@@ -64,6 +66,7 @@ impl ControlService for Control {
         &self,
         request: Request<ListArchivedRequest>,
     ) -> Reply<ListArchivedResponse> {
+        let reader = Rights::of(&request);
         let ListArchivedRequest { rule, page_size, page_token } = request.into_inner();
         let size = match page_size as usize {
             0 => PAGE,
@@ -82,7 +85,7 @@ impl ControlService for Control {
         let last = versions.last().filter(|_| full && versions.len() == size);
         let next_page_token = last
             .map_or_else(String::new, |last| format!("{}/{}", last.filed.record.id, last.number));
-        let versions = versions.iter().map(archived_rule).collect();
+        let versions = versions.iter().map(|archived| archived_rule(archived, &reader)).collect();
         Ok(Response::new(ListArchivedResponse { versions, next_page_token, total }))
     }
 
@@ -90,7 +93,8 @@ impl ControlService for Control {
         &self,
         request: Request<RestoreArchivedRequest>,
     ) -> Reply<RestoreArchivedResponse> {
-        let note = note_from_headers(request.metadata().as_ref());
+        let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Trusted);
+        let note = caller.sign(note_from_headers(request.metadata().as_ref()));
         let RestoreArchivedRequest { rule, number } = request.into_inner();
         let id = read_id(&rule)?;
         let wanted = id.clone();
@@ -102,6 +106,7 @@ impl ControlService for Control {
         })?;
         let body = without_rollout(named.filed.record.body);
         let intents = vec![Intent { id: id.clone(), body, expected: None, version: None }];
+        Rights::new(Some(caller)).check_write(&self.shared.records, &intents).await?;
         let write = Write { intents, note, ..Write::default() };
         let answer = self.shared.records.write(write).await;
         let answer = answer.map_err(|error| status::refused(&error, WriteMethod::Put))?;
@@ -115,9 +120,16 @@ impl ControlService for Control {
         &self,
         request: Request<DiscardArchivedRequest>,
     ) -> Reply<DiscardArchivedResponse> {
+        let rights = Rights::of(&request);
         let DiscardArchivedRequest { rule, number } = request.into_inner();
         let id = read_id(&rule)?;
         let number = (number > 0).then_some(number);
+        // A caller may discard the versions that it may restore.
+        let wanted = id.clone();
+        let archived = self.store(move |store| store.archived_of(&wanted)).await?;
+        let named = archived.iter().filter(|one| number.is_none_or(|number| one.number == number));
+        let changes = named.map(|one| (id.clone(), one.filed.record.body.data().cloned()));
+        rights.check_changes(&self.shared.records, changes.collect()).await?;
         let discarded = self.discard(id, number).await?;
         Ok(Response::new(DiscardArchivedResponse { discarded }))
     }
@@ -177,8 +189,10 @@ fn nodes(fleet: &FleetState, recovered: &Recovered) -> Vec<RecoveryNode> {
     nodes
 }
 
-fn archived_rule(archived: &Archived) -> ArchivedRule {
-    ArchivedRule { number: archived.number, version: Some(words::historic_rule(&archived.filed)) }
+fn archived_rule(archived: &Archived, reader: &Rights) -> ArchivedRule {
+    let mut version = words::historic_rule(&archived.filed);
+    version.rule.iter_mut().for_each(|rule| reader.hide(rule));
+    ArchivedRule { number: archived.number, version: Some(version) }
 }
 
 /// Rules that an answer to `Recover` names.

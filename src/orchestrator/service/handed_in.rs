@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use tonic::{Code, Status};
 
-use super::rules::check_hosts;
+use super::rights::Rights;
+use crate::control_port::caller::Caller;
 use crate::identity::name::Identity;
 use crate::model::follow::{Settled, SettledOutcome};
 use crate::model::ids::{NodeId, RuleId};
@@ -34,11 +35,10 @@ pub(super) async fn refused_hosts(
     records: &Arc<Records>,
     offered: &Override,
 ) -> Result<Option<String>, Status> {
-    let Some((writer, data)) = offered.writer.as_ref().zip(offered.body.data()) else {
-        return Ok(None);
-    };
-    let identity = Identity::from(&writer.certificate);
-    match check_hosts(records, &identity, vec![data.clone()]).await {
+    let Some(writer) = &offered.writer else { return Ok(None) };
+    let rights = Rights::new(Some(Caller::Known(Identity::from(&writer.certificate))));
+    let change = (offered.id.clone(), offered.body.data().cloned());
+    match rights.check_changes(records, vec![change]).await {
         Ok(()) => Ok(None),
         Err(status) if status.code() == Code::PermissionDenied => {
             Ok(Some(status.message().to_owned()))

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 
 use super::Reply;
 use super::status;
-use crate::control_port::caller::Caller;
+use crate::control_port::caller::{Caller, Right};
 use crate::engine::write::Write;
 use crate::engine::write_error::WriteError;
 use crate::identity::authority::Authority;
@@ -28,7 +28,7 @@ use crate::model::rule::HostPattern;
 use crate::orchestrator::certificates::names::replace_all;
 use crate::orchestrator::command::DriverError;
 use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::identity::ClusterIdentity;
+use crate::orchestrator::identity::{ClusterIdentity, LOCAL};
 use crate::orchestrator::records::Records;
 use crate::schema::section::Normal;
 use crate::schema::text;
@@ -187,6 +187,7 @@ impl IdentityService for Identities {
         }
         check_prefixes(caller, write)?;
         let hosts = hosts(caller, request.get_ref())?;
+        check_holder(caller, request.get_ref())?;
         let CreateTokenRequest { name, role, region, write, valid_ms, replace, hosts: _ } =
             request.into_inner();
         let role = Role::parse(&role).filter(|role| *role != Role::Orchestrator);
@@ -259,6 +260,25 @@ fn check_key(key: &[u8]) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::invalid_argument("the public key is no P-256 point"))
+}
+
+/// Refuses a token for a holder whom the caller may not admit, or who could not be revoked alone.
+fn check_holder(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<(), Status> {
+    let is_node = request.role == Role::Node.as_str();
+    // A node has all password hashes and private keys, and serves all hosts.
+    if is_node
+        && let Some(caller) = caller
+        && !caller.has(Right::Operate)
+    {
+        return Err(Status::permission_denied(caller.refusal(Right::Operate)));
+    }
+    if !is_node && request.name == LOCAL {
+        return Err(Status::invalid_argument(format!(
+            "the name {LOCAL} belongs to operator.token on the machines of orchestrators, and a \
+             token of that name could not be revoked without it: choose another name"
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses to grant more than the caller has. An empty prefix would stand for every rule, and is mostly

@@ -7,6 +7,7 @@ pub(super) mod follow;
 pub(super) mod grpc_connection;
 pub(super) mod identity;
 pub(super) mod port;
+pub(super) mod rights;
 pub(super) mod rollouts;
 pub(super) mod rules;
 

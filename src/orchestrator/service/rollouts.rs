@@ -7,6 +7,7 @@ use std::time::Duration;
 use tonic::{Code, Request, Response, Status};
 
 use super::Reply;
+use super::rights::Rights;
 use super::rules::{Rules, Writer, read_large};
 use super::status::{self, WriteMethod};
 use crate::control_port::caller::Caller;
@@ -104,13 +105,8 @@ impl RolloutService for Rollouts {
         let group = self.records.rollouts.find(&ledger, &name, now);
         let group =
             group.ok_or_else(|| Status::not_found(format!("there is no rollout {name:?}")))?;
-        let refused = |caller: &Caller| {
-            let refused = group.0.iter().find(|staged| !caller.may_write(staged.id.as_str()))?;
-            Some(format!("{caller} may not write rule {}", refused.id))
-        };
-        if let Some(refused) = caller.as_ref().and_then(refused) {
-            return Err(Status::permission_denied(refused));
-        }
+        let changes = group.0.iter().map(|staged| (staged.id.clone(), None)).collect();
+        Rights::new(caller).check_changes(&self.records, changes).await?;
         let done = match action.as_str() {
             "pause" => "paused",
             "resume" => "resumed",

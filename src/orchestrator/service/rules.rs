@@ -1,11 +1,9 @@
 //! The rule service: writes go to the driver, reads are served from the published view.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinError;
 use tokio_stream::Stream;
@@ -14,14 +12,13 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
+use super::rights::Rights;
 use super::status::{self, WriteMethod};
 use super::write_trace::WriteTrace;
 use crate::control_port::background;
 use crate::control_port::bodies::HeldBody;
 use crate::control_port::caller::Caller;
 use crate::engine::commits::Write;
-use crate::identity::hosts::overlap;
-use crate::identity::name::Identity;
 use crate::model::commit_note::CommitNote;
 use crate::model::delta::Changes;
 use crate::model::head::Position;
@@ -29,7 +26,6 @@ use crate::model::ids::{Revision, RuleId};
 use crate::model::ledger::Ledger;
 use crate::model::record::Record;
 use crate::model::record_kind::RecordKind;
-use crate::model::rule::HostPattern;
 use crate::orchestrator::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
 use crate::orchestrator::indexes::staged_rules::{Group, Staged};
 use crate::orchestrator::records::Records;
@@ -49,9 +45,7 @@ use crate::wire::proto::{
     ListRulesRequest, ListRulesResponse, NeverMatchingRule, PutRuleRequest, PutRuleResponse,
     ValidateRulesRequest, ValidateRulesResponse, WatchRulesRequest, WatchRulesResponse,
 };
-use crate::wire::rules::document::{decode_rule_data, hosts_of};
 use crate::wire::rules::rollout_proto::rollout_of;
-use crate::wire::rules::secrets::hide;
 
 /// Reads and writes the fleet's rules.
 #[derive(Clone)]
@@ -79,17 +73,7 @@ impl Rules {
     ) -> Result<ApplyRulesResponse, Status> {
         let Writer { note, trace, caller } = writer;
         let write = write.map_err(|problems| status::invalid(&problems))?;
-        let refused = write.intents.iter().find(|intent| {
-            caller.as_ref().is_some_and(|caller| !caller.may_write(intent.id.as_str()))
-        });
-        if let (Some(refused), Some(caller)) = (refused, &caller) {
-            let detail = format!("{caller} may not write rule {}", refused.id);
-            return Err(Status::permission_denied(detail));
-        }
-        if let Some(Caller::Known(identity)) = &caller {
-            let rules = write.intents.iter().filter_map(|intent| intent.body.data());
-            check_hosts(&self.records, identity, rules.cloned().collect()).await?;
-        }
+        Rights::new(caller).check_write(&self.records, &write.intents).await?;
         let author = note.author().to_owned();
         let write = Write { note, ..write };
         let rollouts = self.records.rollouts_under_way();
@@ -116,65 +100,11 @@ impl Rules {
     }
 }
 
-/// Who reads rules: passwords are for those who may write them.
-struct Reader(Option<Caller>);
-
-impl Reader {
-    fn of<T>(request: &Request<T>) -> Reader {
-        Reader(request.extensions().get::<Caller>().cloned())
-    }
-
-    fn rule(&self, record: &Record) -> proto::StoredRule {
-        let mut rule = words::stored_rule(record);
-        self.hide(&mut rule);
-        rule
-    }
-
-    fn hide(&self, rule: &mut proto::StoredRule) {
-        let id = rule.rule.as_ref().map_or("", |rule| rule.id.as_str());
-        if self.0.as_ref().is_some_and(|caller| !caller.sees(id)) {
-            hide(rule);
-        }
-    }
-}
-
-/// Refuses rules for hosts that their author may not have.
-pub(super) async fn check_hosts(
-    records: &Arc<Records>,
-    identity: &Identity,
-    rules: Vec<Bytes>,
-) -> Result<(), Status> {
-    if identity.hosts.is_empty() || rules.is_empty() {
-        return Ok(());
-    }
-    let (records, identity) = (records.clone(), identity.clone());
-    // It may look at all rules.
-    let looking = tokio::task::spawn_blocking(move || {
-        let view = records.view();
-        let live = view.ledger.records().filter(|record| !record.body.is_retired());
-        let others = live.filter(|record| !identity.may_write(record.id.as_str()));
-        let others = others.map(|one| (&one.id, one.body.data().map(hosts_of).unwrap_or_default()));
-        // Read once for all rules of the write, and only if one of them needs it.
-        let others = LazyCell::new(|| others.collect::<Vec<_>>());
-        // In a rollout the new version applies.
-        let newest = rules
-            .iter()
-            .map(|data| rollout_of(data).map_or_else(|| data.clone(), |rollout| rollout.next));
-        newest.filter_map(|data| decode_rule_data(&data).ok()).find_map(|rule| {
-            identity.refuses_hosts(&rule, |hosts| {
-                let is_claim = |other: &HostPattern| hosts.iter().any(|host| overlap(host, other));
-                let mut others = others.iter();
-                others
-                    .find(|(_, claimed)| claimed.iter().any(is_claim))
-                    .map(|(id, _)| (*id).clone())
-            })
-        })
-    });
-    match looking.await {
-        Ok(None) => Ok(()),
-        Ok(Some(why)) => Err(Status::permission_denied(why)),
-        Err(_) => Err(Status::internal("the hosts of the rules cannot be compared")),
-    }
+/// A rule without the password hashes that its reader may not see.
+fn visible_rule(record: &Record, reader: &Rights) -> proto::StoredRule {
+    let mut rule = words::stored_rule(record);
+    reader.hide(&mut rule);
+    rule
 }
 
 #[tonic::async_trait]
@@ -203,19 +133,19 @@ impl RuleService for Rules {
     }
 
     async fn get_rule(&self, request: Request<GetRuleRequest>) -> Reply<GetRuleResponse> {
-        let reader = Reader::of(&request);
+        let reader = Rights::of(&request);
         let id = read_id(&request.into_inner().id)?;
         let view = self.records.view();
         match view.ledger.record(&id) {
             Some(record) if record.is_live_rule() => {
-                Ok(Response::new(GetRuleResponse { rule: Some(reader.rule(record)) }))
+                Ok(Response::new(GetRuleResponse { rule: Some(visible_rule(record, &reader)) }))
             }
             _ => Err(status::no_rule(&id)),
         }
     }
 
     async fn list_rules(&self, request: Request<ListRulesRequest>) -> Reply<ListRulesResponse> {
-        let reader = Reader::of(&request);
+        let reader = Rights::of(&request);
         let request = request.into_inner();
         let size = match request.page_size as usize {
             0 => PAGE,
@@ -228,7 +158,7 @@ impl RuleService for Rules {
         let (mut rules, mut bytes, mut next_page_token) = (Vec::new(), 0, String::new());
         while let Some(record) = live.next() {
             bytes += record.size();
-            rules.push(reader.rule(record));
+            rules.push(visible_rule(record, &reader));
             if rules.len() >= size || bytes >= PAGE_BYTES {
                 // The token is the last id of this page; the next one begins after it.
                 if live.peek().is_some() {
@@ -247,7 +177,7 @@ impl RuleService for Rules {
         &self,
         request: Request<WatchRulesRequest>,
     ) -> Reply<Self::WatchRulesStream> {
-        let reader = Reader::of(&request);
+        let reader = Rights::of(&request);
         let after = request.into_inner().after.as_ref().map(Position::try_from).transpose();
         let after = after.map_err(status::malformed)?;
         let permit = self.watchers.clone().try_acquire_owned();
@@ -295,7 +225,7 @@ impl RuleService for Rules {
         &self,
         request: Request<GetRuleHistoryRequest>,
     ) -> Reply<GetRuleHistoryResponse> {
-        let reader = Reader::of(&request);
+        let reader = Rights::of(&request);
         let request = request.into_inner();
         let id = read_id(&request.id)?;
         let after = match request.page_token.as_str() {
@@ -321,7 +251,7 @@ impl RuleService for Rules {
         &self,
         request: Request<ListRulesChangedSinceRequest>,
     ) -> Reply<ListRulesChangedSinceResponse> {
-        let reader = Reader::of(&request);
+        let reader = Rights::of(&request);
         let ListRulesChangedSinceRequest { revision, prefix, next_only, page_token } =
             request.into_inner();
         let newest = self.records.view().ledger.head().revision.0;
@@ -433,7 +363,7 @@ fn change_message(change: &RecentChange) -> proto::RecentChange {
 type Watched = Result<WatchRulesResponse, Status>;
 
 /// Sends every change after `begin`; changes are joined for a slow client.
-async fn watch(records: &Records, begin: Position, reader: &Reader, tx: &mpsc::Sender<Watched>) {
+async fn watch(records: &Records, begin: Position, reader: &Rights, tx: &mpsc::Sender<Watched>) {
     let mut cursor = begin;
     let mut changed = records.published.subscribe();
     loop {

@@ -61,7 +61,7 @@ pub(crate) fn accepted_rules_from_file(
     text: &str,
     files: FileReader<'_>,
 ) -> Result<Vec<ParsedRule>, Problems> {
-    read_file(text, files, &mut ReadState::of_accepted_rule())
+    read_file(text, files, &mut ReadState::of_accepted_file())
 }
 
 fn read_file(
@@ -153,7 +153,13 @@ pub(crate) fn rule_data_from_json(id: &str, data: &Value) -> Result<ParsedRule, 
     read_rule(id, Tree::from(data), &mut ReadState::of_accepted_rule())
 }
 
-/// Reads a rule from its message; pointers are those of the JSON form.
+/// Reads a rule that was accepted before, from the message in which an orchestrator shows it.
+pub(crate) fn accepted_rule_from_proto(rule: proto::Rule) -> Result<ParsedRule, Problems> {
+    next_rule_from_proto(rule, &mut ReadState::of_accepted_rule())
+}
+
+/// Reads a new rule from its message; pointers are those of the JSON form.
+#[cfg(any(test, fuzzing))]
 pub(crate) fn rule_from_proto(rule: proto::Rule) -> Result<ParsedRule, Problems> {
     next_rule_from_proto(rule, &mut ReadState::of_new_rules())
 }

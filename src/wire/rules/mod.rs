@@ -7,6 +7,7 @@ pub(crate) mod document;
 pub(crate) mod included_files;
 pub(crate) mod json_schema;
 pub(crate) mod lines;
+pub(crate) mod named_hosts;
 pub(crate) mod other_proxies;
 pub(crate) mod outline;
 pub(crate) mod rollout_proto;

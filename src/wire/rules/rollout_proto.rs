@@ -98,6 +98,13 @@ fn unclear_after(word: &str, after: Duration) -> Option<Unclear> {
     }
 }
 
+/// Each version in the data of a rule, the newest last; also of a rollout of a later release.
+pub(crate) fn versions(bytes: &Bytes) -> Vec<Bytes> {
+    let Some(end) = end_of_old(bytes) else { return vec![bytes.clone()] };
+    let rollout = Behind::decode(&bytes[end..]).ok().and_then(|behind| behind.rollout);
+    old_version(bytes).into_iter().chain(rollout.map(|rollout| rollout.next)).collect()
+}
+
 /// The old version of a rule in a rollout.
 pub(crate) fn old_version(bytes: &Bytes) -> Option<Bytes> {
     end_of_old(bytes).filter(|end| *end > 0).map(|end| bytes.slice(..end))

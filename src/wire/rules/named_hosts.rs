@@ -1,0 +1,41 @@
+//! The hosts that a stored rule names, for the rights of tokens that are limited to hosts.
+//!
+//! Reads nothing else of a rule and compiles nothing, so it also works for rules that this release
+//! rejects.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::rollout_proto;
+use crate::model::rule::HostPattern;
+use crate::schema::text;
+use crate::wire::proto;
+
+/// The hosts of one version of a rule. Bytes that cannot be read count as a rule for every host.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct NamedHosts {
+    /// Its `hosts`; none means any host.
+    pub(crate) patterns: Vec<HostPattern>,
+    /// Each `hostRegex` of a rule without `hosts`. Beside `hosts` they only select among these.
+    pub(crate) expressions: Vec<String>,
+    pub(crate) is_maintenance: bool,
+}
+
+impl NamedHosts {
+    /// Those of each version in the data of a rule, the newest last. A rollout has up to two.
+    pub(crate) fn of_versions(data: &Bytes) -> Vec<NamedHosts> {
+        rollout_proto::versions(data).iter().map(NamedHosts::of).collect()
+    }
+
+    fn of(version: &Bytes) -> NamedHosts {
+        let Ok(data) = proto::RuleData::decode(&version[..]) else { return NamedHosts::default() };
+        let proto::Match { hosts, any } = data.r#match.unwrap_or_default();
+        let patterns = hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect();
+        let mut expressions = Vec::new();
+        if hosts.is_empty() {
+            let all = any.into_iter().map(|alternative| alternative.host_regex);
+            expressions.extend(all.filter(|expression| !expression.is_empty()));
+        }
+        NamedHosts { patterns, expressions, is_maintenance: data.maintenance.is_some() }
+    }
+}
