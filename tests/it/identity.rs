@@ -1,7 +1,7 @@
 //! A cluster with an authority: joining, roles, revocation, and what is refused.
 
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use crate::harness::{
@@ -19,6 +19,11 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn start() -> Cluster {
+        Cluster::start_with(&[])
+    }
+
+    /// The same with more arguments for the orchestrator.
+    pub fn start_with(more: &[&str]) -> Cluster {
         let home = tempfile::tempdir().unwrap();
         let ports = free_ports(2);
         let (grpc, http) = (ports[0], ports[1]);
@@ -34,7 +39,7 @@ impl Cluster {
             "--http-listen",
             &http.to_string(),
         ];
-        let arguments = arguments.map(str::to_owned).to_vec();
+        let arguments = arguments.iter().chain(more).map(ToString::to_string).collect();
         let mut cluster = Cluster { home, grpc, http, arguments, orchestrator: None };
         cluster.start_orchestrator();
         cluster
@@ -51,13 +56,24 @@ impl Cluster {
         });
     }
 
+    /// What the orchestrator has logged since it started last.
+    pub fn log(&self) -> String {
+        self.orchestrator.as_ref().expect("it runs").log()
+    }
+
     /// A command with the credential of the data directory.
-    fn run(&self, arguments: &[&str]) -> Output {
+    pub fn run(&self, arguments: &[&str]) -> Output {
+        self.command(arguments).output().unwrap()
+    }
+
+    /// The same, not yet started.
+    pub fn command(&self, arguments: &[&str]) -> Command {
         let orchestrator = format!("http://{}", self.grpc);
         let mut command = binary();
         command.args(arguments).args(["--orchestrator", &orchestrator]);
         command.current_dir(self.home.path()).env("HOME", self.home.path());
-        command.env_remove("XDG_CONFIG_HOME").output().unwrap()
+        command.env_remove("XDG_CONFIG_HOME");
+        command
     }
 
     pub fn ok(&self, arguments: &[&str]) -> String {
@@ -81,6 +97,32 @@ impl Cluster {
             &ports[1].to_string(),
         ];
         (Process::start(&arguments.map(str::to_owned)), ports[1])
+    }
+
+    /// Archives a version of a rule: the orchestrator is restored from a backup, and gets another
+    /// version than the node `fra1` has. Both rules are files. Returns the node, and its peer port.
+    pub fn archive_one_of(&mut self, rules: [&str; 2]) -> (Process, std::net::SocketAddr) {
+        let token = self.ok(&["join-token", "--id", "fra1"]);
+        let (node, peer) = self.node("fra1", &token);
+        let timeout = Duration::from_secs(30);
+        eventually(timeout, "fra1 follows", || self.live("fra1").then_some(()));
+        let [data, backup] = ["orchestrator", "backup"].map(|name| self.home.path().join(name));
+        self.stop_orchestrator();
+        assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
+        self.start_orchestrator();
+        eventually(timeout, "fra1 is back", || self.live("fra1").then_some(()));
+        self.ok(&["apply", "-f", rules[0], "--wait"]);
+        node.signal("STOP");
+        self.orchestrator.take().expect("it runs").kill();
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::rename(&backup, &data).unwrap();
+        self.start_orchestrator();
+        self.ok(&["apply", "-f", rules[1]]);
+        node.signal("CONT");
+        eventually(timeout, "a version is archived", || {
+            (self.ok(&["rule", "archived", "-o", "json"]) != "[]").then_some(())
+        });
+        (node, peer)
     }
 
     pub fn live(&self, name: &str) -> bool {
