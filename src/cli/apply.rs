@@ -9,7 +9,6 @@ use super::commit::{Options, Wait, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
 use super::never_matching;
 use super::rule_files::{RulePaths, read, warn};
-use super::sites;
 use crate::console::client::Write;
 use crate::console::confirm::confirm;
 use crate::console::failure::Failure;
@@ -57,9 +56,6 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     }
     let client =
         arguments.what.client.fleet.connect_to_write().await?.with_note(arguments.note.note());
-    if !arguments.force {
-        sites::refuse_unprotected(&client, &rules).await?;
-    }
     let format = arguments.what.client.fleet.output;
     let shows_changes = arguments.dry_run && format == Format::Table;
     let put = |rule: &ParsedRule| Write {
@@ -129,11 +125,20 @@ async fn apply_at(
         differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
         return Ok(());
     }
-    output::print(format, &answer, || written_text(&answer))
+    print_written(&answer, format)
+}
+
+/// Prints a node's response to a write, and its warnings.
+pub(super) fn print_written(answer: &Value, format: Format) -> Result<(), Failure> {
+    for (id, one) in answer["results"].as_object().into_iter().flatten() {
+        let warnings = one["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        warnings.for_each(|warning| eprintln!("warning: {id}: {warning}"));
+    }
+    output::print(format, answer, || written_text(answer))
 }
 
 /// A node's response to a write, a line per rule.
-pub(crate) fn written_text(answer: &Value) -> String {
+fn written_text(answer: &Value) -> String {
     let through = answer["through"].as_str().unwrap_or("?");
     let mut lines = Vec::new();
     for (id, one) in answer["results"].as_object().into_iter().flatten() {

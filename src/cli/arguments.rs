@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::acme::AcmeArguments;
-use super::author::NoteArguments;
+use super::author::{NoteArguments, WriteArguments};
 use super::certificate::CertificateCommand;
 use super::clusters::{ClusterCommand, LoginArguments};
 use super::completion;
@@ -206,11 +206,8 @@ pub(crate) struct ApplyArguments {
     /// Write only if this is the current version (one rule; 0: it must not exist)
     #[arg(long)]
     pub(crate) if_version: Option<u64>,
-    /// Write sites that protect their rules although a node is too old for them
-    #[arg(long)]
-    pub(crate) force: bool,
     #[command(flatten)]
-    pub(crate) note: NoteArguments,
+    pub(crate) note: WriteArguments,
 }
 
 #[derive(Debug, Args)]
@@ -265,7 +262,7 @@ pub(crate) enum RuleCommand {
         /// Its new id
         new: String,
         #[command(flatten)]
-        note: NoteArguments,
+        note: WriteArguments,
         #[command(flatten)]
         client: FleetArguments,
     },
@@ -286,7 +283,7 @@ pub(crate) enum RuleCommand {
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
         #[command(flatten)]
-        note: NoteArguments,
+        note: WriteArguments,
         #[command(flatten)]
         client: FleetArguments,
     },
@@ -307,7 +304,7 @@ pub(crate) enum RuleCommand {
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         number: u64,
         #[command(flatten)]
-        note: NoteArguments,
+        note: WriteArguments,
         #[command(flatten)]
         client: FleetArguments,
     },
@@ -323,6 +320,9 @@ pub(crate) enum RuleCommand {
         client: FleetArguments,
     },
     /// List pairs of rules that match the same requests: the older rule gets them
+    ///
+    /// Of two sites with the same host, the protection of both applies, and the other settings of the
+    /// older one.
     Conflicts(FleetOnlyArguments),
     /// Print every change from now on
     Watch {

@@ -1,4 +1,4 @@
-//! The flags that say who changes rules and why: `--author` and `--message`.
+//! The flags that say who changes rules and why: `--author` and `--message`; and `--force`.
 
 use clap::Args;
 use http::HeaderName;
@@ -17,6 +17,16 @@ pub(crate) struct NoteArguments {
     author: Option<String>,
 }
 
+/// For commands that may write protecting rules.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct WriteArguments {
+    /// Write protecting rules and sites although the release of a node is too old for them
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    note: NoteArguments,
+}
+
 impl NoteArguments {
     pub(crate) fn note(&self) -> CommitNote {
         self.note_or("")
@@ -31,9 +41,29 @@ impl NoteArguments {
 
     /// The same as headers, for a write at a node.
     pub(crate) fn headers(&self) -> Vec<(HeaderName, String)> {
-        let headers = note_headers(&self.note());
-        headers.into_iter().map(|(name, value)| (HeaderName::from_static(name), value)).collect()
+        headers(&self.note())
     }
+}
+
+impl WriteArguments {
+    pub(crate) fn note(&self) -> CommitNote {
+        self.note_or("")
+    }
+
+    /// With another message where none is given.
+    pub(crate) fn note_or(&self, message: &str) -> CommitNote {
+        self.note.note_or(message).forced(self.force)
+    }
+
+    /// The same as headers, for a write at a node.
+    pub(crate) fn headers(&self) -> Vec<(HeaderName, String)> {
+        headers(&self.note())
+    }
+}
+
+fn headers(note: &CommitNote) -> Vec<(HeaderName, String)> {
+    let headers = note_headers(note).into_iter();
+    headers.map(|(name, value)| (HeaderName::from_static(name), value)).collect()
 }
 
 /// The user and the machine. Behind `sudo` it is the user who called it.

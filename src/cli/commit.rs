@@ -40,6 +40,7 @@ pub(super) async fn commit(
         Some(staging) => client.stage(writes, dry_run, staging).await?,
         None => (client.apply(writes, dry_run).await?, None),
     };
+    print_warnings(&applied);
     if format == Format::Table {
         say_applied(&applied, dry_run);
     }
@@ -74,11 +75,18 @@ pub(super) async fn commit(
 
 /// Prints what a commit made.
 pub(super) fn print_applied(applied: &Applied, format: Format) -> Result<(), Failure> {
+    print_warnings(applied);
     if format == Format::Table {
         say_applied(applied, false);
         return Ok(());
     }
     output::print(format, &applied_json(applied, false), String::new)
+}
+
+fn print_warnings(applied: &Applied) {
+    for rule in &applied.rules {
+        rule.warnings.iter().for_each(|warning| eprintln!("warning: {}: {warning}", rule.id));
+    }
 }
 
 /// Prints the result of each rule on a line.

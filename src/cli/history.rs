@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::author::NoteArguments;
+use super::author::WriteArguments;
 use super::commit::print_applied;
 use super::connection::FleetArguments;
 use super::values::rule_id;
@@ -90,7 +90,7 @@ pub(super) async fn version(client: &Client, id: &str, version: u64) -> Result<S
 pub(super) async fn roll_back(
     id: &str,
     to: Option<u64>,
-    note: &NoteArguments,
+    note: &WriteArguments,
     arguments: &FleetArguments,
 ) -> Result<(), Failure> {
     let rule = rule_id(id)?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::arguments::RecoverArguments;
-use super::author::NoteArguments;
+use super::author::WriteArguments;
 use super::commit::print_applied;
 use super::connection::FleetArguments;
 use super::history::shown;
@@ -171,7 +171,7 @@ pub(super) async fn archived(id: &str, client: &FleetArguments) -> Result<(), Fa
 pub(super) async fn restore(
     id: &str,
     number: u64,
-    note: &NoteArguments,
+    note: &WriteArguments,
     client: &FleetArguments,
 ) -> Result<(), Failure> {
     let applied =

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::author::NoteArguments;
+use super::author::WriteArguments;
 use super::commit::print_applied;
 use super::connection::FleetArguments;
 use super::differences::{difference, print_difference};
@@ -38,7 +38,7 @@ pub(crate) struct RollbackArguments {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    note: NoteArguments,
+    note: WriteArguments,
     #[command(flatten)]
     client: FleetArguments,
 }

@@ -52,7 +52,8 @@ pub(crate) async fn run(command: &RolloutCommand) -> Result<(), Failure> {
 async fn control(arguments: &RolloutArguments, action: &str, done: &str) -> Result<(), Failure> {
     let RolloutArguments { name, note, client } = arguments;
     let connected = client.connect_to_write().await?.with_note(note.note());
-    let revision = connected.control_rollout(name, action).await?;
+    let (revision, warnings) = connected.control_rollout(name, action).await?;
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     let value = json!({ "name": name, "outcome": done, "revision": revision });
     output::print(client.output, &value, || {
         output::lines([format!("rollout {name}   revision {revision}   {done}")])

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::apply::{condition, written_text};
+use super::apply::{condition, print_written};
 use super::arguments::{GetArguments, RuleArguments, RuleCommand};
-use super::author::NoteArguments;
+use super::author::{NoteArguments, WriteArguments};
 use super::commit::print_applied;
 use super::connection::FleetArguments;
 use super::history::{self, shown};
@@ -174,7 +174,7 @@ async fn delete(
         let path = format!("/v1/configuration/{id}");
         let headers = if_version.map(condition).into_iter().chain(note.headers()).collect();
         let answer = node.json_with(Method::DELETE, &path, None, headers).await?;
-        return output::print(format, &answer, || written_text(&answer));
+        return print_written(&answer, format);
     }
     let write = Write { expected: if_version, ..Write::new(id, None) };
     let client = arguments.client.fleet.connect_to_write().await?.with_note(note.note());
@@ -185,7 +185,7 @@ async fn delete(
 /// `tradewind rule rename OLD NEW`: one commit, so that no request finds neither rule.
 async fn rename(
     (old, new): (&str, &str),
-    note: &NoteArguments,
+    note: &WriteArguments,
     arguments: &FleetArguments,
 ) -> Result<(), Failure> {
     let (old, new) = (rule_id(old)?, rule_id(new)?);

@@ -1,4 +1,4 @@
-//! Sites in commands: what applies to a rule together with its sites, and nodes that are too old for them.
+//! Sites in commands: what applies to a rule together with its sites.
 
 use std::sync::Arc;
 
@@ -8,12 +8,13 @@ use super::inspect::settings_table;
 use crate::console::client::{Client, Stored};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
+use crate::identity::hosts::covers;
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
-use crate::model::rule::{Action, Filter, HostPattern, RULE_FORMAT, Rule};
+use crate::model::rule::{Action, HostPattern, Rule};
 use crate::routing::table::{Route, Table};
 use crate::wire::rules::combined_settings::{Level, combined, settings_json};
-use crate::wire::rules::document::{ParsedRule, decode_rule_data, rule_data_to_json};
+use crate::wire::rules::document::{decode_rule_data, rule_data_to_json};
 
 /// `tradewind rule get RULE --effective`.
 pub(super) async fn show_effective(
@@ -29,8 +30,7 @@ pub(super) async fn show_effective(
     let own: Vec<Level> = own.filter(|_| decoded.action != Action::Site).collect();
     let mut groups: Vec<(Vec<String>, Value)> = Vec::new();
     for (name, host) in hosts(&decoded) {
-        let levels = sites.sites(&host).into_iter().map(|site| site.payload.clone());
-        let levels: Vec<Level> = own.iter().cloned().chain(levels).collect();
+        let levels: Vec<Level> = own.iter().cloned().chain(site_levels(&sites, &host)).collect();
         let settings = settings_json(&combined(&levels));
         match groups.iter_mut().find(|(_, known)| *known == settings) {
             Some((names, _)) => names.push(name),
@@ -63,6 +63,26 @@ fn hosts(rule: &Rule) -> Vec<(String, String)> {
     rule.hosts.iter().map(host).collect()
 }
 
+/// The sites of a host. Of several with the same pattern, the oldest applies as a whole, and the
+/// protection of the others.
+fn site_levels(sites: &Table<Level>, host: &str) -> Vec<Level> {
+    let oldest = sites.sites(host);
+    let host = HostPattern::Exact(host.to_owned());
+    let is_further = |site: &&Arc<Route<Level>>| {
+        let hosts = &site.rule.hosts;
+        oldest.iter().all(|known| known.id != site.id)
+            && (hosts.is_empty() || hosts.iter().any(|pattern| covers(pattern, &host)))
+    };
+    let protection = |site: &Arc<Route<Level>>| {
+        let shown = site.payload.data["filters"].as_array().into_iter().flatten();
+        let protecting = shown.zip(&site.rule.filters).filter(|(_, it)| it.parts().0.protects());
+        let filters: Vec<&Value> = protecting.map(|(shown, _)| shown).collect();
+        Level { id: site.payload.id.clone(), data: json!({ "filters": filters }) }
+    };
+    let further = sites.routes().filter(is_further).map(protection);
+    oldest.iter().map(|site| site.payload.clone()).chain(further).collect()
+}
+
 fn site_table(rules: &[Stored]) -> Table<Level> {
     let mut table = Table::new(rand::random());
     for stored in rules {
@@ -81,34 +101,4 @@ fn site_table(rules: &[Stored]) -> Table<Level> {
 fn level(stored: &Stored) -> Option<Level> {
     let data = rule_data_to_json(stored.data.as_ref()?).ok()?;
     Some(Level { id: stored.id.clone(), data })
-}
-
-/// Refuses sites that protect their rules while a node would serve these without them.
-pub(super) async fn refuse_unprotected(
-    client: &Client,
-    rules: &[ParsedRule],
-) -> Result<(), Failure> {
-    let Some(site) = rules.iter().find(|rule| protects(&rule.rule)) else { return Ok(()) };
-    let fleet = client.nodes().await?;
-    let old = fleet.nodes.iter().filter(|node| node.rule_format < RULE_FORMAT);
-    let old: Vec<&str> = old.map(|node| node.node.as_str()).collect();
-    if old.is_empty() {
-        return Ok(());
-    }
-    let cause = format!(
-        "the site {} protects its rules, and these nodes are too old for sites: they would serve the \
-         rules without it: {}",
-        site.id,
-        old.join(", ")
-    );
-    Err(Failure::usage(cause).next(
-        "update these nodes, or `tradewind forget` those that are gone; --force writes it all the same",
-    ))
-}
-
-/// Whether a rule is a site with a limit or an access filter.
-fn protects(rule: &Rule) -> bool {
-    let refuses = |filter: &Filter| filter.parts().0.protects();
-    let has_limit = rule.limits.max_in_flight.is_some() || rule.limits.max_request_body.is_some();
-    rule.action == Action::Site && (has_limit || rule.filters.iter().any(refuses))
 }

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 
-use super::author::NoteArguments;
+use super::author::WriteArguments;
 use super::connection::FleetArguments;
 use crate::console::client::Client;
 use crate::console::failure::Failure;
@@ -71,7 +71,7 @@ pub(crate) struct SyncArguments {
     #[arg(long)]
     take_over: bool,
     #[command(flatten)]
-    note: NoteArguments,
+    note: WriteArguments,
     #[command(flatten)]
     client: FleetArguments,
 }

@@ -2,12 +2,14 @@
 //!
 //! An override that is not void goes in at its own version with its own bytes, so that nothing
 //! changes in force. Invariants: what does not hold changes nothing; the same override handed in
-//! twice is adopted once; a body that loses is filed, never dropped in silence.
+//! twice is adopted once; a body that loses is filed, never dropped in silence; an override is not
+//! adopted without those that it requires.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::commits::{Commits, Filed, FiledKind};
+use super::protection::prerequisites::ready;
 use super::times::TIMES;
 use crate::model::commit_note::CommitNote;
 use crate::model::follow::{Settled, SettledOutcome};
@@ -16,7 +18,7 @@ use crate::model::ledger::Change;
 use crate::model::limits;
 use crate::model::marks::retirement_of_key;
 use crate::model::moment::WallTime;
-use crate::model::overrides::{Override, Void};
+use crate::model::overrides::{AuthorCertificate, Override, Void};
 use crate::model::record::Record;
 
 /// What became of overrides that were handed in.
@@ -49,16 +51,19 @@ impl Commits {
         let founding = TIMES.founding.as_secs() * 1_000;
         let is_first = self.founded.is_some_and(|at| now.0 < at.0 + founding);
         let mut settled: Vec<Option<Settled>> = vec![None; handed_in.len()];
+        let refusals = self.refusals(handed_in, is_first);
         for at in in_order(handed_in) {
             let offered = &handed_in[at];
-            settled[at] = Some(match self.refusal(offered, is_first) {
-                Some(why) => Settled {
-                    mark: offered.mark(),
-                    outcome: SettledOutcome::Refused,
-                    why: why.to_owned(),
-                },
-                None => self.settle(offered, now, &mut adoption),
-            });
+            // An author may have been pinned since.
+            settled[at] =
+                Some(match refusals[at].or_else(|| self.author_refusal(offered, is_first)) {
+                    Some(why) => Settled {
+                        mark: offered.mark(),
+                        outcome: SettledOutcome::Refused,
+                        why: why.to_owned(),
+                    },
+                    None => self.settle(offered, now, &mut adoption),
+                });
         }
         adoption.settled = settled.into_iter().flatten().collect();
         adoption
@@ -78,9 +83,6 @@ impl Commits {
         let raised = is_new && !self.adopted.knows(offered);
         let raised = self.ledger.next_version(&offered.id).filter(|_| raised);
         match offered.void_beside(Some(&self.ledger)) {
-            Some(Void::TooFar) => {
-                return answer(SettledOutcome::Refused, "its version is too far above the ledger");
-            }
             Some(Void::Overtaken) if raised.is_some() => {}
             Some(Void::Overtaken) => {
                 let same = held.as_ref().is_some_and(|record| record.body == offered.body);
@@ -94,7 +96,7 @@ impl Commits {
                 adoption.conflicts.push(offered.id.clone());
                 return answer(SettledOutcome::Conflict, "the ledger had moved on from its base");
             }
-            None => {}
+            Some(Void::TooFar) | None => {}
         }
         if offered.certificate.is_none() {
             self.pin(offered.node.clone(), offered.key);
@@ -119,11 +121,23 @@ impl Commits {
         answer(SettledOutcome::Adopted, "the ledger had moved on from its base: see its history")
     }
 
-    /// Why an override does not count, if so.
-    ///
-    /// One without a certificate was written while its author had no orchestrator. It counts if the
-    /// author has connected since. What is handed in to an empty ledger, and soon after, is the
-    /// configuration of a fleet that had no orchestrator: all its authors count, at their first key.
+    /// For each override, why it is refused, if so. A node hands in the prerequisites of an override
+    /// before it or together with it: one that is neither here nor in the ledger was refused.
+    fn refusals(&self, handed_in: &[Override], is_first: bool) -> Vec<Option<&'static str>> {
+        let mut refusals: Vec<_> =
+            handed_in.iter().map(|one| self.refusal(one, is_first)).collect();
+        let valid = handed_in.iter().zip(&mut refusals).filter(|(_, refusal)| refusal.is_none());
+        let (valid, open): (Vec<&Override>, Vec<_>) = valid.unzip();
+        let ready = ready(&valid, |mark| mark.is_void_beside(&self.ledger));
+        for (refusal, is_ready) in open.into_iter().zip(ready) {
+            if !is_ready {
+                *refusal = Some("it requires another change of its hosts, which was refused");
+            }
+        }
+        refusals
+    }
+
+    /// Why an override is not valid by itself, if so.
     fn refusal(&self, offered: &Override, is_first: bool) -> Option<&'static str> {
         if !offered.holds() {
             return Some("its signature does not hold");
@@ -131,17 +145,36 @@ impl Commits {
         if let Some(fault) = offered.writer_fault(&self.trust, Some(&self.ledger)) {
             return Some(fault.text());
         }
-        if let Some(certificate) = &offered.certificate {
-            let accepted = self.trust.accepts_certificate(certificate, self.ledger.head().cluster);
-            // Who has the former key can certify anybody. Nodes that connected since are known.
-            let retired = retirement_of_key(&certificate.issuer);
-            let is_retired = retired.is_some_and(|id| self.ledger.record(&id).is_some());
-            let is_member = self.members.get(&offered.node) == Some(&offered.key);
-            return match accepted {
-                false => Some("its certificate is not of this cluster"),
-                true if is_retired && !is_member => Some("its certificate is of a replaced key"),
-                true => None,
-            };
+        let of_author = match &offered.certificate {
+            Some(certificate) => self.certificate_refusal(certificate),
+            None => self.author_refusal(offered, is_first),
+        };
+        let is_too_far = offered.void_beside(Some(&self.ledger)) == Some(Void::TooFar);
+        of_author.or(is_too_far.then_some("its version is too far above the ledger"))
+    }
+
+    /// Why the certificate of an author is not valid, if so.
+    fn certificate_refusal(&self, certificate: &AuthorCertificate) -> Option<&'static str> {
+        let accepted = self.trust.accepts_certificate(certificate, self.ledger.head().cluster);
+        // Who has the former key can certify anybody. Nodes that connected since are known.
+        let retired = retirement_of_key(&certificate.issuer);
+        let is_retired = retired.is_some_and(|id| self.ledger.record(&id).is_some());
+        let is_member = self.members.get(&certificate.node) == Some(&certificate.key);
+        match accepted {
+            false => Some("its certificate is not of this cluster"),
+            true if is_retired && !is_member => Some("its certificate is of a replaced key"),
+            true => None,
+        }
+    }
+
+    /// Why the author of an override without a certificate may not write, if so.
+    ///
+    /// One without a certificate was written while its author had no orchestrator. It counts if the
+    /// author has connected since. What is handed in to an empty ledger, and soon after, is the
+    /// configuration of a fleet that had no orchestrator: all its authors count, at their first key.
+    fn author_refusal(&self, offered: &Override, is_first: bool) -> Option<&'static str> {
+        if offered.certificate.is_some() {
+            return None;
         }
         if offered.cluster != ClusterId([0; 32]) {
             return Some("it has no certificate, and is not from before the first orchestrator");

@@ -29,6 +29,7 @@ pub mod node_state;
 pub mod overview;
 pub mod problems;
 pub mod propagation;
+pub mod protection;
 pub mod recovery;
 pub mod refused_clients;
 pub mod relays;

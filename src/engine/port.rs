@@ -212,6 +212,8 @@ pub struct OverrideWrite {
     pub version: Option<Version>,
     /// What `If-Match` or `If-None-Match` asks for.
     pub expected: Expected,
+    /// Rules whose versions, as this node has them after the write, other nodes must have first.
+    pub requires: Vec<RuleId>,
 }
 
 /// A precondition on the effective version.
@@ -240,6 +242,8 @@ pub enum WriteRefused {
     NotCertified,
     /// Too many overrides or writes at once.
     TooMany,
+    /// The rules require more of each other than their overrides can name.
+    TooManyPrerequisites,
     /// This node would hold too many overlays.
     TooManyOverlays,
     /// The disk did not take it.

@@ -108,6 +108,8 @@ times! {
     avoid: Duration = secs(3),
     /// The same for one that relayed something that does not hold.
     avoid_invalid: Duration = secs(60),
+    /// Overrides that wait for others are forgotten when none has arrived for so long.
+    waiting_overrides: Duration = secs(60),
     /// The pace at which a new node looks for neighbours; doubles until it reaches `pace.explore`.
     first_explore: Duration = ms(100),
     /// A request for neighbours that is not answered by then is forgotten.

@@ -57,7 +57,7 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
     join_sites(drafts);
 }
 
-/// Of two sites with the same host only one would count.
+/// Of two sites with the same host, the younger one would apply only with its protection.
 fn join_sites(drafts: &mut Vec<Draft>) {
     let (sites, rules): (Vec<Draft>, Vec<Draft>) =
         std::mem::take(drafts).into_iter().partition(is_site);

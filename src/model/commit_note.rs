@@ -1,7 +1,7 @@
 //! Who made a commit, and why: for people who read a rule's history.
 //!
-//! Whatever writers say about themselves: nothing is decided by it. Invariant: both texts have a
-//! limit, so that a commit of many rules stays small in every one of their histories.
+//! The texts are whatever writers say about themselves: nothing is decided by them. Invariant: both
+//! have a limit, so that a commit of many rules stays small in every one of their histories.
 
 use super::limits;
 
@@ -10,6 +10,8 @@ use super::limits;
 pub struct CommitNote {
     author: String,
     message: String,
+    // It travels with the texts, and is not stored.
+    is_forced: bool,
 }
 
 impl CommitNote {
@@ -18,7 +20,19 @@ impl CommitNote {
         CommitNote {
             author: cut(author, limits::COMMIT_AUTHOR_BYTES),
             message: cut(message, limits::COMMIT_MESSAGE_BYTES),
+            is_forced: false,
         }
+    }
+
+    /// The same note for a write with or without `--force`.
+    #[must_use]
+    pub fn forced(self, is_forced: bool) -> CommitNote {
+        CommitNote { is_forced, ..self }
+    }
+
+    /// Whether the writer wants protection written although some nodes are too old for it.
+    pub fn is_forced(&self) -> bool {
+        self.is_forced
     }
 
     /// Such as `anna@laptop`.

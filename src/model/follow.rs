@@ -47,7 +47,7 @@ pub struct Hello {
     /// The cluster key that certified the authority of its certificate, where it has one. The
     /// orchestrator fills it in.
     pub certified_by: Option<PublicKey>,
-    /// Which rules it knows that protect others: `rule::RULE_FORMAT` of its release.
+    /// Which fields of rules it knows: `rule::RULE_FORMAT` of its release.
     pub rule_format: u32,
     /// `compatible` or `signed`: how it proves to peers that it has the cluster token. `none` without one,
     /// and empty from earlier releases.

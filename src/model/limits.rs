@@ -31,6 +31,10 @@ pub const VERSION_JUMP: u64 = 1_024;
 /// Overrides held at a node. In open mode they are the whole configuration.
 pub const OVERRIDES: usize = 100_000;
 
+/// Pairs of changes in one write of which one must be in force first: those of 1,400 protecting rules
+/// with one host.
+pub const WRITE_PREREQUISITES: usize = 2_000_000;
+
 /// Entries in an exchange of override marks; the rest follows in later rounds.
 pub const OVERRIDE_MARKS: usize = 4_096;
 

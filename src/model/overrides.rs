@@ -42,6 +42,9 @@ pub struct Override {
     pub certificate: Option<AuthorCertificate>,
     /// The person or the program that wrote it; none where the node wrote it in its own name.
     pub writer: Option<WriterSignature>,
+    /// Overrides that must be in force before this one, such as the site that protects its hosts. The
+    /// list is not signed, because earlier releases pass an override on without it.
+    pub requires: Vec<OverrideMark>,
 }
 
 /// The orchestrator's word that a node with this key may write overrides.
@@ -129,7 +132,7 @@ impl Override {
         named && self.key.verifies(Domain::Override, &self.hash(), &self.signature)
     }
 
-    /// What is signed: a hash over every field but the signatures and the certificates.
+    /// What is signed: a hash over every field but the signatures, the certificates and `requires`.
     pub fn hash(&self) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.cluster.0);
@@ -146,6 +149,12 @@ impl Override {
     /// Its name.
     pub fn mark(&self) -> OverrideMark {
         OverrideMark { id: self.id.clone(), version: self.version, node: self.node.clone() }
+    }
+
+    /// Whether it is the override with this name, or one of the same rule that beats it.
+    pub fn is_at_least(&self, mark: &OverrideMark) -> bool {
+        self.id == mark.id
+            && (self.version, Reverse(&self.node)) >= (mark.version, Reverse(&mark.node))
     }
 
     /// Why it counts for nothing beside this ledger, if so.
@@ -165,6 +174,18 @@ impl Override {
     /// The greater one is in force: version, then the lesser node id, then the lesser hash.
     fn rank(&self) -> (Version, Reverse<&NodeId>, Reverse<[u8; 32]>) {
         (self.version, Reverse(&self.node), Reverse(self.hash()))
+    }
+}
+
+impl OverrideMark {
+    /// Whether the ledger has its rule at this version or a later one.
+    pub fn is_void_beside(&self, ledger: &Ledger) -> bool {
+        self.version.get() <= ledger.last_version(&self.id)
+    }
+
+    /// The most bytes that it takes in a message.
+    pub fn size(&self) -> usize {
+        20 + self.id.as_str().len() + self.node.as_str().len()
     }
 }
 

@@ -14,9 +14,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Counts the releases whose rules can protect others: nodes tell it, and what they do not know is not
-/// written before they are updated. 1: sites.
-pub const RULE_FORMAT: u32 = 1;
+/// The rule format of this release, which nodes report. It rises with each release that adds fields to
+/// rules; `wire/rules/format.rs` has the format of each field.
+pub const RULE_FORMAT: u32 = 2;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
 #[derive(Clone, Debug, PartialEq)]

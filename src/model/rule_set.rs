@@ -11,7 +11,7 @@ use imbl::OrdMap;
 use super::ids::{NodeId, RuleId, Version};
 use super::ledger::Ledger;
 use super::moment::{Moment, WallTime};
-use super::overrides::{Override, OverrideSet};
+use super::overrides::{Override, OverrideMark, OverrideSet};
 use super::record::{Body, Record};
 use super::record_kind::RecordKind;
 
@@ -116,6 +116,12 @@ impl RuleSet {
                 changed: rule.created,
             }),
         }
+    }
+
+    /// Whether the override with this name is held, or a version of its rule that beats it.
+    pub fn has(&self, mark: &OverrideMark) -> bool {
+        self.ledger.as_ref().is_some_and(|ledger| mark.is_void_beside(ledger))
+            || self.overrides.of(&mark.id).is_some_and(|held| held.is_at_least(mark))
     }
 
     /// What requests should be served by: the overlay, else the effective version, if it lives.

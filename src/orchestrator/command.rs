@@ -5,6 +5,7 @@ use tokio::sync::oneshot;
 use super::etcd::log::News;
 use super::expressions::TooLarge;
 use crate::engine::followers::Forgetting;
+use crate::engine::protection::older_nodes::NodesTooOld;
 use crate::engine::recovery::{Consent, Offer, RecoverError, Recovered};
 use crate::engine::write::{Answer, Write};
 use crate::engine::write_error::WriteError;
@@ -88,6 +89,9 @@ pub(crate) enum DriverError {
     /// A rule's path expressions don't fit beside those of all others; nothing was touched.
     #[error("rule {} cannot be accepted: {}", .0.rule, .0.reason)]
     Expressions(TooLarge),
+    /// Known nodes do not understand a protecting rule; nothing was touched.
+    #[error("{0}")]
+    NodesTooOld(NodesTooOld),
     /// Too many writes wait already; nothing was touched.
     #[error("too many writes wait for the fleet to report")]
     Busy,

@@ -48,8 +48,10 @@ pub(crate) fn problems_with(
     problems.extend(shared.others.colleagues().problems(now));
     problems.extend(shared.fleet.clocks().problem(now));
     {
+        let protection = shared.records.protection.of(&view.ledger);
         let (followers, head) = (shared.fleet.followers(), view.ledger.position());
         let seen = shared.fleet.observe(&followers, head);
+        problems.extend(protection.problems(&followers));
         problems.extend(node_problems(&followers, &seen));
         problems.extend(peer_auth_problem(&followers));
     }

@@ -9,6 +9,7 @@ use super::command::{Command, DriverError};
 use super::indexes::certificate_records::{CertificateRecords, HeldCertificates};
 use super::indexes::maintenance::Maintenance;
 use super::indexes::never_matching::NeverMatching;
+use super::indexes::protection::ProtectionIndex;
 use super::indexes::staged_rules::{Group, Rollouts};
 use super::store::Store;
 use super::store::recent_changes::{RecentChange, RecentChanges};
@@ -27,6 +28,7 @@ pub(crate) struct Records {
     pub(crate) maintenance: Maintenance,
     pub(crate) certificate_records: CertificateRecords,
     pub(crate) never_matching: Arc<NeverMatching>,
+    pub(crate) protection: ProtectionIndex,
     /// Why the store takes no writes now, although nothing is wrong with the rules.
     pub(crate) trouble: Mutex<Option<String>>,
     pub(crate) clock: Clock,

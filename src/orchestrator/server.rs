@@ -32,6 +32,7 @@ use super::http::router;
 use super::identity::{self, ClusterIdentity, OwnIdentity, Verifier};
 use super::indexes::certificate_records::CertificateRecords;
 use super::indexes::maintenance::Maintenance;
+use super::indexes::protection::ProtectionIndex;
 use super::indexes::rollout_settings::RolloutSetting;
 use super::indexes::staged_rules::Rollouts;
 use super::metrics::Metrics;
@@ -335,6 +336,7 @@ fn share(
         maintenance: Maintenance::default(),
         certificate_records: CertificateRecords::default(),
         never_matching: Arc::default(),
+        protection: ProtectionIndex::default(),
         trouble: Mutex::default(),
         clock,
     };

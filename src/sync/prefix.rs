@@ -138,6 +138,9 @@ impl Prefix {
         for rule in applied.rules.iter().filter(|rule| rule.outcome != "unchanged") {
             let what = if rule.outcome == "retired" { "deleted" } else { "written" };
             tracing::info!(rule = rule.id, version = rule.version, "a rule was {what}");
+            for warning in &rule.warnings {
+                tracing::warn!(rule = rule.id, "{warning}");
+            }
         }
         self.takes_over = false;
         Ok(())

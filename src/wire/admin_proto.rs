@@ -14,6 +14,7 @@ use super::rules::document::{ParsedRule, next_rule_from_proto, read_id, rule_to_
 use super::rules::rollout_proto;
 use super::rules::warnings::warnings;
 use crate::engine::commits::{Answer, Filed, Intent, IntentResult, Outcome, Write};
+use crate::engine::protection::warnings::Warning;
 use crate::engine::write_memory::{Remembered, WritePrint};
 use crate::model::delta::Delta;
 use crate::model::ids::{RuleId, Version, WriteId};
@@ -128,6 +129,17 @@ pub(crate) fn apply_response(answer: &Answer) -> proto::ApplyRulesResponse {
     proto::ApplyRulesResponse {
         results: answer.results.iter().map(result_message).collect(),
         position: Some((&answer.position).into()),
+    }
+}
+
+/// Adds warnings to the results of their rules.
+pub(crate) fn add_warnings(results: &mut [proto::RuleResult], warnings: Vec<Warning>) {
+    let mut by_rule: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (id, text) in warnings {
+        by_rule.entry(id.to_string()).or_default().push(text);
+    }
+    for result in results {
+        result.warnings = by_rule.remove(&result.id).unwrap_or_default();
     }
 }
 
@@ -270,6 +282,7 @@ fn read_write_id(text: &str, findings: &mut Findings) -> Option<WriteId> {
 
 fn result_message(result: &IntentResult) -> proto::RuleResult {
     proto::RuleResult {
+        warnings: Vec::new(),
         id: result.id.to_string(),
         version: result.version,
         previous_version: result.previous,

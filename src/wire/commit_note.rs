@@ -19,12 +19,13 @@ pub(crate) fn note_from_headers(headers: &HeaderMap) -> CommitNote {
         let value = headers.get(name).map_or(&b""[..], |value| value.as_bytes());
         percent_decode(value).decode_utf8_lossy().into_owned()
     };
-    CommitNote::new(&text(AUTHOR), &text(MESSAGE))
+    CommitNote::new(&text(AUTHOR), &text(MESSAGE)).forced(text(FORCE) == "true")
 }
 
 /// The headers that stand for a note; none for an empty text.
 pub(crate) fn note_headers(note: &CommitNote) -> Vec<(&'static str, String)> {
-    let texts = [(AUTHOR, note.author()), (MESSAGE, note.message())];
+    let force = if note.is_forced() { "true" } else { "" };
+    let texts = [(AUTHOR, note.author()), (MESSAGE, note.message()), (FORCE, force)];
     let said = texts.into_iter().filter(|(_, text)| !text.is_empty());
     said.map(|(name, text)| (name, utf8_percent_encode(text, ENCODED).to_string())).collect()
 }
@@ -65,6 +66,7 @@ struct NoteFields {
 
 const AUTHOR: &str = "x-tradewind-author";
 const MESSAGE: &str = "x-tradewind-message";
+const FORCE: &str = "x-tradewind-force";
 /// Whatever is not printable ASCII, and what stands for it.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 

@@ -56,7 +56,8 @@ message!(Override {
     key: key,
     signature: signature,
     certificate: certificate,
-    writer: writer
+    writer: writer,
+    requires: requires
 });
 message!(WriterSignature { certificate, signature });
 message!(WriterCertificate {
@@ -72,6 +73,17 @@ message!(WriterCertificate {
 });
 message!(AuthorCertificate { cluster, node, key, issuer, signature });
 message!(OverrideMark { id, version, node });
+
+// The size of a frame bounds the list.
+impl Field<Vec<proto::OverrideMark>> for Vec<OverrideMark> {
+    fn to_wire(&self) -> Vec<proto::OverrideMark> {
+        self.iter().map(proto::OverrideMark::from).collect()
+    }
+
+    fn from_wire(wire: &Vec<proto::OverrideMark>, _: &'static str) -> Result<Self, WireError> {
+        wire.iter().map(OverrideMark::try_from).collect()
+    }
+}
 
 macro_rules! byte_forms {
     ($($encode:ident, $decode:ident: $model:ident as $message:ident, $name:literal;)*) => {$(

@@ -78,6 +78,7 @@ pub(crate) fn override_of(data: Option<&[u8]>) -> Override {
         signature: Signature([0; 64]),
         certificate: Some(certificate()),
         writer: None,
+        requires: Vec::new(),
     }
     .sign(&key(3))
 }

@@ -28,6 +28,7 @@ mod node_states;
 mod observability;
 mod peer_auth;
 mod priors;
+mod protected_writes;
 mod proxy;
 mod regex_memory;
 mod relays;

@@ -205,6 +205,7 @@ impl Client {
             _ if is_not_grpc(status) => {
                 Failure::failed(format!("{what}: {url} is no orchestrator")).evidence(NOT_GRPC)
             }
+            _ if info.is_some_and(|info| info.reason == "NODES_TOO_OLD") => Failure::usage(cause),
             tonic::Code::InvalidArgument => Failure::configuration(cause),
             tonic::Code::Unauthenticated => {
                 let bearer = self.token.as_ref().and_then(|token| token.to_str().ok());

@@ -119,8 +119,12 @@ impl Client {
         Ok(answer.rollouts.into_iter().map(Rollout::from).collect())
     }
 
-    /// `pause`, `resume` or `abort`; the revision of the commit.
-    pub(crate) async fn control_rollout(&self, name: &str, action: &str) -> Result<u64, Failure> {
+    /// Pauses, resumes or aborts a rollout; returns the revision of that, and the warnings.
+    pub(crate) async fn control_rollout(
+        &self,
+        name: &str,
+        action: &str,
+    ) -> Result<(u64, Vec<String>), Failure> {
         let (name_text, action_text) = (name.to_string(), action.to_string());
         let request = proto::ControlRolloutRequest { name: name_text, action: action_text };
         let answer = self.rollout_service().control_rollout(self.write_request(request)).await;
@@ -128,8 +132,9 @@ impl Client {
             let failure = self.failed(&format!("cannot {action} the rollout {name}"), &status);
             failure.next("tradewind rollout status")
         })?;
-        let at = position(answer.into_inner().position.as_ref());
-        Ok(at.map_or(0, |at| at.revision.0))
+        let answer = answer.into_inner();
+        let at = position(answer.position.as_ref());
+        Ok((at.map_or(0, |at| at.revision.0), answer.warnings))
     }
 }
 

@@ -58,6 +58,8 @@ pub(crate) struct AppliedRule {
     pub(crate) outcome: String,
     /// It was being rolled out until this write.
     pub(crate) ended_rollout: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
 }
 
 /// A rule in the ledger or in the history.
@@ -377,6 +379,7 @@ impl From<proto::RuleResult> for AppliedRule {
             previous_version: one.previous_version,
             outcome: one.outcome,
             ended_rollout: one.ended_rollout,
+            warnings: one.warnings,
         }
     }
 }

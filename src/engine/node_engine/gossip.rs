@@ -173,7 +173,8 @@ impl Engine {
 
     /// The rules that this node lacks of these versions and of the peer's overrides.
     fn lacking(&self, versions: &[(RuleId, Version)], said: &DigestReply) -> Vec<RuleId> {
-        let mine = |id| self.replica.set.effective(id).map(|rule| rule.version);
+        let in_force = |id| self.replica.set.effective(id).map(|rule| rule.version);
+        let mine = |id| in_force(id).max(self.replica.waiting.version(id));
         let versions = versions.iter().take(limits::DIGEST_VERSIONS);
         let rules = versions.filter(|(id, theirs)| mine(id) < Some(*theirs)).map(|(id, _)| id);
         let marks = said.marks.iter().take(limits::OVERRIDE_MARKS);
@@ -189,7 +190,7 @@ impl Engine {
     }
 
     /// Pulls single rules from a peer, as far as it may be asked now. Gives those that it pulls.
-    fn pull_rules(
+    pub(super) fn pull_rules(
         &mut self,
         from: PeerAddr,
         lacking: &[RuleId],
@@ -208,14 +209,9 @@ impl Engine {
         ids
     }
 
-    /// Whether an override of which only the name is known would beat what is held.
+    /// Whether an override of which only the name is known would beat what is held or waits.
     fn lacks(&self, mark: &OverrideMark) -> bool {
-        let held = self.replica.set.overrides.of(&mark.id);
-        let rank = (mark.version, Reverse(&mark.node));
-        let beaten = held.is_none_or(|held| (held.version, Reverse(&held.node)) < rank);
-        let ledger = self.replica.set.ledger.as_ref();
-        let known = ledger.map_or(0, |ledger| ledger.last_version(&mark.id));
-        beaten && mark.version.get() > known
+        !self.replica.set.has(mark) && !self.replica.waiting.has(mark)
     }
 
     fn marks(&mut self) -> Vec<OverrideMark> {

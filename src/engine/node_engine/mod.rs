@@ -16,6 +16,7 @@ mod override_writes;
 mod peers;
 mod replica;
 mod unverified_addresses;
+mod waiting_overrides;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -284,6 +285,7 @@ impl Engine {
     }
 
     fn expire(&mut self, now: Moment) {
+        self.replica.waiting.expire(now);
         for slow in self.peers.expire(now) {
             self.peers.avoid(slow, now + TIMES.avoid);
             self.peer_failed(slow);

@@ -3,14 +3,14 @@
 //! Turns writes into signed overrides. They take effect only once the disk holds them, and one
 //! batch at a time: the next is decided on what the one before it made.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::model::ids::{ClusterId, Version};
+use crate::model::ids::{ClusterId, RuleId, Version};
 use crate::model::key::{PrivateKey, PublicKey, Signature};
 use crate::model::limits;
 use crate::model::moment::WallTime;
-use crate::model::overrides::{OVERRIDE_JUMP, Override};
-use crate::model::rule_set::{Effective, Origin};
+use crate::model::overrides::{OVERRIDE_JUMP, Override, OverrideMark};
+use crate::model::rule_set::{Effective, Origin, RuleSet};
 use crate::model::writer::WriterKey;
 
 use super::super::port::{Expected, OverrideWrite, Ticket, WriteRefused, Written};
@@ -100,6 +100,7 @@ pub(super) fn decide(
             signature: Signature([0; 64]),
             certificate: certificate.clone(),
             writer: None,
+            requires: Vec::new(),
         };
         let own = unsigned.sign(key);
         // In open mode there is no cluster yet, whose certificates could count.
@@ -113,7 +114,45 @@ pub(super) fn decide(
     if replica.set.overrides.len() + overrides.len() > limits::OVERRIDES {
         return Err(WriteRefused::TooMany);
     }
+    name_prerequisites(&mut overrides, &batch.writes, &replica.set)?;
     Ok((overrides, written))
+}
+
+/// Fills in `requires`. An override inherits the prerequisites of the one that it replaces, because a
+/// peer may never get that one.
+///
+/// Data and prerequisites together fit into a frame. Those from earlier writes are left out where they
+/// do not; those of the same write never are.
+fn name_prerequisites(
+    overrides: &mut [Override],
+    writes: &[OverrideWrite],
+    set: &RuleSet,
+) -> Result<(), WriteRefused> {
+    let new: BTreeMap<RuleId, OverrideMark> =
+        overrides.iter().map(|one| (one.id.clone(), one.mark())).collect();
+    let asked: BTreeMap<&RuleId, &[RuleId]> =
+        writes.iter().map(|write| (&write.id, &write.requires[..])).collect();
+    for one in overrides {
+        let asked = asked[&one.id];
+        let mut requires: Vec<OverrideMark> =
+            asked.iter().filter_map(|id| new.get(id)).cloned().collect();
+        let data = one.body.data().map_or(0, |data| data.len());
+        let used = data + requires.iter().map(OverrideMark::size).sum::<usize>();
+        let mut room =
+            limits::RULE_BYTES.checked_sub(used).ok_or(WriteRefused::TooManyPrerequisites)?;
+        let mut named: BTreeSet<RuleId> = requires.iter().map(|mark| mark.id.clone()).collect();
+        let held = asked.iter().filter_map(|id| set.overrides.of(id)).map(|held| held.mark());
+        let inherited =
+            set.overrides.of(&one.id).into_iter().flat_map(|held| held.requires.clone());
+        for mark in held.chain(inherited) {
+            if mark.size() <= room && named.insert(mark.id.clone()) {
+                room -= mark.size();
+                requires.push(mark);
+            }
+        }
+        one.requires = requires;
+    }
+    Ok(())
 }
 
 /// The time of a write: after every rule that is known here, whatever this clock says, because the

@@ -24,10 +24,13 @@ use crate::model::trust::{Trust, TrustSource};
 use super::super::config::{NamedOrchestrators, StoredState};
 use super::super::merge::merge;
 use super::super::port::Changed;
+use super::super::protection::prerequisites::ready;
+use super::waiting_overrides::WaitingOverrides;
 
 /// What a node holds about rules and whom it trusts.
 pub(super) struct Replica {
     pub(super) set: RuleSet,
+    pub(super) waiting: WaitingOverrides,
     pub(super) trust: Trust,
     pub(super) certificate: Option<AuthorCertificate>,
     pub(super) path: Path,
@@ -70,6 +73,8 @@ pub(super) enum HeadNews {
 pub(super) enum Taken {
     /// It is in force now.
     Won,
+    /// It waits for the overrides that it requires.
+    Waiting,
     /// It changes nothing here.
     Nothing,
     /// It is refused; the reason is a stable word.
@@ -112,6 +117,7 @@ impl Replica {
         }
         let mut replica = Replica {
             set,
+            waiting: WaitingOverrides::default(),
             trust,
             certificate,
             path: Path::Disk,
@@ -441,14 +447,17 @@ impl Replica {
     }
 
     /// Takes an override that somebody else holds, if it is valid and beats what is held.
-    pub(super) fn take_override(&mut self, offered: Override) -> Taken {
+    pub(super) fn take_override(&mut self, offered: Override, now: Moment) -> Taken {
         let ledger = self.set.ledger.as_ref();
         match offered.void_beside(ledger) {
             Some(Void::Overtaken) => return Taken::Nothing,
             Some(Void::TooFar) => return Taken::Refused("version_jump"),
             None => {}
         }
-        if self.set.overrides.of(&offered.id).is_some_and(|held| held.hash() == offered.hash()) {
+        // A copy that came through a node of an earlier release requires nothing: the first one waits on.
+        let held = self.set.overrides.of(&offered.id);
+        if held.is_some_and(|held| held.hash() == offered.hash()) || self.waiting.contains(&offered)
+        {
             return Taken::Nothing;
         }
         if let Err(reason) = self.check_author(&offered) {
@@ -457,8 +466,13 @@ impl Replica {
         if let Some(fault) = offered.writer_fault(&self.trust, self.set.ledger.as_ref()) {
             return Taken::Refused(fault.as_str());
         }
-        match self.set.overrides.merge(Arc::new(offered)) {
-            Merged::Won(_) => Taken::Won,
+        let (merged, taken) = if offered.requires.iter().all(|mark| self.set.has(mark)) {
+            (self.set.overrides.merge(Arc::new(offered)), Taken::Won)
+        } else {
+            (self.waiting.add(offered, now), Taken::Waiting)
+        };
+        match merged {
+            Merged::Won(_) => taken,
             Merged::Known | Merged::Lost => Taken::Nothing,
             Merged::Full => Taken::Refused("too_many_overrides"),
         }
@@ -531,6 +545,19 @@ impl Replica {
             .of(id)
             .is_some_and(|held| held.version == version && held.node == *node);
         held && self.set.overrides.remove(id).is_some()
+    }
+
+    /// Withdraws the overrides that required a withdrawn one; returns their rules.
+    pub(super) fn withdraw_dependents(&mut self) -> Vec<RuleId> {
+        let held: Vec<&Override> = self.set.overrides.iter().map(Arc::as_ref).collect();
+        let ledger = self.set.ledger.as_ref();
+        let ready = ready(&held, |mark| ledger.is_some_and(|ledger| mark.is_void_beside(ledger)));
+        let unready = held.iter().zip(ready).filter(|(_, is_ready)| !is_ready);
+        let ids: Vec<RuleId> = unready.map(|(one, _)| one.id.clone()).collect();
+        for id in &ids {
+            self.set.overrides.remove(id);
+        }
+        ids
     }
 
     /// The effective versions of what changed after a position, for a peer that stands there.

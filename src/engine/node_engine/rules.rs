@@ -16,7 +16,7 @@ use crate::model::overrides::Override;
 use crate::model::record::Body;
 use crate::model::rule_set::{FileRule, Overlay};
 
-use super::super::port::{Changed, Effect, Event, Ticket, WriteRefused};
+use super::super::port::{Changed, Effect, Event, PullWhat, Ticket, WriteRefused};
 use super::super::times::TIMES;
 use super::Engine;
 use super::override_writes::{self, Storing};
@@ -60,6 +60,8 @@ impl Engine {
         self.effects.push_back(Effect::Activate { changed: applied.changed });
         self.store();
         self.spread(&ids, path, from, now);
+        let released = self.release_overrides();
+        self.overrides_won(released, None, now);
     }
 
     fn spread(&mut self, ids: &[RuleId], path: Path, from: Option<PeerAddr>, now: Moment) {
@@ -88,19 +90,41 @@ impl Engine {
         now: Moment,
     ) {
         let mut won = Vec::new();
+        let mut has_news = false;
         for one in offered {
             let mark = one.mark();
-            match self.replica.take_override(one) {
+            let taken = self.replica.take_override(one, now);
+            has_news |= matches!(taken, Taken::Won | Taken::Waiting);
+            match taken {
                 Taken::Won => {
                     let event = Event::OverrideTaken(mark.id.clone(), mark.version, mark.node);
                     self.emit(event);
                     won.push(mark.id);
                 }
-                Taken::Nothing => {}
+                Taken::Waiting | Taken::Nothing => {}
                 Taken::Refused(reason) => self.refused(reason, from),
             }
         }
+        if !has_news {
+            return;
+        }
+        won.extend(self.release_overrides());
         self.overrides_won(won, from, now);
+        if let Some(from) = from {
+            // The peer has them in force, so it has what they require, too.
+            let missing = self.replica.waiting.missing(&self.replica.set);
+            self.pull_rules(from, &missing, PullWhat::Overrides, now);
+        }
+    }
+
+    /// Takes the waiting overrides whose prerequisites are here now; returns their rules.
+    fn release_overrides(&mut self) -> Vec<RuleId> {
+        let mut won = Vec::new();
+        for mark in self.replica.waiting.release(&mut self.replica.set) {
+            won.push(mark.id.clone());
+            self.emit(Event::OverrideTaken(mark.id, mark.version, mark.node));
+        }
+        won
     }
 
     fn overrides_won(&mut self, won: Vec<RuleId>, from: Option<PeerAddr>, now: Moment) {
@@ -149,6 +173,7 @@ impl Engine {
                 signature: Signature([0; 64]),
                 certificate: None,
                 writer: None,
+                requires: Vec::new(),
             };
             self.replica.author(unsigned.sign(&self.config.key));
         }

@@ -209,6 +209,7 @@ impl Engine {
         }
         if !withdrawn.is_empty() {
             changed = true;
+            withdrawn.extend(self.replica.withdraw_dependents());
             self.effects.push_back(Effect::Activate { changed: Changed::Rules(withdrawn) });
         }
         if changed {

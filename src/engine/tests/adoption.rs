@@ -29,6 +29,7 @@ fn offered(rule: &str, version: u64, base: u64, text: &str) -> Override {
         signature: Signature([0; 64]),
         certificate: Some(certificate),
         writer: None,
+        requires: Vec::new(),
     }
     .sign(&author(9))
 }
@@ -230,4 +231,18 @@ fn a_rule_written_at_a_node_names_its_author_and_needs_their_right() {
     commits.decide(&revoke, NOW).unwrap();
     let adoption = commits.adopt(&[other], NOW);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Refused]);
+}
+
+#[test]
+fn an_override_is_refused_with_the_one_that_it_requires() {
+    use SettledOutcome::{Adopted, Refused};
+    let site = offered("site", 1, 0, "password");
+    let rule = Override { requires: vec![site.mark()], ..offered("admin", 1, 0, "private") };
+    let altered = Override { body: live("other"), ..site.clone() };
+    let mut commits = commits();
+    let handed_in = [rule.clone(), altered, offered("blog", 1, 0, "x")];
+    assert_eq!(outcomes(&commits.adopt(&handed_in, NOW)), [Refused, Refused, Adopted]);
+    assert_eq!(outcomes(&commits.adopt(std::slice::from_ref(&rule), NOW)), [Refused]);
+    let site = Override { requires: vec![rule.mark()], ..site };
+    assert_eq!(outcomes(&commits.adopt(&[rule, site], NOW)), [Adopted, Adopted]);
 }

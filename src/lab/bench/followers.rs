@@ -266,7 +266,7 @@ fn hello(number: usize) -> Hello {
         program_version: env!("CARGO_PKG_VERSION").to_string(),
         link_serial: 0,
         takes_drain_order: false,
-        rule_format: 1,
+        rule_format: crate::model::rule::RULE_FORMAT,
         beacon_tick: 0,
     }
 }

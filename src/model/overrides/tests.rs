@@ -45,6 +45,7 @@ fn unsigned(rule: u8, at: u64, author: u8, text: Option<&str>) -> Override {
         signature: Signature([0; 64]),
         certificate: None,
         writer: None,
+        requires: Vec::new(),
     }
 }
 

@@ -35,6 +35,7 @@ fn override_of(rule: &str, at: u64, body: Body) -> Arc<Override> {
         signature: Signature([0; 64]),
         certificate: None,
         writer: None,
+        requires: Vec::new(),
     })
 }
 

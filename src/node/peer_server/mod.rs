@@ -10,6 +10,7 @@ mod explain;
 mod gossip;
 mod look;
 mod preconditions;
+mod protection;
 mod refusals;
 mod sealing_keys;
 mod state;

@@ -53,6 +53,11 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
         }
         WriteRefused::NotCertified => (unavailable, "not_certified", NOT_CERTIFIED.to_owned()),
         WriteRefused::TooMany => (unavailable, "too_many", TOO_MANY.to_owned()),
+        WriteRefused::TooManyPrerequisites => {
+            let detail = "too many rules of this write depend on the protection of the same hosts; \
+                          nothing was changed: write them in parts, the protection first";
+            (StatusCode::UNPROCESSABLE_ENTITY, "too_many", detail.to_owned())
+        }
         WriteRefused::TooManyOverlays => {
             let most = limits::OVERLAYS;
             let detail = format!("a node holds at most {most} overlays; end some first");

@@ -23,12 +23,14 @@ use super::super::message::Message;
 use super::super::subscriber::writes::{Forwarded, RefusalKind};
 use super::answers::{self, Lookup};
 use super::preconditions::Condition;
+use super::protection::prepare_overrides;
 use super::refusals::{not_json, refuse, refused_by_orchestrator, unreadable};
 use super::state::PeerState;
 use crate::control_port::caller::Caller;
 use crate::control_port::host_rights::refuse_changes;
 use crate::control_port::problem;
 use crate::engine::port::{Expected, OverrideWrite, WriteRefused};
+use crate::engine::protection::warnings::Warning;
 use crate::identity::grant::Grant;
 use crate::model::commit_note::CommitNote;
 use crate::model::head::Position;
@@ -112,8 +114,13 @@ pub(super) async fn delete(
         let detail = format!("no rule with the id {rule:?} is in force here");
         return problem::response(StatusCode::NOT_FOUND, "no_such_rule", &detail);
     };
-    let write =
-        OverrideWrite { id, body: Body::Retired, version: None, expected: Expected::Anything };
+    let write = OverrideWrite {
+        id,
+        body: Body::Retired,
+        version: None,
+        expected: Expected::Anything,
+        requires: Vec::new(),
+    };
     respond(&server, vec![write], options).await
 }
 
@@ -173,7 +180,8 @@ impl Options {
         };
         let id = WriteId::parse(key)
             .ok_or_else(|| bad("Idempotency-Key", "1 to 128 visible ASCII characters"))?;
-        let (has_key, note) = (!keys.is_empty(), caller.sign_at_node(note_from_headers(headers)));
+        let (has_key, said) = (!keys.is_empty(), note_from_headers(headers));
+        let note = caller.sign_at_node(said.clone()).forced(said.is_forced());
         let authorization = headers.get(AUTHORIZATION).cloned();
         Ok(Options { dry_run, overlay, condition, id, has_key, note, caller, authorization })
     }
@@ -219,7 +227,13 @@ fn refused_hosts(server: &PeerState, writes: &[OverrideWrite], caller: &Caller) 
 
 fn override_write(parsed: ParsedRule) -> OverrideWrite {
     let ParsedRule { id, data, version, .. } = parsed;
-    OverrideWrite { id, body: Body::Live(data), version, expected: Expected::Anything }
+    OverrideWrite {
+        id,
+        body: Body::Live(data),
+        version,
+        expected: Expected::Anything,
+        requires: Vec::new(),
+    }
 }
 
 /// Makes the writes, once for each Idempotency-Key.
@@ -324,7 +338,8 @@ async fn write(
         Forwarded::Done(result) => {
             let rules: Vec<(RuleId, Version)> =
                 result.rules.into_iter().map(|(id, version, _)| (id, version)).collect();
-            Ok(in_force(server, &rules, Some(result.position)).await)
+            let (status, body) = in_force(server, &rules, Some(result.position)).await;
+            Ok((status, with_warnings(body, result.warnings)))
         }
         Forwarded::Refused(refused) => Err(match too_low {
             // It was no repeat of an earlier write.
@@ -341,11 +356,30 @@ async fn write(
             Err(NotMade::Unknown(problem::answer(&document)))
         }
         Forwarded::Unreachable => {
+            // The attempt to connect may have taken seconds.
+            let set = server.view.load().status.rule_set.clone();
+            let warnings = prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?;
             let written = write_overrides(server, writes, options.writer()).await;
             let rules = written.map_err(|refused| refusal(&refused))?;
-            Ok(in_force(server, &rules, None).await)
+            for (rule, warning) in &warnings {
+                tracing::warn!(%rule, "{warning}");
+            }
+            let (status, body) = in_force(server, &rules, None).await;
+            Ok((status, with_warnings(body, warnings)))
         }
     }
+}
+
+/// Adds warnings to the results of their rules.
+fn with_warnings(mut body: Value, warnings: Vec<Warning>) -> Value {
+    for (id, text) in warnings {
+        let Some(result) = body["results"].get_mut(id.as_str()) else { continue };
+        match &mut result["warnings"] {
+            Value::Array(texts) => texts.push(text.into()),
+            absent => *absent = json!([text]),
+        }
+    }
+    body
 }
 
 fn refusal(refused: &WriteRefused) -> NotMade {

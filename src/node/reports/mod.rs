@@ -6,4 +6,5 @@ pub(super) mod metrics;
 pub(super) mod own_certificates;
 pub(super) mod problems;
 mod recent_figures;
+mod site_figures;
 pub(super) mod traffic_summary;

@@ -55,6 +55,14 @@ impl RecentFigures {
         }
     }
 
+    /// The figures of a rule between the last two readings; none where they are not known.
+    pub(crate) fn last_minute(&self, rule: &RuleId) -> Figures {
+        match (self.older.get(rule), self.newer.get(rule)) {
+            (Some(older), Some(newer)) => newer.figures().since(&older.figures()),
+            _ => Figures::default(),
+        }
+    }
+
     /// The figures from before a rollout without those that are old.
     pub(crate) fn before(&self, rule: &RuleId, staged: &Staged) -> Figures {
         match self.kept.get(rule) {

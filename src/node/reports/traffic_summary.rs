@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;
 use super::recent_figures::RecentFigures;
+use super::site_figures::SiteFigures;
 use crate::model::ids::RuleId;
 use crate::model::latencies::Latencies;
 use crate::model::moment::Moment;
@@ -42,6 +43,7 @@ pub(crate) struct Summarizer {
     before: BTreeMap<RuleId, Vec<Reading>>,
     activator: Activator,
     recent: RecentFigures,
+    sites: SiteFigures,
     /// The rule in a rollout with which the next summary begins: they take turns.
     turn: usize,
     last: Moment,
@@ -96,6 +98,7 @@ impl Summarizer {
             before,
             activator,
             recent: RecentFigures::default(),
+            sites: SiteFigures::default(),
             turn: 0,
             last,
         }
@@ -175,8 +178,13 @@ impl Summarizer {
     /// all: another one is the first each time.
     fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<RolloutFigures> {
         let staged = self.activator.staged();
+        if let Some(ledger) = &self.view.load().status.rule_set.ledger {
+            self.sites.follow(ledger);
+        }
+        // Before the next reading, which may have requests of a new version already.
+        let of_sites = self.sites.read(routes, &staged, &self.recent);
         self.recent.update(routes, &staged, self.last);
-        if staged.is_empty() {
+        if staged.is_empty() && of_sites.is_empty() {
             return Vec::new();
         }
         for rule in rules {
@@ -187,7 +195,7 @@ impl Summarizer {
             }
         }
         let figures = staged.iter().filter_map(|(rule, staged)| {
-            let route = routes.route(rule)?;
+            let route = routes.route(rule).filter(|_| !self.sites.contains(rule))?;
             let ActiveRule { upstreams, version, .. } = &route.payload;
             let waiting = upstreams.iter().map(|one| one.known.cell.in_flight()).sum();
             (*version == Some(staged.version)).then(|| RolloutFigures {
@@ -199,7 +207,7 @@ impl Summarizer {
                 waiting,
             })
         });
-        let mut figures: Vec<RolloutFigures> = figures.collect();
+        let mut figures: Vec<RolloutFigures> = figures.chain(of_sites).collect();
         self.turn = (self.turn + TURN) % figures.len().max(1);
         figures.rotate_left(self.turn);
         figures.sort_by_key(|one| one.now.requests.answered == 0 && one.waiting == 0);

@@ -21,6 +21,7 @@ use crate::model::ledger::Ledger;
 use crate::model::limits;
 use crate::orchestrator::command::{Command, DriverError, Outcome, Reply, Request};
 use crate::orchestrator::expressions::Expressions;
+use crate::orchestrator::indexes::protection::ProtectionChanges;
 use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 use crate::orchestrator::store::Group;
@@ -175,13 +176,13 @@ impl State {
             DriverError::Write(error)
         })?;
         if self.commits.ledger().head().revision.0 > revision || write.dry_run {
-            match self.expressions.after(&write.intents) {
+            match self.check(write, before.ledger(), shared) {
                 Ok(_) if write.dry_run => {}
                 Ok(expressions) => self.expressions = expressions,
-                Err(too_large) => {
+                Err(refused) => {
                     self.commits = before;
                     turn.refused += 1;
-                    return Err(DriverError::Expressions(too_large));
+                    return Err(refused);
                 }
             }
         }
@@ -193,6 +194,20 @@ impl State {
             turn.is_dirty = true;
         }
         Ok(decision.answer)
+    }
+
+    /// Checks that the nodes can put a write in force; returns the expressions after it.
+    fn check(
+        &self,
+        write: &Write,
+        before: &Ledger,
+        shared: &Shared,
+    ) -> Result<Expressions, DriverError> {
+        if !write.note.is_forced() {
+            let changes = ProtectionChanges::of(before, &write.intents);
+            changes.check_formats(&shared.fleet.followers()).map_err(DriverError::NodesTooOld)?;
+        }
+        self.expressions.after(&write.intents).map_err(DriverError::Expressions)
     }
 
     fn saw(&mut self, node: &NodeId, signed: &SignedHead, newest: Newest, turn: &mut Turn) {

@@ -22,6 +22,7 @@ use crate::engine::write::{Intent, Write};
 use crate::model::commit_note::CommitNote;
 use crate::model::ids::{NodeId, RuleId};
 use crate::orchestrator::records::Records;
+use crate::orchestrator::service::checked_write::write_and_warn;
 use crate::orchestrator::service::fleet;
 use crate::orchestrator::service::rights::Rights;
 use crate::orchestrator::shared::Shared;
@@ -130,6 +131,9 @@ struct RollbackQuery {
     to: u64,
     /// Only if this is the version in force.
     from: Option<u64>,
+    /// Also if some nodes are too old for its protection.
+    #[serde(default)]
+    force: bool,
 }
 
 /// Writes an earlier version of a rule again.
@@ -139,7 +143,8 @@ async fn rollback(
     Extension(caller): Extension<Caller>,
     query: Result<Query<RollbackQuery>, QueryRejection>,
 ) -> Response {
-    let (Some(id), Ok(Query(RollbackQuery { to, from }))) = (RuleId::parse(&id), query) else {
+    let (Some(id), Ok(Query(RollbackQuery { to, from, force }))) = (RuleId::parse(&id), query)
+    else {
         return problem::bad_query("the URL is /v1/rules/ID/rollback?to=VERSION&from=VERSION");
     };
     if !caller.may_write(id.as_str()) {
@@ -166,12 +171,16 @@ async fn rollback(
     }
     let intents = vec![Intent { id, body, expected: from, version: None }];
     let author = caller.author().unwrap_or("page");
-    let note = CommitNote::new(author, &format!("roll back to version {to}"));
+    let note = CommitNote::new(author, &format!("roll back to version {to}")).forced(force);
     let write = Write { intents, note, ..Write::default() };
-    match shared.records.write(write).await {
-        Ok(answer) => {
+    match write_and_warn(&shared.records, &shared.fleet, write).await {
+        Ok((answer, warnings)) => {
             let version = answer.results.first().map(|result| result.version);
-            problem::json(StatusCode::OK, &json!({ "version": version }))
+            let mut body = json!({ "version": version });
+            if !warnings.is_empty() {
+                body["warnings"] = warnings.into_iter().map(|(_, text)| text).collect();
+            }
+            problem::json(StatusCode::OK, &body)
         }
         Err(error) => problem::response(StatusCode::CONFLICT, "not_done", &error.to_string()),
     }

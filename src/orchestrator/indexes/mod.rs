@@ -1,9 +1,10 @@
-//! What the rules of the ledger say about certificates, maintenance and rollouts, kept up to date by
-//! each commit.
+//! What the rules of the ledger say about certificates, maintenance, protection and rollouts, kept up
+//! to date by each commit.
 
 pub(super) mod certificate_records;
 pub(super) mod ledger_index;
 pub(super) mod maintenance;
 pub(super) mod never_matching;
+pub(super) mod protection;
 pub(super) mod rollout_settings;
 pub(super) mod staged_rules;

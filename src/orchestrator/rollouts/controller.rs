@@ -174,6 +174,9 @@ pub(crate) fn write(group: &Group, note: CommitNote, body: impl Fn(&Staged) -> B
         hasher.update(intent.body.data().map_or(&[], |data| data));
     }
     let write_id = WriteId::parse(&format!("rollout-{}", &hasher.finalize().to_hex()[..32]));
+    // The formats of nodes were checked when the rollout began. One that has joined since must not keep
+    // the protection from all others, nor prevent a revert.
+    let note = note.forced(true);
     Write { write_id, intents, note, ..Write::default() }
 }
 

@@ -4,5 +4,6 @@
 //! of a write, `controller` makes all others, and `status` shows them.
 
 pub(super) mod controller;
+pub(super) mod placement;
 pub(super) mod start;
 pub(super) mod status;

@@ -1,10 +1,10 @@
 //! The first stage: turns a write of rules into one that keeps their old versions beside the new.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::placement::{Place, Placed, Unplaceable, place};
 use crate::engine::rollout::stages::next;
-use crate::engine::write::{Intent, Write};
+use crate::engine::write::Write;
 use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
 use crate::model::limits;
@@ -15,7 +15,7 @@ use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::indexes::rollout_settings::stages_for;
 use crate::orchestrator::records::Records;
 use crate::wire::rules::document::decode_rule_data;
-use crate::wire::rules::rollout_proto::{StagedData, decode, encode, rollout_of};
+use crate::wire::rules::rollout_proto::{StagedData, encode};
 
 /// How rules are to be rolled out.
 #[derive(Clone, Debug)]
@@ -35,13 +35,18 @@ pub(crate) struct Plan {
     pub(crate) started: Option<(String, Vec<RuleId>)>,
 }
 
-/// Why rules cannot be rolled out.
-#[derive(Debug)]
-pub(crate) enum TooLarge {
-    /// Both versions of this rule together.
-    Rule(RuleId),
-    /// So many rules.
-    Rollout(usize),
+/// Why rules cannot be rolled out. Nothing was written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotStaged {
+    #[error("both versions of rule {0} together are too large: apply them in parts, or with --now")]
+    RuleTooLarge(RuleId),
+    #[error(
+        "a rollout has at most {most} rules, not {0}: apply them in parts, or with --now",
+        most = limits::ROLLOUT_RULES
+    )]
+    TooManyRules(usize),
+    #[error(transparent)]
+    Unplaceable(#[from] Unplaceable),
 }
 
 /// The write with the rules in their first stage, as the ledger stands now.
@@ -50,29 +55,24 @@ pub(crate) fn plan(
     fleet: &FleetState,
     write: &Write,
     request: &Request,
-) -> Result<Plan, TooLarge> {
-    let view = records.view();
+) -> Result<Plan, NotStaged> {
+    let ledger = &records.view().ledger;
     let settings = &records.rollouts.settings;
-    let chosen = |intent: &&Intent| {
-        let is_set = || stages_for(settings, &intent.id).is_some();
-        !intent.body.is_retired() && (!request.by_prefix || is_set())
-    };
-    let mut write = write.clone();
-    let chosen: BTreeSet<RuleId> =
-        write.intents.iter().filter(chosen).map(|intent| intent.id.clone()).collect();
-    if chosen.is_empty() {
-        return Ok(Plan { write, started: None });
+    let is_chosen = |id: &RuleId| !request.by_prefix || stages_for(settings, id).is_some();
+    let running = records.rollouts.groups(ledger, records.clock.now());
+    let mut rules = place(ledger, &running, &write.intents, is_chosen)?;
+    let new: Vec<&Placed> = rules.iter().filter(|rule| rule.place == Place::New).collect();
+    if new.len() > limits::ROLLOUT_RULES {
+        return Err(NotStaged::TooManyRules(new.len()));
     }
-    // Rules that stay as they are say nothing about the stages.
-    let new = write.intents.iter().filter(|intent| chosen.contains(&intent.id));
-    let new: Vec<&Intent> = new.filter(|intent| is_new(&view.ledger, intent)).collect();
-    let first = new.first().and_then(|first| stages_for(settings, &first.id));
+    let started: Vec<RuleId> = new.iter().map(|rule| rule.intent.id.clone()).collect();
+    let first = started.iter().find(|id| is_chosen(id)).and_then(|id| stages_for(settings, id));
     let stages = match &request.stages[..] {
         [] => first.map_or_else(Stage::usual, <[Stage]>::to_vec),
         stages => stages.to_vec(),
     };
     let mut rollout = Rollout {
-        id: name(&write),
+        id: name(write),
         next: bytes::Bytes::new(),
         stages,
         begun: 0,
@@ -84,67 +84,52 @@ pub(crate) fn plan(
         author: write.note.author().to_owned(),
         message: write.note.message().to_owned(),
     };
-    let members = fleet.members(&selectors(&view.ledger, &new));
-    if let Some(step) = next(&rollout, &members) {
+    if !new.is_empty()
+        && let Some(step) = next(&rollout, &fleet.members(&selectors(&new)))
+    {
         (rollout.begun, rollout.scope) = (step.begun, step.scope);
     }
-    let mut started = Vec::new();
-    for intent in write.intents.iter_mut().filter(|intent| chosen.contains(&intent.id)) {
-        if stage(&view.ledger, intent, &rollout)? {
-            started.push(intent.id.clone());
-        }
+    for rule in &mut rules {
+        stage(ledger, rule, &rollout)?;
     }
-    if started.len() > limits::ROLLOUT_RULES {
-        return Err(TooLarge::Rollout(started.len()));
-    }
-    if !started.is_empty() {
+    let write = Write {
         // A repeat finds the rollout under way, and changes nothing.
-        write.write_id = None;
-    }
+        write_id: write.write_id.clone().filter(|_| started.is_empty()),
+        intents: rules.into_iter().map(|rule| rule.intent).collect(),
+        renamed: write.renamed.clone(),
+        dry_run: write.dry_run,
+        note: write.note.clone(),
+        ..Write::default()
+    };
     Ok(Plan { write, started: (!started.is_empty()).then_some((rollout.id, started)) })
 }
 
-/// Puts the old version beside the new one; nothing to do where both are the same.
-fn stage(ledger: &Ledger, intent: &mut Intent, rollout: &Rollout) -> Result<bool, TooLarge> {
-    let Body::Live(next) = &intent.body else { return Ok(false) };
+/// Gives a rule the body for its place: in a new rollout, the old version beside the new one.
+fn stage(ledger: &Ledger, rule: &mut Placed, rollout: &Rollout) -> Result<(), NotStaged> {
+    let Placed { intent, old, place, .. } = rule;
     let live = ledger.record(&intent.id).filter(|record| !record.body.is_retired());
-    let held = live.and_then(|record| record.body.data());
-    let staged = held.and_then(|data| decode(data).ok().flatten());
-    if staged.as_ref().is_some_and(|staged| staged.rollout.next == *next) {
-        intent.body = Body::Live(held.cloned().unwrap_or_default());
-        return Ok(false);
+    match (place, &intent.body, live) {
+        (Place::Running(_), _, Some(held)) => intent.body = held.body.clone(),
+        (Place::New, Body::Live(next), _) => {
+            let rollout = Rollout { next: next.clone(), ..rollout.clone() };
+            let data = encode(&StagedData { old: old.clone(), rollout });
+            if data.len() > limits::RULE_BYTES {
+                return Err(NotStaged::RuleTooLarge(intent.id.clone()));
+            }
+            intent.body = Body::Live(data);
+            // The old version must be the one that is beside the new one.
+            let current = live.map_or(0, |record| record.version.get());
+            intent.expected = intent.expected.or(Some(current));
+        }
+        _ => {}
     }
-    let old = staged.map_or_else(|| held.cloned(), |staged| staged.old);
-    if old.as_ref() == Some(next) {
-        return Ok(false);
-    }
-    let data =
-        encode(&StagedData { old, rollout: Rollout { next: next.clone(), ..rollout.clone() } });
-    if data.len() > limits::RULE_BYTES {
-        return Err(TooLarge::Rule(intent.id.clone()));
-    }
-    intent.body = Body::Live(data);
-    // The old version must be the one that is beside the new one.
-    intent.expected = intent.expected.or(Some(live.map_or(0, |record| record.version.get())));
-    Ok(true)
-}
-
-/// Whether a rule gets another version than it has, or is about to have.
-fn is_new(ledger: &Ledger, intent: &Intent) -> bool {
-    let held = ledger.record(&intent.id).and_then(|record| record.body.data());
-    let staged = held.and_then(rollout_of);
-    staged.map_or(held != intent.body.data(), |rollout| Some(&rollout.next) != intent.body.data())
+    Ok(())
 }
 
 /// The nodes that the old or the new versions of these rules are for.
-fn selectors(ledger: &Ledger, intents: &[&Intent]) -> Vec<NodeSelector> {
-    let old = |intent: &&Intent| {
-        let held = ledger.record(&intent.id)?.body.data()?;
-        decode(held).ok()?.map_or_else(|| Some(held.clone()), |staged| staged.old)
-    };
-    let new = intents.iter().filter_map(|intent| intent.body.data().cloned());
-    let both = new.chain(intents.iter().filter_map(old));
-    both.filter_map(|data| Some(decode_rule_data(&data).ok()?.nodes)).collect()
+fn selectors(rules: &[&Placed]) -> Vec<NodeSelector> {
+    let both = rules.iter().flat_map(|rule| rule.intent.body.data().into_iter().chain(&rule.old));
+    both.filter_map(|data| Some(decode_rule_data(data).ok()?.nodes)).collect()
 }
 
 /// Short enough to be typed.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
+use super::checked_write::write_and_warn;
 use super::rights::Rights;
 use super::rules::read_id;
 use super::status::{self, WriteMethod};
@@ -108,10 +109,12 @@ impl ControlService for Control {
         let intents = vec![Intent { id: id.clone(), body, expected: None, version: None }];
         Rights::new(Some(caller)).check_write(&self.shared.records, &intents).await?;
         let write = Write { intents, note, ..Write::default() };
-        let answer = self.shared.records.write(write).await;
-        let answer = answer.map_err(|error| status::refused(&error, WriteMethod::Put))?;
+        let written = write_and_warn(&self.shared.records, &self.shared.fleet, write).await;
+        let (answer, warnings) =
+            written.map_err(|error| status::refused(&error, WriteMethod::Put))?;
         self.discard(id, Some(named.number)).await?;
-        let response = words::put_response(&answer);
+        let mut response = words::put_response(&answer);
+        words::add_warnings(response.result.as_mut_slice(), warnings);
         let (result, position) = (response.result, response.position);
         Ok(Response::new(RestoreArchivedResponse { result, position }))
     }

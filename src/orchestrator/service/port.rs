@@ -86,6 +86,7 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
     let guard = shared.cluster.token.clone();
     let rules = rules::Rules {
         records: shared.records.clone(),
+        fleet: shared.fleet.clone(),
         tracer: shared.tracer.clone(),
         watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
         stopping: shared.stopping.clone(),

@@ -7,19 +7,19 @@ use std::time::Duration;
 use tonic::{Code, Request, Response, Status};
 
 use super::Reply;
+use super::checked_write::write_and_warn;
 use super::rights::Rights;
 use super::rules::{Rules, Writer, read_large};
 use super::status::{self, WriteMethod};
 use crate::control_port::caller::Caller;
 use crate::engine::rollout::figures::Group as Nodes;
 use crate::model::commit_note::CommitNote;
-use crate::model::limits;
 use crate::model::rollout::{Rollout, Stage, Unclear};
 use crate::model::traffic::{Figures, Requests};
 use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::records::Records;
 use crate::orchestrator::rollouts::controller::{old_body, with_rollout, write};
-use crate::orchestrator::rollouts::start::{self, Plan, TooLarge, plan};
+use crate::orchestrator::rollouts::start::{self, Plan, plan};
 use crate::orchestrator::rollouts::status::{Status as RolloutState, under_way};
 use crate::orchestrator::store::recent_changes::RecentChange;
 use crate::schema::quantity::parse_duration;
@@ -62,7 +62,8 @@ impl RolloutService for Rollouts {
             let planning =
                 tokio::task::spawn_blocking(move || plan(&records, &fleet, &asked, &how));
             let planned = planning.await.map_err(|_| Status::internal("no stage can be made"))?;
-            let Plan { write: planned, started } = planned.map_err(|error| too_large(&error))?;
+            let Plan { write: planned, started } =
+                planned.map_err(|error| Status::invalid_argument(error.to_string()))?;
             let once = Writer {
                 note: writer.note.clone(),
                 trace: writer.trace.take(),
@@ -124,11 +125,13 @@ impl RolloutService for Rollouts {
                 with_rollout(staged, |rollout| Rollout { paused, ..rollout.clone() })
             }),
         };
-        let answer = self.records.write(write).await;
-        let answer = answer.map_err(|error| status::refused(&error, WriteMethod::Apply))?;
+        let written = write_and_warn(&self.records, &self.fleet, write).await;
+        let (answer, warnings) =
+            written.map_err(|error| status::refused(&error, WriteMethod::Apply))?;
         let rollout = self.list(&group.rollout().id).into_iter().next();
         let position = Some((&answer.position).into());
-        Ok(Response::new(ControlRolloutResponse { rollout, position }))
+        let warnings = warnings.iter().map(|(id, text)| format!("{id}: {text}")).collect();
+        Ok(Response::new(ControlRolloutResponse { rollout, position, warnings }))
     }
 }
 
@@ -188,16 +191,6 @@ fn read_request(request: &StageRulesRequest) -> Result<start::Request, Status> {
         })?,
     };
     Ok(start::Request { by_prefix: request.by_prefix, stages, stage_time, unclear })
-}
-
-fn too_large(error: &TooLarge) -> Status {
-    let detail = match error {
-        TooLarge::Rule(rule) => format!("both versions of rule {rule} together are too large"),
-        TooLarge::Rollout(count) => {
-            format!("a rollout has at most {} rules, not {count}", limits::ROLLOUT_RULES)
-        }
-    };
-    Status::invalid_argument(format!("{detail}: apply them in parts, or with --now"))
 }
 
 fn running(status: &RolloutState) -> RolloutStatus {

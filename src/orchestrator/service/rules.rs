@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
+use super::checked_write::write_and_warn;
 use super::rights::Rights;
 use super::status::{self, WriteMethod};
 use super::write_trace::WriteTrace;
@@ -27,6 +28,7 @@ use crate::model::ledger::Ledger;
 use crate::model::record::Record;
 use crate::model::record_kind::RecordKind;
 use crate::orchestrator::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
+use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::indexes::staged_rules::{Group, Staged};
 use crate::orchestrator::records::Records;
 use crate::orchestrator::store::error::StoreError;
@@ -51,6 +53,7 @@ use crate::wire::rules::rollout_proto::rollout_of;
 #[derive(Clone)]
 pub(crate) struct Rules {
     pub(crate) records: Arc<Records>,
+    pub(crate) fleet: Arc<FleetState>,
     pub(crate) tracer: Option<Arc<Tracer>>,
     /// Bounds the streams of changes for people and programs.
     pub(crate) watchers: Arc<Semaphore>,
@@ -77,12 +80,15 @@ impl Rules {
         let author = note.author().to_owned();
         let write = Write { note, ..write };
         let rollouts = self.records.rollouts_under_way();
-        let result = self.records.write(write).await;
-        let result = result.map_err(|error| status::refused(&error, method));
+        let (result, warnings) = match write_and_warn(&self.records, &self.fleet, write).await {
+            Ok((answer, warnings)) => (Ok(answer), warnings),
+            Err(error) => (Err(status::refused(&error, method)), Vec::new()),
+        };
         if let Some(trace) = trace {
             trace.finish(method, &author, &result);
         }
         let mut response = words::apply_response(&result?);
+        words::add_warnings(&mut response.results, warnings);
         note_ended_rollouts(&mut response, &rollouts, &self.records.view().ledger);
         Ok(response)
     }
@@ -93,7 +99,7 @@ impl Rules {
         let caller = request.extensions().get::<Caller>().cloned();
         let said = note_from_headers(metadata.as_ref());
         let note = match &caller {
-            Some(caller) => caller.sign(said),
+            Some(caller) => caller.sign(said.clone()).forced(said.is_forced()),
             None => said,
         };
         Writer { note, trace, caller }

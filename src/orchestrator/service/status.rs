@@ -94,6 +94,8 @@ pub(super) fn failed(error: &DriverError) -> Status {
     let (code, reason) = match error {
         DriverError::Write(_) | DriverError::Unknown(_) => (Code::Unknown, "OUTCOME_UNKNOWN"),
         DriverError::Expressions(_) => (Code::InvalidArgument, "EXPRESSIONS_TOO_LARGE"),
+        // Not FAILED_PRECONDITION: nodes that forward a write take that for a fence.
+        DriverError::NodesTooOld(_) => (Code::InvalidArgument, "NODES_TOO_OLD"),
         DriverError::Unavailable(_) => (Code::Unavailable, "STORE_UNAVAILABLE"),
         DriverError::Busy => (Code::ResourceExhausted, "BUSY"),
         DriverError::Stopped => (Code::Unavailable, "STOPPED"),

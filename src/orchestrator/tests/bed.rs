@@ -18,6 +18,7 @@ use crate::model::head::Position;
 use crate::model::ids::NodeId;
 use crate::model::key::PrivateKey;
 use crate::model::ledger::Ledger;
+use crate::model::rule::RULE_FORMAT;
 use crate::model::trust::Trust;
 use crate::orchestrator::{Orchestrator, OrchestratorOptions};
 use crate::wire::proto;
@@ -102,6 +103,25 @@ impl Node {
         ledger: Option<Ledger>,
         key: PrivateKey,
     ) -> Result<Node, Status> {
+        Node::connect(orchestrator, name, ledger, key, RULE_FORMAT).await
+    }
+
+    /// As a node of the release with this format of rules.
+    pub(super) async fn join_with_format(
+        orchestrator: &Orchestrator,
+        name: &str,
+        rule_format: u32,
+    ) -> Node {
+        Node::connect(orchestrator, name, None, node_key(9), rule_format).await.unwrap()
+    }
+
+    async fn connect(
+        orchestrator: &Orchestrator,
+        name: &str,
+        ledger: Option<Ledger>,
+        key: PrivateKey,
+        rule_format: u32,
+    ) -> Result<Node, Status> {
         let (out, requests) = mpsc::channel(64);
         let id = NodeId::parse(name).unwrap();
         let hello = Hello {
@@ -121,7 +141,7 @@ impl Node {
             program_version: "test".to_owned(),
             link_serial: 0,
             takes_drain_order: false,
-            rule_format: 1,
+            rule_format,
             beacon_tick: 0,
         };
         say(&out, &FromNode::Hello(Box::new(hello))).await;

@@ -119,6 +119,7 @@ async fn an_override_is_adopted_at_its_version_and_settled_with_its_author() {
         signature: Signature([0; 64]),
         certificate: node.welcome.certificate.clone(),
         writer: None,
+        requires: Vec::new(),
     };
     let retired = Override { body: Body::Retired, ..offered }.sign(&node_key(9));
     node.say(&FromNode::HandIn(vec![retired.clone()])).await;
@@ -355,6 +356,7 @@ async fn an_override_whose_body_is_no_rule_is_refused() {
         signature: Signature([0; 64]),
         certificate: node.welcome.certificate.clone(),
         writer: None,
+        requires: Vec::new(),
     }
     .sign(&node_key(9));
     node.say(&FromNode::HandIn(vec![garbage])).await;

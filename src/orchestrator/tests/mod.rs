@@ -8,6 +8,7 @@ mod following;
 mod keeping;
 mod mending;
 mod ports;
+mod protection;
 mod rollouts;
 mod sharing;
 mod writing;

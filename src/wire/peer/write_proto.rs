@@ -1,5 +1,6 @@
 //! A write that a node forwards to an orchestrator, as protobuf and back.
 
+use crate::engine::protection::warnings::Warning;
 use crate::model::head::Position;
 use crate::model::ids::{RuleId, Version, WriteId};
 use crate::model::record::Body;
@@ -30,6 +31,8 @@ pub(crate) struct ForwardedResult {
     pub(crate) position: Position,
     /// Each rule's version now, and whether it changed.
     pub(crate) rules: Vec<(RuleId, Version, bool)>,
+    /// What the orchestrator warns of.
+    pub(crate) warnings: Vec<Warning>,
 }
 
 /// The request that stands for these writes.
@@ -66,5 +69,11 @@ pub(crate) fn read_apply(answer: &proto::ApplyRulesResponse) -> Result<Forwarded
             Ok((field::rule_id(&one.id)?, field::version(one.version)?, changed))
         })
         .collect::<Result<_, _>>()?;
-    Ok(ForwardedResult { position: Position::try_from(position)?, rules })
+    let mut warnings = Vec::new();
+    for one in &answer.results {
+        for text in &one.warnings {
+            warnings.push((field::rule_id(&one.id)?, field::reason(text.clone())));
+        }
+    }
+    Ok(ForwardedResult { position: Position::try_from(position)?, rules, warnings })
 }

@@ -119,6 +119,8 @@ const PREFIX: usize = 5;
 #[derive(Debug, Default)]
 pub(crate) struct NodeReader {
     assembly: DeltaAssembly,
+    /// The overrides of a hand-in that is continued.
+    handed_in: Vec<Override>,
 }
 
 /// Reads what the orchestrator says; one per stream.
@@ -128,7 +130,8 @@ pub(crate) struct OrchestratorReader {
 }
 
 impl NodeReader {
-    /// Takes the next message; `None` while a delta is under way, and for kinds not known here.
+    /// Takes the next message; `None` while a delta or a hand-in is under way, and for kinds not known
+    /// here.
     pub(crate) fn push(
         &mut self,
         message: &proto::FollowRequest,
@@ -141,9 +144,15 @@ impl NodeReader {
                 FromNode::Report(Box::new(follow_words::read_report(report)?))
             }
             Some(Kind::HandIn(hand_in)) => {
-                field::at_most(hand_in.overrides.len(), limits::OVERRIDES, "overrides")?;
-                let overrides = hand_in.overrides.iter().map(Override::try_from);
-                FromNode::HandIn(overrides.collect::<Result<_, _>>()?)
+                let count = self.handed_in.len() + hand_in.overrides.len();
+                field::at_most(count, limits::OVERRIDES, "overrides")?;
+                for offered in &hand_in.overrides {
+                    self.handed_in.push(Override::try_from(offered)?);
+                }
+                if hand_in.continued {
+                    return Ok(None);
+                }
+                FromNode::HandIn(std::mem::take(&mut self.handed_in))
             }
             Some(Kind::Ledger(answer)) => {
                 let part = field::required(answer.part.as_ref(), "part")?;
@@ -197,6 +206,7 @@ impl OrchestratorReader {
 fn hand_ins(overrides: &[Override]) -> impl Iterator<Item = proto::HandIn> + '_ {
     let mut rest = overrides;
     let mut begun = false;
+    let belong_together = overrides.iter().any(|offered| !offered.requires.is_empty());
     std::iter::from_fn(move || {
         if begun && rest.is_empty() {
             return None;
@@ -205,11 +215,15 @@ fn hand_ins(overrides: &[Override]) -> impl Iterator<Item = proto::HandIn> + '_ 
         let mut bytes = 0;
         let fitting = rest.iter().take_while(|offered| {
             bytes += OVERRIDE_BYTES + offered.body.data().map_or(0, Bytes::len);
+            bytes += offered.requires.iter().map(OverrideMark::size).sum::<usize>();
             bytes <= limits::FRAME_BYTES
         });
         let (some, after) = rest.split_at(fitting.count().max(1).min(rest.len()));
         rest = after;
-        Some(proto::HandIn { overrides: some.iter().map(proto::Override::from).collect() })
+        Some(proto::HandIn {
+            overrides: some.iter().map(proto::Override::from).collect(),
+            continued: belong_together && !rest.is_empty(),
+        })
     })
 }
 

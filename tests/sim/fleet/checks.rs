@@ -27,6 +27,9 @@ pub struct Checks {
     versions: BTreeMap<(usize, RuleId), Version>,
     failures: BTreeMap<Ticket, Input>,
     pub activations: u64,
+    /// A scenario's own look at every activated rule set, and all that it has found.
+    pub observer: Option<fn(&RuleSet) -> Vec<String>>,
+    pub observed: Vec<String>,
 }
 
 impl Checks {
@@ -60,6 +63,8 @@ impl Checks {
 
     pub fn activated(&mut self, node: usize, set: &RuleSet, changed: &Changed) {
         self.activations += 1;
+        let found = self.observer.into_iter().flat_map(|observe| observe(set));
+        self.observed.extend(found.map(|what| format!("{what} at n{node}")));
         if let Some(ledger) = &set.ledger {
             let position = ledger.position();
             let signed = self.signed.contains(&(position, ledger.head().fingerprint));

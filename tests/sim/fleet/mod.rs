@@ -14,6 +14,7 @@ mod convergence;
 mod membership;
 mod merging;
 mod overlay;
+mod protection;
 mod scripted;
 
 /// The seed of a run: the test's own, or the one asked for.

@@ -72,7 +72,13 @@ fn carry_out(stage: &mut Option<Stage>, command: &str) -> String {
                 text => Body::Live(bytes::Bytes::copy_from_slice(text.as_bytes())),
             };
             let id = RuleId::parse(id).unwrap();
-            let write = OverrideWrite { id, body, version: None, expected: Expected::Anything };
+            let write = OverrideWrite {
+                id,
+                body,
+                version: None,
+                expected: Expected::Anything,
+                requires: Vec::new(),
+            };
             let ticket = world.write_at(number(node), vec![write]);
             world.run(MS * 5);
             format!("{:?}\n", world.answers.get(&ticket))

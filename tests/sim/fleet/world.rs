@@ -92,6 +92,8 @@ pub struct Faults {
     pub no_stream: BTreeSet<usize>,
     /// Of pulled deltas that arrive with something changed.
     pub flips: f64,
+    /// Of pulled overrides that are left for a later pull, as if the write were too large for one.
+    pub parts: f64,
 }
 
 /// What really happened; a fault test asserts on these.
@@ -101,6 +103,7 @@ pub struct Counts {
     pub pulls: u64,
     pub lost: u64,
     pub flipped: u64,
+    pub parted: u64,
     pub refused: u64,
     pub swallowed: u64,
     pub crashes: u64,
@@ -482,6 +485,12 @@ impl World {
                 pulled.overrides = held.map(|held| (**held).clone()).collect();
             }
         }
+        if self.faults.parts > 0.0 && pulled.overrides.len() > 1 {
+            let first = pulled.overrides.remove(self.rng.random_range(0..pulled.overrides.len()));
+            pulled.overrides.retain(|_| !self.rng.random_bool(self.faults.parts));
+            pulled.overrides.push(first);
+            self.counts.parted += 1;
+        }
         if self.faults.flips > 0.0 && self.rng.random_bool(self.faults.flips) {
             self.counts.flipped += u64::from(super::checks::flip(&mut pulled, &mut self.rng));
         }
@@ -583,5 +592,6 @@ pub(super) fn override_write(id: &str, body: &str) -> OverrideWrite {
         body: Body::Live(bytes::Bytes::copy_from_slice(body.as_bytes())),
         version: None,
         expected: Expected::Anything,
+        requires: Vec::new(),
     }
 }

@@ -210,3 +210,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn overrides_that_require_each_other_are_handed_in_as_one() {
+    let large = samples::override_of(Some(&vec![7; limits::FRAME_BYTES / 2]));
+    let rule = Override { requires: vec![large.mark()], ..large.clone() };
+    let said = FromNode::HandIn(vec![rule, large.clone(), large]);
+    let mut reader = NodeReader::default();
+    let read: Vec<_> = follow_requests(&said).iter().map(|one| reader.push(one).unwrap()).collect();
+    assert!(read == [None, None, Some(said)]);
+}

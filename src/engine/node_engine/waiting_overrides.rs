@@ -1,0 +1,93 @@
+//! Overrides from peers that wait for the overrides that they require.
+//!
+//! They are verified, but not in force, not stored and not passed on. Invariant: each requires
+//! something, and there are at most `limits::OVERRIDES`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::engine::protection::prerequisites::ready;
+use crate::model::ids::{RuleId, Version};
+use crate::model::limits;
+use crate::model::moment::Moment;
+use crate::model::overrides::{Merged, Override, OverrideMark, OverrideSet};
+use crate::model::rule_set::RuleSet;
+
+use super::super::times::TIMES;
+
+/// The overrides that wait, the best one of each rule.
+#[derive(Default)]
+pub(super) struct WaitingOverrides {
+    waiting: OverrideSet,
+    /// When the last one was added.
+    added: Option<Moment>,
+}
+
+impl WaitingOverrides {
+    /// Adds a verified override.
+    pub(super) fn add(&mut self, offered: Override, now: Moment) -> Merged {
+        let merged = self.waiting.merge(Arc::new(offered));
+        if matches!(merged, Merged::Won(_)) {
+            self.added = Some(now);
+        }
+        merged
+    }
+
+    /// Whether this override waits, or one that beats it.
+    pub(super) fn has(&self, mark: &OverrideMark) -> bool {
+        self.waiting.of(&mark.id).is_some_and(|one| one.is_at_least(mark))
+    }
+
+    /// Whether this very override waits.
+    pub(super) fn contains(&self, offered: &Override) -> bool {
+        self.waiting.of(&offered.id).is_some_and(|one| one.hash() == offered.hash())
+    }
+
+    /// The version of a rule that waits.
+    pub(super) fn version(&self, id: &RuleId) -> Option<Version> {
+        self.waiting.of(id).map(|one| one.version)
+    }
+
+    /// Moves the overrides that need not wait any more into the set; returns those that won there.
+    pub(super) fn release(&mut self, set: &mut RuleSet) -> Vec<OverrideMark> {
+        let candidates: Vec<&Override> = self.waiting.iter().map(Arc::as_ref).collect();
+        let ready = ready(&candidates, |mark| set.has(mark));
+        let ready = candidates.iter().zip(ready).filter(|(_, is_ready)| *is_ready);
+        let ids: Vec<RuleId> = ready.map(|(one, _)| one.id.clone()).collect();
+        let new = ids.iter().filter(|id| set.overrides.of(id).is_none()).count();
+        // They may require each other, so there has to be room for all of them.
+        if set.overrides.len() + new > limits::OVERRIDES {
+            return Vec::new();
+        }
+        let mut won = Vec::new();
+        for one in ids.iter().filter_map(|id| self.waiting.remove(id)) {
+            let (mark, is_void) = (one.mark(), one.void_beside(set.ledger.as_ref()).is_some());
+            if !is_void && matches!(set.overrides.merge(one), Merged::Won(_)) {
+                won.push(mark);
+            }
+        }
+        won
+    }
+
+    /// Rules whose overrides are required and have not arrived; enough for one pull.
+    pub(super) fn missing(&self, set: &RuleSet) -> Vec<RuleId> {
+        let mut missing = BTreeSet::new();
+        for mark in self.waiting.iter().flat_map(|one| &one.requires) {
+            if !set.has(mark) && !self.has(mark) {
+                missing.insert(mark.id.clone());
+            }
+            if missing.len() == limits::PULL_RULES {
+                break;
+            }
+        }
+        missing.into_iter().collect()
+    }
+
+    /// Forgets them all when none has arrived for a long time. Those that a neighbour still holds are
+    /// pulled again.
+    pub(super) fn expire(&mut self, now: Moment) {
+        if self.added.is_some_and(|at| now.since(at) >= TIMES.waiting_overrides) {
+            *self = WaitingOverrides::default();
+        }
+    }
+}

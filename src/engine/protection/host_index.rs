@@ -1,0 +1,70 @@
+//! Finds values by host patterns that include each other, without comparing all pairs.
+//!
+//! A key has the labels of its pattern in reverse order: `com.example.shop` for a name,
+//! `com.example.` for `*.example.com`, and the empty text for every host. So the key of a wildcard
+//! is a prefix of the keys of all patterns that it includes.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use super::outline::Outline;
+use crate::model::rule::HostPattern;
+
+/// Values by host pattern. `None` is the pattern of a rule without hosts.
+#[derive(Debug)]
+pub(crate) struct HostIndex<T> {
+    by_key: BTreeMap<String, Vec<T>>,
+}
+
+impl<T> Default for HostIndex<T> {
+    fn default() -> HostIndex<T> {
+        HostIndex { by_key: BTreeMap::new() }
+    }
+}
+
+impl<T: Clone> HostIndex<T> {
+    /// Adds a value under one pattern.
+    pub(crate) fn insert(&mut self, pattern: Option<&HostPattern>, value: T) {
+        self.by_key.entry(key(pattern)).or_default().push(value);
+    }
+
+    /// Adds a value under each pattern of a rule.
+    pub(crate) fn insert_rule(&mut self, rule: &Outline, value: T) {
+        rule.patterns().for_each(|pattern| self.insert(pattern, value.clone()));
+    }
+
+    /// The values of the patterns that include all hosts of this one, also of the same pattern.
+    pub(crate) fn including(&self, pattern: Option<&HostPattern>) -> Vec<T> {
+        let key = key(pattern);
+        let wildcards = key.match_indices('.').map(|(at, _)| at + 1);
+        let mut ends: Vec<usize> = [0].into_iter().chain(wildcards).chain([key.len()]).collect();
+        ends.dedup();
+        ends.into_iter().filter_map(|end| self.by_key.get(&key[..end])).flatten().cloned().collect()
+    }
+
+    /// The values of the patterns that have a host in common with this one.
+    pub(crate) fn overlapping(&self, pattern: Option<&HostPattern>) -> Vec<T> {
+        let mut found = self.including(pattern);
+        if !matches!(pattern, Some(HostPattern::Exact(_))) {
+            let key = key(pattern);
+            let later = self.by_key.range::<str, _>((Bound::Excluded(&*key), Bound::Unbounded));
+            let narrower = later.take_while(|(other, _)| other.starts_with(&key));
+            found.extend(narrower.flat_map(|(_, values)| values).cloned());
+        }
+        found
+    }
+
+    /// The values of the patterns that have a host in common with a rule; some may be repeated.
+    pub(crate) fn overlapping_rule(&self, rule: &Outline) -> Vec<T> {
+        rule.patterns().flat_map(|pattern| self.overlapping(pattern)).collect()
+    }
+}
+
+fn key(pattern: Option<&HostPattern>) -> String {
+    let reversed = |name: &str| name.rsplit('.').collect::<Vec<_>>().join(".");
+    match pattern {
+        None => String::new(),
+        Some(HostPattern::Exact(name)) => reversed(name),
+        Some(HostPattern::Suffix(suffix)) => reversed(suffix) + ".",
+    }
+}

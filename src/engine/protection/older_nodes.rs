@@ -1,0 +1,185 @@
+//! Protection in a fleet with nodes of earlier releases, which cannot be changed any more.
+//!
+//! A node below `FAILS_CLOSED` serves a host without the rule or the site that it rejects, and of
+//! several sites with the same host pattern it applies only the oldest. So writes that such a node
+//! does not understand are refused, and what is open all the same becomes a problem.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::outline::{Outline, RuleChange, host_text};
+use crate::engine::followers::{Follower, Followers};
+use crate::engine::node_state::Severity;
+use crate::engine::problems::{Problem, named};
+use crate::model::follow::Hello;
+use crate::model::ids::{NodeId, RuleId};
+use crate::model::moment::WallTime;
+use crate::model::rule::HostPattern;
+
+/// The first rule format whose nodes answer 503 for protection that they reject, and apply the
+/// protection of all sites of a host.
+const FAILS_CLOSED: u32 = 2;
+
+/// A protecting rule that the release of some nodes does not understand. Nothing was written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{noun} {rule} protects its hosts, and cannot be put in force at {}, whose release is too old \
+     for it; update these nodes, or `tradewind forget` those that are gone; --force writes it all \
+     the same",
+    named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes")
+)]
+pub struct NodesTooOld {
+    /// The first such rule of the write.
+    pub rule: RuleId,
+    /// `site` or `rule`.
+    pub noun: &'static str,
+    /// The known nodes that it is for and that do not understand it. Invariant: never empty.
+    pub nodes: Vec<NodeId>,
+}
+
+/// One version of a protecting rule, or of any site, in the ledger.
+#[derive(Clone, Debug)]
+pub struct Held {
+    /// Which rule.
+    pub id: RuleId,
+    /// When the rule began to live.
+    pub created: WallTime,
+    /// What the version says.
+    pub outline: Outline,
+}
+
+/// Why a node serves a host without its protection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause<'a> {
+    NotUnderstood,
+    Rejected,
+    OlderSite(&'a RuleId),
+}
+
+/// A host pattern, the position of the rule that should protect it, and why it does not.
+type Gap<'a> = (Option<&'a HostPattern>, usize, Cause<'a>);
+
+/// Checks that all known nodes understand a change, if it protects. The limits of a site count as
+/// protection here: without the site its rules would be served without them.
+///
+/// # Errors
+/// Names the nodes that do not.
+pub fn check_formats(change: &RuleChange, followers: &Followers) -> Result<(), NodesTooOld> {
+    let protects = |after: &&Outline| after.protects() || after.is_site && after.has_limits;
+    let Some(after) = change.after.as_ref().filter(protects) else { return Ok(()) };
+    // A node that rejects the new version keeps the previous one, whichever nodes the new one is for.
+    let is_affected = |node: &&Hello| {
+        node.rule_format < after.format
+            && change.before.iter().chain([after]).any(|version| selects(version, node))
+    };
+    let nodes = followers.iter().map(|follower| &follower.hello).filter(is_affected);
+    let nodes: Vec<NodeId> = nodes.map(|node| node.node.clone()).collect();
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    Err(NodesTooOld { rule: change.id.clone(), noun: after.noun(), nodes })
+}
+
+/// An error for each host that a node of an earlier release serves without its protection.
+pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Problem> {
+    // Nodes of one class have the same gaps, so the rules are compared once for all of them.
+    let mut classes: BTreeMap<_, Vec<&Follower>> = BTreeMap::new();
+    for follower in followers.iter().filter(|follower| !follower.shut_down) {
+        let Hello { rule_format, region, labels, .. } = &follower.hello;
+        if *rule_format < FAILS_CLOSED {
+            let class = (rule_format, region, labels, rejected(follower));
+            classes.entry(class).or_default().push(follower);
+        }
+    }
+    let mut open: BTreeMap<Gap<'_>, Vec<&str>> = BTreeMap::new();
+    for nodes in classes.values() {
+        for gap in gaps(rules, nodes[0]) {
+            open.entry(gap).or_default().extend(nodes.iter().map(|one| one.hello.node.as_str()));
+        }
+    }
+    // One cause for each host is enough: the next step is the same for the others.
+    let mut open: Vec<(Gap<'_>, Vec<&str>)> = open.into_iter().collect();
+    open.dedup_by(|((host, ..), nodes), ((first_host, ..), first_nodes)| {
+        host == first_host && nodes == first_nodes
+    });
+    let rest = open.split_off(open.len().min(DESCRIBED));
+    let mut problems: Vec<Problem> =
+        open.iter().map(|(gap, nodes)| describe(*gap, rules[gap.1], nodes)).collect();
+    if !rest.is_empty() {
+        let hosts = rest.iter().take(LISTED).map(|((host, ..), _)| host_text(*host));
+        let text = format!(
+            "{} more hosts are open at nodes of earlier releases, among them {}",
+            rest.len(),
+            hosts.collect::<Vec<_>>().join(", ")
+        );
+        problems.push(Problem::new(Severity::Error, KIND, text, "update these nodes".to_owned()));
+    }
+    problems
+}
+
+/// The protection that is not in force at one node.
+fn gaps<'a>(rules: &[&'a Held], follower: &Follower) -> Vec<Gap<'a>> {
+    let (node, rejected) = (&follower.hello, rejected(follower));
+    let mut here: Vec<(usize, &Held)> = rules.iter().copied().enumerate().collect();
+    here.retain(|(_, rule)| selects(&rule.outline, node));
+    here.sort_by_key(|(_, rule)| (rule.created, &rule.id));
+    let mut oldest_sites = BTreeMap::new();
+    let mut gaps = Vec::new();
+    for (at, Held { id, outline, .. }) in here {
+        for pattern in outline.patterns() {
+            let cause = if node.rule_format < outline.format {
+                Some(Cause::NotUnderstood)
+            } else if rejected.contains(id) {
+                Some(Cause::Rejected)
+            } else if outline.is_site {
+                let oldest = *oldest_sites.entry(pattern).or_insert(id);
+                (oldest != id).then_some(Cause::OlderSite(oldest))
+            } else {
+                None
+            };
+            if let Some(cause) = cause
+                && outline.protects()
+            {
+                gaps.push((pattern, at, cause));
+            }
+        }
+    }
+    gaps
+}
+
+fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Problem {
+    let Held { id, outline, .. } = rule;
+    let (why, or) = match cause {
+        Cause::NotUnderstood => ("does not understand it".to_owned(), String::new()),
+        Cause::Rejected => {
+            ("rejects it and serves the host all the same".to_owned(), format!(", or correct {id}"))
+        }
+        Cause::OlderSite(older) => (
+            format!("applies only the older site {older}"),
+            format!(", or move the filters of {id} to {older}"),
+        ),
+    };
+    let text = format!(
+        "{} is open at {}: it lacks the {} of {} {id}, because the earlier release there {why}",
+        host_text(host),
+        named(nodes, "nodes"),
+        outline.kinds(),
+        outline.noun(),
+    );
+    let node = if let [only] = nodes { NodeId::parse(only) } else { None };
+    let next = format!("update these nodes{or}");
+    Problem { rule: Some(id.clone()), node, ..Problem::new(Severity::Error, KIND, text, next) }
+}
+
+fn selects(rule: &Outline, node: &Hello) -> bool {
+    rule.nodes.selects(&node.region, &node.labels)
+}
+
+fn rejected(follower: &Follower) -> BTreeSet<&RuleId> {
+    follower.report.iter().flat_map(|report| &report.rejected).map(|one| &one.id).collect()
+}
+
+const KIND: &str = "host_open";
+/// Open hosts that become problems of their own; the list of all problems holds 100.
+const DESCRIBED: usize = 50;
+/// Further open hosts that one problem names.
+const LISTED: usize = 200;

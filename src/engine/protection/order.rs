@@ -1,0 +1,145 @@
+//! Which changes must be in force before others, where a write does not arrive as one commit.
+//!
+//! Overrides travel one by one, and a rollout may contain only some rules of a write. Both keep two
+//! conditions: a rule is not in force before the protection of its hosts, and protection is not
+//! loosened before the other changes of its hosts are in force. Paths are not compared: back ends
+//! differ in which of them are the same.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::host_index::HostIndex;
+use super::outline::{OutlineReader, RuleChange};
+use crate::engine::port::{OverrideWrite, WriteRefused};
+use crate::model::ids::RuleId;
+use crate::model::limits;
+use crate::model::overrides::Override;
+use crate::model::rule_set::{Origin, RuleSet};
+
+/// For each of `changes`, the rules of `changes` and `earlier` whose change must be in force first or
+/// at the same moment. None if these are more than `limits::WRITE_PREREQUISITES` in all.
+pub fn prerequisites<'a>(
+    changes: &'a [RuleChange],
+    earlier: &'a [RuleChange],
+) -> Option<Vec<BTreeSet<&'a RuleId>>> {
+    let (mut protecting, mut changed) = (HostIndex::default(), HostIndex::default());
+    for change in changes.iter().chain(earlier) {
+        if let Some(after) = change.tightened() {
+            protecting.insert_rule(after, &change.id);
+        }
+        for version in change.before.iter().chain(&change.after) {
+            changed.insert_rule(version, &change.id);
+        }
+    }
+    let mut total = 0;
+    let of_one = |change: &RuleChange| {
+        let mut first = BTreeSet::new();
+        // A site takes no requests, so it exposes nothing.
+        if let Some(after) = change.after.as_ref().filter(|after| !after.is_site) {
+            first.extend(protecting.overlapping_rule(after));
+        }
+        if let Some(before) = change.loosened() {
+            first.extend(changed.overlapping_rule(before));
+        }
+        first.remove(&change.id);
+        total += first.len();
+        (total <= limits::WRITE_PREREQUISITES).then_some(first)
+    };
+    changes.iter().map(of_one).collect()
+}
+
+/// Fills in `requires` of writes at a node. The overrides that the node holds take part, because
+/// other nodes may not have them yet either.
+///
+/// # Errors
+/// The writes have too many prerequisites; none of them was touched.
+pub fn order_overrides(
+    writes: &mut [OverrideWrite],
+    set: &RuleSet,
+    reader: &impl OutlineReader,
+) -> Result<(), WriteRefused> {
+    let protects = |data: Option<&Bytes>| data.is_some_and(|data| reader.protects(data));
+    let outline = |data: Option<&Bytes>| reader.outline(data?);
+    let protecting = set.overrides.iter().filter(|held| protects(held.body.data()));
+    let mut earlier: Vec<RuleChange> = protecting
+        .map(|held| RuleChange {
+            id: held.id.clone(),
+            before: None,
+            after: outline(held.body.data()),
+        })
+        .collect();
+    let is_relevant = |write: &OverrideWrite| {
+        protects(write.body.data()) || protects(shared_data(set, &write.id).as_ref())
+    };
+    if earlier.is_empty() && !writes.iter().any(is_relevant) {
+        return Ok(());
+    }
+    let change = |write: &OverrideWrite| RuleChange {
+        id: write.id.clone(),
+        before: outline(shared_data(set, &write.id).as_ref()),
+        after: outline(write.body.data()),
+    };
+    let changes: Vec<RuleChange> = writes.iter().map(change).collect();
+    let mut held_protection = HostIndex::default();
+    for change in &earlier {
+        change.after.iter().for_each(|after| held_protection.insert_rule(after, change.id.clone()));
+    }
+    let mut deleted = Deleted::default();
+    if changes.iter().any(|change| change.loosened().is_some()) {
+        for held in set.overrides.iter().filter(|held| held.body.is_retired()) {
+            match outline(ledger_data(set, &held.id)) {
+                before @ Some(_) => {
+                    earlier.push(RuleChange { id: held.id.clone(), before, after: None });
+                }
+                None => deleted.insert(held),
+            }
+        }
+    }
+    let first = prerequisites(&changes, &earlier).ok_or(WriteRefused::TooManyPrerequisites)?;
+    for ((write, change), first) in writes.iter_mut().zip(&changes).zip(first) {
+        write.requires = first.into_iter().cloned().collect();
+        if change.loosened().is_some() {
+            write.requires.extend(deleted.protected_by(&write.id, set).iter().cloned());
+        }
+        if let (Some(before), None) = (&change.before, &change.after) {
+            // A deletion has no hosts. It names their protection, whose later removal finds it so.
+            write.requires.extend(held_protection.overlapping_rule(before));
+        }
+    }
+    Ok(())
+}
+
+/// Deleted rules that were never in the ledger, so that their hosts are not known any more.
+#[derive(Default)]
+struct Deleted {
+    all: Vec<RuleId>,
+    /// By the overrides that protected them.
+    by_prerequisite: BTreeMap<RuleId, Vec<RuleId>>,
+}
+
+impl Deleted {
+    fn insert(&mut self, deletion: &Override) {
+        self.all.push(deletion.id.clone());
+        for mark in &deletion.requires {
+            self.by_prerequisite.entry(mark.id.clone()).or_default().push(deletion.id.clone());
+        }
+    }
+
+    /// Those that a rule may have protected. No override names a rule of the ledger.
+    fn protected_by(&self, id: &RuleId, set: &RuleSet) -> &[RuleId] {
+        if ledger_data(set, id).is_some() {
+            return &self.all;
+        }
+        self.by_prerequisite.get(id).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// The data of a rule, unless it is from the rules file, which other nodes do not have.
+fn shared_data(set: &RuleSet, id: &RuleId) -> Option<Bytes> {
+    set.effective(id).filter(|rule| rule.origin != Origin::File)?.body.data().cloned()
+}
+
+fn ledger_data<'a>(set: &'a RuleSet, id: &RuleId) -> Option<&'a Bytes> {
+    set.ledger.as_ref()?.record(id)?.body.data()
+}

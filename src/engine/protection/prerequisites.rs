@@ -1,0 +1,40 @@
+//! Which overrides may take effect, given the overrides that they require.
+//!
+//! Nodes and orchestrators decide this in the same way. Overrides may require each other; then they
+//! take effect together.
+
+use std::collections::BTreeMap;
+
+use crate::model::ids::RuleId;
+use crate::model::overrides::{Override, OverrideMark};
+
+/// For each candidate, whether all that it requires is in force or among the candidates that are
+/// ready themselves.
+pub(crate) fn ready(
+    candidates: &[&Override],
+    is_in_force: impl Fn(&OverrideMark) -> bool,
+) -> Vec<bool> {
+    let mut ready = vec![true; candidates.len()];
+    if candidates.iter().all(|one| one.requires.is_empty()) {
+        return ready;
+    }
+    let mut by_id: BTreeMap<&RuleId, Vec<usize>> = BTreeMap::new();
+    for (at, one) in candidates.iter().enumerate() {
+        by_id.entry(&one.id).or_default().push(at);
+    }
+    let mut has_changed = true;
+    while std::mem::take(&mut has_changed) {
+        for (at, one) in candidates.iter().enumerate() {
+            let is_met = |mark: &OverrideMark| {
+                let mut same_rule = by_id.get(&mark.id).into_iter().flatten();
+                same_rule.any(|other| ready[*other] && candidates[*other].is_at_least(mark))
+                    || is_in_force(mark)
+            };
+            if ready[at] && !one.requires.iter().all(is_met) {
+                ready[at] = false;
+                has_changed = true;
+            }
+        }
+    }
+    ready
+}

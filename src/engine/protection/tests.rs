@@ -1,0 +1,183 @@
+//! Claims about the order of changes, warnings, and nodes of earlier releases.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::host_index::HostIndex;
+use super::older_nodes::{Held, check_formats, open_hosts};
+use super::order::prerequisites;
+use super::outline::{Outline, Protection, ProtectionKind, RuleChange};
+use super::warnings::{applies_nowhere, removed_protection};
+use crate::engine::followers::Followers;
+use crate::engine::followers::tests::{at, hello, report};
+use crate::model::follow::{Hello, RejectedRule, Report};
+use crate::model::ids::{RuleId, Version};
+use crate::model::moment::{Moment, WallTime};
+use crate::model::rule::{HostPattern, NodeSelector};
+
+fn id(text: &str) -> RuleId {
+    RuleId::parse(text).unwrap()
+}
+
+fn rule(hosts: &str) -> Outline {
+    let pattern = |host: &str| match host.strip_prefix("*.") {
+        Some(suffix) => HostPattern::Suffix(suffix.to_owned()),
+        None => HostPattern::Exact(host.to_owned()),
+    };
+    Outline { hosts: hosts.split_whitespace().map(pattern).collect(), ..Outline::default() }
+}
+
+fn protected(hosts: &str, users: &'static str) -> Outline {
+    let (kind, settings) = (ProtectionKind::Authentication, Bytes::from(users));
+    let protections = vec![Protection { kind, when: Vec::new(), settings }];
+    Outline { protections, format: 1, ..rule(hosts) }
+}
+
+fn site(hosts: &str) -> Outline {
+    Outline { is_site: true, ..protected(hosts, "anna") }
+}
+
+fn only_in(region: &str, outline: Outline) -> Outline {
+    let nodes = NodeSelector { regions: vec![region.to_owned()], labels: BTreeMap::new() };
+    Outline { nodes, ..outline }
+}
+
+fn change(name: &str, before: Option<Outline>, after: Option<Outline>) -> RuleChange {
+    RuleChange { id: id(name), before, after }
+}
+
+/// Nodes in the region `fra`, with their formats and the rules that they reject.
+fn fleet(nodes: &[(&str, u32, &[&str])]) -> Followers {
+    let mut followers = Followers::default();
+    for (name, rule_format, rejected) in nodes {
+        let hello = Hello { rule_format: *rule_format, region: "fra".to_owned(), ..hello(name) };
+        let node = hello.node.clone();
+        let (stream, _) = followers.hello(hello, Moment::START).unwrap();
+        let reject = |rule: &&str| RejectedRule {
+            id: id(rule),
+            version: Version::FIRST,
+            why: String::new(),
+        };
+        let report = Report { rejected: rejected.iter().map(reject).collect(), ..report(1) };
+        followers.report(&node, stream, report, at(1), Moment::START);
+    }
+    followers
+}
+
+#[test]
+fn the_index_finds_the_patterns_that_have_a_host_in_common() {
+    let patterns = ["", "*.com", "*.a.com", "a.com", "x.a.com", "xa.com", "a.org"];
+    let mut index = HostIndex::default();
+    patterns.iter().for_each(|text| index.insert_rule(&rule(text), *text));
+    let cases: [(&str, &[&str]); 5] = [
+        ("a.com", &["", "*.com", "a.com"]),
+        ("y.x.a.com", &["", "*.com", "*.a.com"]),
+        ("*.a.com", &["", "*.com", "*.a.com", "x.a.com"]),
+        ("*.org", &["", "a.org"]),
+        ("", &patterns),
+    ];
+    for (asked, expected) in cases {
+        let found: BTreeSet<&str> = index.overlapping_rule(&rule(asked)).into_iter().collect();
+        assert_eq!(found, expected.iter().copied().collect(), "{asked}");
+    }
+    assert_eq!(index.including(rule("*.a.com").hosts.first()), ["", "*.com", "*.a.com"]);
+}
+
+#[test]
+fn rules_require_new_protection_and_loosened_protection_requires_the_other_changes() {
+    let changes = [
+        change("app", None, Some(rule("a.shop"))),
+        change("admin", None, Some(protected("a.shop", "anna"))),
+        change("site", None, Some(site("*.shop"))),
+        change("blog", None, Some(rule("blog"))),
+        change("blog-site", Some(site("blog")), Some(site("blog"))),
+        change("wiki", Some(rule("wiki")), None),
+        change("wiki-site", Some(site("wiki")), None),
+    ];
+    let first = prerequisites(&changes, &[]).unwrap();
+    let first: Vec<Vec<&str>> =
+        first.iter().map(|ids| ids.iter().map(|id| id.as_str()).collect()).collect();
+    let expected: [&[&str]; 7] = [&["admin", "site"], &["site"], &[], &[], &[], &[], &["wiki"]];
+    assert_eq!(first, expected);
+}
+
+#[test]
+fn a_change_is_warned_of_if_no_site_and_no_rule_of_the_write_takes_over_its_protection() {
+    let warned = |changes: &[RuleChange], others: &[Outline]| {
+        let other = id("other");
+        let found = removed_protection(changes, others.iter().map(|outline| (&other, outline)));
+        found.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("\n")
+    };
+    let before = protected("a.shop b.shop", "anna");
+    let to = |after: Option<Outline>| [change("app", Some(before.clone()), after)];
+    let mut conditional = before.clone();
+    conditional.protections[0].when.push(Bytes::from("/admin"));
+    let narrower = Outline { alternatives: vec![Bytes::from("/admin")], ..before.clone() };
+    let weaker = [rule("a.shop b.shop"), conditional, narrower, only_in("fra", before.clone())];
+    for after in weaker.map(Some).into_iter().chain([None]) {
+        let text = warned(&to(after.clone()), &[]);
+        assert!(text.contains("authentication from requests of 2 hosts"), "{after:?}: {text}");
+        assert_eq!(warned(&to(after), &[site("*.shop")]), "");
+    }
+    assert!(warned(&to(Some(protected("a.shop", "anna"))), &[]).ends_with("of b.shop"));
+    assert!(warned(&to(None), &[site("a.shop"), protected("b.shop", "ben")]).ends_with("b.shop"));
+    assert_eq!(warned(&to(Some(protected("*.shop", "ben"))), &[]), "");
+    let renamed = [change("old", Some(site("a")), None), change("new", None, Some(site("a")))];
+    assert_eq!(warned(&renamed, &[]), "");
+}
+
+#[test]
+fn protection_for_no_known_node_is_found() {
+    let nodes = fleet(&[("n1", 2, &[])]);
+    assert!(applies_nowhere(&only_in("iad", site("a")), &nodes).is_some());
+    assert_eq!(applies_nowhere(&only_in("FRA", site("a")), &nodes), None);
+    assert_eq!(applies_nowhere(&only_in("iad", rule("a")), &nodes), None);
+    assert_eq!(applies_nowhere(&only_in("iad", site("a")), &Followers::default()), None);
+}
+
+#[test]
+fn only_protection_that_an_affected_node_does_not_understand_is_refused() {
+    let nodes = fleet(&[("n0", 0, &[]), ("n1", 1, &[]), ("n2", 2, &[])]);
+    let too_old = |before: Option<Outline>, after: Outline| {
+        let refused = check_formats(&change("a", before, Some(after)), &nodes).err();
+        refused.iter().flat_map(|one| &one.nodes).map(ToString::to_string).collect::<Vec<_>>()
+    };
+    assert_eq!(too_old(None, protected("a", "anna")), ["n0"]);
+    assert_eq!(too_old(None, Outline { format: 2, ..site("a") }), ["n0", "n1"]);
+    let plain_site = Outline { is_site: true, format: 1, ..rule("a") };
+    assert_eq!(too_old(None, Outline { has_limits: true, ..plain_site.clone() }), ["n0"]);
+    assert!(too_old(None, plain_site).is_empty());
+    assert!(too_old(None, only_in("iad", site("a"))).is_empty());
+    assert_eq!(too_old(Some(rule("a")), only_in("iad", protected("a", "anna"))), ["n0"]);
+}
+
+#[test]
+fn each_host_that_is_open_at_an_older_node_is_an_error() {
+    let held = [
+        ("headers", Outline { is_site: true, format: 1, ..rule("shop") }),
+        ("staff", site("shop wiki")),
+        ("blog", protected("blog", "anna")),
+        ("far", only_in("iad", site("far"))),
+    ];
+    let held = (0..).zip(held).map(|(at, (name, outline))| Held {
+        id: id(name),
+        created: WallTime(at),
+        outline,
+    });
+    let held: Vec<Held> = held.collect();
+    let open = |node: (&str, u32, &[&str])| {
+        let problems = open_hosts(&held.iter().collect::<Vec<_>>(), &fleet(&[node]));
+        problems.into_iter().map(|problem| problem.text).collect::<Vec<_>>()
+    };
+    let hosts = |texts: Vec<String>| {
+        texts.iter().map(|text| text.split(' ').next().unwrap()).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(hosts(open(("n0", 0, &[]))), "blog shop wiki");
+    assert_eq!(hosts(open(("n1", 1, &["blog"]))), "blog shop");
+    assert_eq!(hosts(open(("n1", 1, &["headers"]))), "", "the second site applies then");
+    assert_eq!(hosts(open(("n2", 2, &["blog"]))), "", "it answers 503");
+    let text = "shop is open at n1: it lacks the authentication of site staff, because the earlier \
+                release there applies only the older site headers";
+    assert_eq!(open(("n1", 1, &[])), [text]);
+}

@@ -1,0 +1,62 @@
+//! What a node checks about protection when it writes rules itself, without an orchestrator.
+
+use bytes::Bytes;
+
+use crate::engine::port::{OverrideWrite, WriteRefused};
+use crate::engine::protection::order::order_overrides;
+use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
+use crate::engine::protection::warnings::{Warning, removed_protection};
+use crate::model::ids::RuleId;
+use crate::model::rule_set::RuleSet;
+use crate::node::blocking::run_blocking;
+use crate::wire::rules::protection::{StoredRules, is_site, newest};
+
+/// Fills in which overrides each write requires, and returns the warnings for the writer.
+pub(super) fn prepare_overrides(
+    writes: &mut [OverrideWrite],
+    set: &RuleSet,
+) -> Result<Vec<Warning>, WriteRefused> {
+    let is_quick = writes.len() + set.overrides.len() <= QUICK_RULES;
+    let mut order = || order_overrides(writes, set, &StoredRules);
+    if is_quick { order() } else { run_blocking(order) }?;
+    let is_relevant = |write: &&OverrideWrite| {
+        let (before, after) = (data(set, &write.id), write.body.data());
+        before.as_ref() != after && before.iter().chain(after).any(|it| StoredRules.protects(it))
+    };
+    let relevant: Vec<&OverrideWrite> = writes.iter().filter(is_relevant).collect();
+    if relevant.is_empty() {
+        return Ok(Vec::new());
+    }
+    // It may look at all rules.
+    Ok(run_blocking(|| warnings(&relevant, set)))
+}
+
+fn warnings(writes: &[&OverrideWrite], set: &RuleSet) -> Vec<Warning> {
+    let change = |write: &&OverrideWrite| RuleChange {
+        id: write.id.clone(),
+        before: data(set, &write.id).and_then(|data| StoredRules.outline(&data)),
+        after: write.body.data().and_then(|data| StoredRules.outline(data)),
+    };
+    let changes: Vec<RuleChange> = writes.iter().map(change).collect();
+    let mut sites: Vec<(RuleId, Outline)> = Vec::new();
+    if changes.iter().any(|change| change.loosened().is_some()) {
+        sites.extend(set.ids().into_iter().filter_map(|id| {
+            let site = data(set, &id).filter(|data| is_site(data))?;
+            Some((id, StoredRules.outline(&site)?))
+        }));
+    }
+    let mut warnings = removed_protection(&changes, sites.iter().map(|(id, site)| (id, site)));
+    // One such warning is enough for the whole write.
+    let protecting = changes.iter().find(|one| one.after.as_ref().is_some_and(Outline::protects));
+    warnings.extend(protecting.map(|change| (change.id.clone(), UNCHECKED.to_owned())));
+    warnings
+}
+
+fn data(set: &RuleSet, id: &RuleId) -> Option<Bytes> {
+    set.effective(id)?.body.data().map(newest)
+}
+
+const UNCHECKED: &str = "no orchestrator has checked that all nodes understand the protection in this \
+                         write: a node of an earlier release may serve its hosts without it";
+/// So many rules are compared within a millisecond.
+const QUICK_RULES: usize = 200;

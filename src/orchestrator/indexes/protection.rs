@@ -1,0 +1,212 @@
+//! The protecting rules and the sites of the ledger: warnings about writes, and problems of the fleet.
+//!
+//! Collects what `engine/protection` decides on. Of a rule in a rollout both versions are kept.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+
+use super::ledger_index::LedgerIndex;
+use crate::engine::followers::Followers;
+use crate::engine::node_state::Severity;
+use crate::engine::problems::Problem;
+use crate::engine::protection::host_index::HostIndex;
+use crate::engine::protection::older_nodes::{Held, NodesTooOld, check_formats, open_hosts};
+use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
+use crate::engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
+use crate::engine::write::Intent;
+use crate::model::ids::RuleId;
+use crate::model::ledger::Ledger;
+use crate::model::record::Record;
+use crate::model::record_kind::RecordKind;
+use crate::wire::rules::protection::{StoredRules, is_site, newest};
+use crate::wire::rules::rollout_proto::{self, StagedData};
+
+/// The index of protecting rules and of sites.
+#[derive(Default)]
+pub(crate) struct ProtectionIndex(Mutex<LedgerIndex<Arc<Entry>>>);
+
+/// The protecting rules and the sites of one ledger.
+pub(crate) struct Protection(Vec<Arc<Entry>>);
+
+/// A rule of which a version protects or is a site.
+struct Entry {
+    /// The version at the nodes that no rollout has reached.
+    settled: Option<Held>,
+    /// The version that a rollout is putting in force.
+    next: Option<Held>,
+    /// Whether `next` has protection that `settled` lacks.
+    is_tightened: bool,
+}
+
+/// The changes of a write that involve protection.
+pub(crate) struct ProtectionChanges(Vec<RuleChange>);
+
+impl ProtectionIndex {
+    /// What this ledger has, or a newer one.
+    pub(crate) fn of(&self, ledger: &Ledger) -> Protection {
+        let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        index.follow(ledger, |record| Entry::of(record).map(Arc::new));
+        Protection(index.rules.values().cloned().collect())
+    }
+
+    /// The warnings about a write to this ledger. Most writes have nothing to do with protection, and
+    /// cost no look at other rules.
+    pub(crate) fn warnings(
+        &self,
+        ledger: &Ledger,
+        intents: &[Intent],
+        changes: &ProtectionChanges,
+        has_rollouts: bool,
+    ) -> Vec<Warning> {
+        if changes.0.is_empty() && !has_rollouts {
+            return Vec::new();
+        }
+        let protection = self.of(ledger);
+        let settled = protection.0.iter().filter_map(|entry| entry.settled.as_ref());
+        let others = settled.map(|held| (&held.id, &held.outline));
+        let mut warnings = removed_protection(&changes.0, others);
+        warnings.extend(protection.ahead_of_rollouts(ledger, intents));
+        warnings
+    }
+}
+
+impl Protection {
+    /// Hosts that are open at nodes of earlier releases, and protection that applies at no node.
+    pub(crate) fn problems(&self, followers: &Followers) -> Vec<Problem> {
+        let versions = self.0.iter().flat_map(|entry| entry.settled.iter().chain(&entry.next));
+        let mut problems = open_hosts(&versions.collect::<Vec<_>>(), followers);
+        // Many rules have the same selector, and a fleet may have thousands of nodes.
+        let mut used = BTreeSet::new();
+        let newest =
+            self.0.iter().filter_map(|entry| entry.next.as_ref().or(entry.settled.as_ref()));
+        let unused = newest.filter_map(|Held { id, outline, .. }| {
+            let selector = (&outline.nodes.regions, &outline.nodes.labels);
+            if !outline.protects() || used.contains(&selector) {
+                return None;
+            }
+            let Some(why) = applies_nowhere(outline, followers) else {
+                used.insert(selector);
+                return None;
+            };
+            let text = format!("{} {id}: {why}", outline.noun());
+            let next = "compare its `nodes` with `tradewind status`".to_owned();
+            let problem = Problem::new(Severity::Warning, "protection_unused", text, next);
+            Some(Problem { rule: Some(id.clone()), ..problem })
+        });
+        problems.extend(unused.take(NAMED));
+        problems
+    }
+
+    /// Warnings about rules that a write puts in force everywhere, while protection of their hosts is
+    /// still being rolled out.
+    fn ahead_of_rollouts(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
+        let tightened = self.0.iter().filter(|entry| entry.is_tightened);
+        let mut staged: BTreeMap<&RuleId, &Held> = tightened
+            .filter_map(|entry| entry.next.as_ref())
+            .map(|next| (&next.id, next))
+            .collect();
+        staged.retain(|id, _| {
+            let written = intents.iter().find(|intent| intent.id == **id);
+            written.is_none_or(|intent| intent.body.data().and_then(staged_data).is_some())
+        });
+        if staged.is_empty() {
+            return Vec::new();
+        }
+        let mut by_host = HostIndex::default();
+        staged.values().for_each(|next| by_host.insert_rule(&next.outline, *next));
+        let warning = |intent: &Intent| {
+            let data = intent.body.data().filter(|data| staged_data(data).is_none())?;
+            let is_changed = held_data(ledger, &intent.id) != Some(data);
+            let rule = StoredRules.outline(data).filter(|rule| is_changed && !rule.is_site)?;
+            let Held { id, outline, .. } = *by_host.overlapping_rule(&rule).first()?;
+            let text = format!(
+                "it is in force at all nodes, but the {} of {} {id} is still being rolled out",
+                outline.kinds(),
+                outline.noun()
+            );
+            Some((intent.id.clone(), text))
+        };
+        intents.iter().filter_map(warning).collect()
+    }
+}
+
+impl ProtectionChanges {
+    /// What these intents change in a ledger. Of rules in a rollout the new versions are compared.
+    pub(crate) fn of(ledger: &Ledger, intents: &[Intent]) -> ProtectionChanges {
+        let change = |intent: &Intent| {
+            let (before, after) = (held_data(ledger, &intent.id), intent.body.data());
+            if intent.id.kind() != RecordKind::Rule || before == after {
+                return None;
+            }
+            let [before, after] = [before, after].map(|data| data.map(newest));
+            before.iter().chain(&after).any(|data| is_indexed(data)).then(|| RuleChange {
+                id: intent.id.clone(),
+                before: outline(before.as_ref()),
+                after: outline(after.as_ref()),
+            })
+        };
+        ProtectionChanges(intents.iter().filter_map(change).collect())
+    }
+
+    /// Checks that all known nodes understand the protection that is written.
+    pub(crate) fn check_formats(&self, followers: &Followers) -> Result<(), NodesTooOld> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let oldest = followers.iter().map(|follower| follower.hello.rule_format).min();
+        let is_newer = |change: &&RuleChange| {
+            change.after.as_ref().zip(oldest).is_some_and(|(after, oldest)| after.format > oldest)
+        };
+        self.0.iter().filter(is_newer).try_for_each(|change| check_formats(change, followers))
+    }
+
+    /// Warnings about written protection that applies at no node.
+    pub(crate) fn unused(&self, followers: &Followers) -> Vec<Warning> {
+        let warning = |change: &RuleChange| {
+            Some((change.id.clone(), applies_nowhere(change.after.as_ref()?, followers)?))
+        };
+        self.0.iter().filter_map(warning).collect()
+    }
+}
+
+impl Entry {
+    fn of(record: &Record) -> Option<Entry> {
+        let data = record.body.data().filter(|_| record.is_live_rule())?;
+        let (settled, next) = match staged_data(data) {
+            Some(StagedData { old, rollout }) => (old, Some(rollout.next)),
+            None => (Some(data.clone()), None),
+        };
+        if !settled.iter().chain(&next).any(|data| is_indexed(data)) {
+            return None;
+        }
+        let (before, after) = (outline(settled.as_ref()), outline(next.as_ref()));
+        let change = RuleChange { id: record.id.clone(), before, after };
+        let held = |outline| Held { id: record.id.clone(), created: record.created, outline };
+        Some(Entry {
+            is_tightened: change.tightened().is_some(),
+            settled: change.before.map(held),
+            next: change.after.map(held),
+        })
+    }
+}
+
+fn is_indexed(data: &[u8]) -> bool {
+    StoredRules.protects(data) || is_site(data)
+}
+
+fn outline(data: Option<&Bytes>) -> Option<Outline> {
+    StoredRules.outline(data?)
+}
+
+fn staged_data(data: &Bytes) -> Option<StagedData> {
+    rollout_proto::decode(data).ok().flatten()
+}
+
+fn held_data<'a>(ledger: &'a Ledger, id: &RuleId) -> Option<&'a Bytes> {
+    ledger.record(id)?.body.data()
+}
+
+/// Rules that apply at no node and become problems one by one.
+const NAMED: usize = 20;

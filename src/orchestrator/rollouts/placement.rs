@@ -1,0 +1,173 @@
+//! Where each rule of a write takes effect: everywhere, in its running rollout, or in a new one.
+//!
+//! Invariant: a change that requires a change in a rollout (`engine/protection/order.rs`) is in that
+//! same rollout, so every node has both or neither. Rules join a rollout for this, whatever their
+//! prefix.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::engine::protection::order::prerequisites;
+use crate::engine::protection::outline::{OutlineReader, RuleChange};
+use crate::engine::write::Intent;
+use crate::model::ids::RuleId;
+use crate::model::ledger::Ledger;
+use crate::model::record::Body;
+use crate::model::rollout::Rollout;
+use crate::orchestrator::indexes::staged_rules::Group;
+use crate::wire::rules::protection::StoredRules;
+use crate::wire::rules::rollout_proto::decode;
+
+/// Where a new version takes effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// At all nodes at once.
+    Everywhere,
+    /// It stays in the rollout with this name.
+    Running(String),
+    /// In the rollout that the write begins.
+    New,
+}
+
+/// A rule of a write, or of a rollout that the write touches.
+pub(super) struct Placed {
+    pub(super) intent: Intent,
+    /// The version at the nodes that no rollout has reached.
+    pub(super) old: Option<Bytes>,
+    /// The rollout that the rule is in now.
+    running: Option<Rollout>,
+    pub(super) place: Place,
+}
+
+/// Why the rules of a write cannot be placed. Nothing was written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unplaceable {
+    /// A deletion has no stages.
+    #[error(
+        "the deletion of {deleted} would remove its protection at all nodes, while the change of \
+         {staged} for the same hosts is rolled out in stages: delete it after the rollout, or apply \
+         both with --now"
+    )]
+    Deletion { deleted: RuleId, staged: RuleId },
+    /// Too many pairs of rules would have to be compared.
+    #[error(
+        "too many protecting rules of the same hosts are rolled out together: apply them in parts, \
+         or with --now"
+    )]
+    TooManyPrerequisites,
+}
+
+/// Places the intents of a write, in their order. Rules that have to move from a running rollout to the
+/// new one follow them.
+pub(super) fn place(
+    ledger: &Ledger,
+    running: &[Group],
+    intents: &[Intent],
+    is_chosen: impl Fn(&RuleId) -> bool,
+) -> Result<Vec<Placed>, Unplaceable> {
+    let asked = intents.iter().map(|one| Placed::new(ledger, one.clone(), is_chosen(&one.id)));
+    let mut rules: Vec<Placed> = asked.collect();
+    let written: BTreeSet<&RuleId> = intents.iter().map(|intent| &intent.id).collect();
+    let is_touched = |group: &&Group| group.0.iter().any(|one| written.contains(&one.id));
+    let members = running.iter().filter(is_touched).flat_map(|group| &group.0);
+    for staged in members.filter(|one| !written.contains(&one.id)) {
+        let intent = Intent {
+            id: staged.id.clone(),
+            body: Body::Live(staged.data.rollout.next.clone()),
+            expected: Some(staged.version.get()),
+            version: None,
+        };
+        rules.push(Placed::new(ledger, intent, true));
+    }
+    if rules.iter().any(|rule| rule.place != Place::Everywhere) {
+        keep_together(&mut rules)?;
+    }
+    rules.retain(|rule| written.contains(&rule.intent.id) || rule.place == Place::New);
+    Ok(rules)
+}
+
+/// Moves rules into rollouts until the invariant holds. It ends because no rule moves back.
+fn keep_together(rules: &mut [Placed]) -> Result<(), Unplaceable> {
+    let changed = rules.iter().enumerate().filter(|(_, rule)| rule.is_changed());
+    let (positions, changed): (Vec<usize>, Vec<&Placed>) = changed.unzip();
+    if !changed.iter().any(|rule| rule.protects()) {
+        return Ok(());
+    }
+    let changes: Vec<RuleChange> = changed.iter().map(|rule| rule.change()).collect();
+    let first = prerequisites(&changes, &[]).ok_or(Unplaceable::TooManyPrerequisites)?;
+    let position: BTreeMap<&RuleId, usize> =
+        changes.iter().map(|change| &change.id).zip(positions.iter().copied()).collect();
+    let mut has_moved = true;
+    while std::mem::take(&mut has_moved) {
+        for (at, first) in positions.iter().zip(&first) {
+            for id in first {
+                has_moved |= join(rules, *at, position[id])?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Puts a rule into the rollout of one that it requires; returns whether a rule was moved.
+fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplaceable> {
+    let (rule, place) = (&rules[at], rules[required].place.clone());
+    if place == Place::Everywhere || place == rule.place {
+        return Ok(false);
+    }
+    if rule.intent.body.is_retired() {
+        let (deleted, staged) = (rule.intent.id.clone(), rules[required].intent.id.clone());
+        return Err(Unplaceable::Deletion { deleted, staged });
+    }
+    if rule.place == Place::Everywhere && rule.unchanged_rollout().as_ref() == Some(&place) {
+        rules[at].place = place;
+    } else {
+        rules[at].place = Place::New;
+        rules[required].place = Place::New;
+    }
+    Ok(true)
+}
+
+impl Placed {
+    /// The rule where its writer and the settings want it.
+    fn new(ledger: &Ledger, intent: Intent, is_chosen: bool) -> Placed {
+        let held = ledger.record(&intent.id).and_then(|record| record.body.data());
+        let (old, running) = match held.and_then(|data| decode(data).ok().flatten()) {
+            Some(staged) => (staged.old, Some(staged.rollout)),
+            None => (held.cloned(), None),
+        };
+        let mut rule = Placed { intent, old, running, place: Place::Everywhere };
+        if is_chosen && rule.is_changed() && !rule.intent.body.is_retired() {
+            rule.place = rule.unchanged_rollout().unwrap_or(Place::New);
+        }
+        rule
+    }
+
+    /// Its running rollout, if that has the version that is written.
+    fn unchanged_rollout(&self) -> Option<Place> {
+        let running = self.running.as_ref()?;
+        (self.intent.body.data() == Some(&running.next)).then(|| Place::Running(running.id.clone()))
+    }
+
+    fn is_changed(&self) -> bool {
+        let is_deleted = self.intent.body.is_retired() && self.running.is_some();
+        is_deleted || self.old.as_ref() != self.intent.body.data()
+    }
+
+    fn protects(&self) -> bool {
+        let mut versions = self.before().into_iter().chain(self.intent.body.data());
+        versions.any(|data| StoredRules.protects(data))
+    }
+
+    /// The version that it replaces. A deleted rule that is new in a rollout has only that one.
+    fn before(&self) -> Option<&Bytes> {
+        let running = self.running.as_ref().filter(|_| self.intent.body.is_retired());
+        self.old.as_ref().or(running.map(|rollout| &rollout.next))
+    }
+
+    fn change(&self) -> RuleChange {
+        let outline = |data: Option<&Bytes>| StoredRules.outline(data?);
+        let (before, after) = (outline(self.before()), outline(self.intent.body.data()));
+        RuleChange { id: self.intent.id.clone(), before, after }
+    }
+}

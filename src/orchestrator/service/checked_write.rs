@@ -1,0 +1,43 @@
+//! Commits the write of a person or a program, and finds what its author should be warned of.
+
+use std::sync::Arc;
+
+use crate::engine::protection::warnings::Warning;
+use crate::engine::write::{Answer, Write};
+use crate::orchestrator::command::DriverError;
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::indexes::protection::ProtectionChanges;
+use crate::orchestrator::records::Records;
+
+/// Commits a write, and logs its warnings unless it is a dry run.
+pub(crate) async fn write_and_warn(
+    records: &Arc<Records>,
+    fleet: &Arc<FleetState>,
+    write: Write,
+) -> Result<(Answer, Vec<Warning>), DriverError> {
+    let (reading, fleet) = (records.clone(), fleet.clone());
+    // A whole configuration takes long to compare, and so does the first look at a large ledger.
+    let comparing = tokio::task::spawn_blocking(move || {
+        let warnings = warnings(&reading, &fleet, &write);
+        (write, warnings)
+    });
+    let failed = |_| DriverError::Unavailable("the rules cannot be compared".to_owned());
+    let (write, warnings) = comparing.await.map_err(failed)?;
+    let (author, is_dry_run) = (write.note.author().to_owned(), write.dry_run);
+    let answer = records.write(write).await?;
+    if !is_dry_run {
+        for (rule, warning) in &warnings {
+            tracing::warn!(%rule, %author, "{warning}");
+        }
+    }
+    Ok((answer, warnings))
+}
+
+fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning> {
+    let (view, intents) = (records.view(), &write.intents);
+    let changes = ProtectionChanges::of(&view.ledger, intents);
+    let has_rollouts = !records.rollouts_under_way().is_empty();
+    let mut warnings = records.protection.warnings(&view.ledger, intents, &changes, has_rollouts);
+    warnings.extend(changes.unused(&fleet.followers()));
+    warnings
+}

@@ -1,0 +1,173 @@
+//! Protecting rules at the orchestrator: nodes of earlier releases, warnings, and rollouts.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use tonic::{Code, Request, Status};
+
+use super::bed::{Node, channel, eventually, rules, start};
+use crate::model::ids::RuleId;
+use crate::orchestrator::problems::problems;
+use crate::orchestrator::{Orchestrator, OrchestratorOptions};
+use crate::wire::proto::rollout_service_client::RolloutServiceClient;
+use crate::wire::proto::{self, rule_write};
+use crate::wire::rules::document::{rule_data_from_json, rule_to_proto};
+use crate::wire::rules::rollout_proto::rollout_of;
+
+fn app(host: &str, body: &str) -> Value {
+    json!({ "match": { "hosts": [host] }, "respond": { "body": body } })
+}
+
+fn site(host: &str, users: &str) -> Value {
+    let filters = json!([{ "basicAuth": { "usersFile": users } }]);
+    json!({ "site": {}, "match": { "hosts": [host] }, "filters": filters })
+}
+
+/// A write of rules by id; `null` deletes one.
+fn request(by_id: &Value) -> proto::ApplyRulesRequest {
+    let write = |(id, data): (&String, &Value)| {
+        let kind = if data.is_null() {
+            rule_write::Kind::Delete(id.clone())
+        } else {
+            let parsed = rule_data_from_json(id, data).unwrap();
+            rule_write::Kind::Put(rule_to_proto(&parsed.id, &parsed.data).unwrap())
+        };
+        proto::RuleWrite { kind: Some(kind), ..Default::default() }
+    };
+    let writes = by_id.as_object().unwrap().iter().map(write).collect();
+    proto::ApplyRulesRequest { writes, ..Default::default() }
+}
+
+/// Writes everywhere at once, and returns the warnings.
+async fn apply(orchestrator: &Orchestrator, by_id: Value) -> Result<String, Status> {
+    let applied = rules(orchestrator).await.apply_rules(request(&by_id)).await?.into_inner();
+    Ok(applied.results.into_iter().flat_map(|one| one.warnings).collect::<Vec<_>>().join("\n"))
+}
+
+/// Writes as the prefixes say, and returns the rules of the rollout that begins.
+async fn stage(orchestrator: &Orchestrator, by_id: Value) -> Result<Vec<String>, Status> {
+    let apply = Some(request(&by_id));
+    let request = proto::StageRulesRequest { apply, by_prefix: true, ..Default::default() };
+    let mut client = RolloutServiceClient::new(channel(orchestrator).await);
+    let mut started = client.stage_rules(request).await?.into_inner().rules;
+    started.sort();
+    Ok(started)
+}
+
+async fn rolling_out_shop(home: &std::path::Path) -> Orchestrator {
+    let rollouts = vec!["shop-".parse().unwrap()];
+    let options = OrchestratorOptions { rollouts, ..OrchestratorOptions::local(home) };
+    Orchestrator::start(options).await.unwrap()
+}
+
+fn rollout(orchestrator: &Orchestrator, id: &str) -> Option<String> {
+    let view = orchestrator.shared().records.view();
+    Some(rollout_of(view.ledger.record(&RuleId::parse(id)?)?.body.data()?)?.id)
+}
+
+fn problems_by_kind(orchestrator: &Orchestrator) -> BTreeMap<&'static str, String> {
+    problems(orchestrator.shared()).into_iter().map(|one| (one.kind, one.text)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn protection_that_a_known_node_does_not_understand_needs_force() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = rolling_out_shop(home.path()).await;
+    let _understands = Node::join_with_format(&orchestrator, "newer", 1).await;
+    apply(&orchestrator, json!({ "wiki": site("wiki.example", "staff") })).await.unwrap();
+    assert_eq!(problems_by_kind(&orchestrator).get("host_open"), None);
+
+    let _old = Node::join_with_format(&orchestrator, "old", 0).await;
+    let open = &problems_by_kind(&orchestrator)["host_open"];
+    assert!(open.starts_with("wiki.example is open at old:"), "{open}");
+    let write =
+        json!({ "shop-app": app("a.example", "a"), "shop-site": site("a.example", "staff") });
+    let mut client = rules(&orchestrator).await;
+    let dry_run = proto::ApplyRulesRequest { dry_run: true, ..request(&write) };
+    let refusals = [
+        apply(&orchestrator, write.clone()).await.unwrap_err(),
+        stage(&orchestrator, write.clone()).await.unwrap_err(),
+        client.apply_rules(dry_run).await.unwrap_err(),
+    ];
+    for refused in refusals {
+        assert_eq!(refused.code(), Code::InvalidArgument);
+        assert!(refused.message().contains("site shop-site protects"), "{refused}");
+        assert!(refused.message().contains("at old,"), "{refused}");
+    }
+    assert_eq!(orchestrator.shared().records.view().ledger.live_count(), 1);
+    let unchanged = json!({ "wiki": site("wiki.example", "staff"), "b": app("b.example", "b") });
+    apply(&orchestrator, unchanged).await.unwrap();
+
+    let mut forced = Request::new(request(&write));
+    forced.metadata_mut().insert("x-tradewind-force", "true".parse().unwrap());
+    eventually(client.apply_rules(forced)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_and_unused_protection_is_warned_of() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let _node = Node::join(&orchestrator, "n1", None).await;
+    let both = json!({ "one": site("a.example", "staff"), "all": site("*.example", "staff") });
+    assert_eq!(apply(&orchestrator, both).await.unwrap(), "");
+    assert_eq!(apply(&orchestrator, json!({ "one": null })).await.unwrap(), "");
+    let mut elsewhere = site("*.example", "staff");
+    elsewhere["nodes"] = json!({ "regions": ["ue"] });
+    let warnings = apply(&orchestrator, json!({ "all": elsewhere })).await.unwrap();
+    assert!(warnings.contains("removes authentication from requests of *.example"), "{warnings}");
+    assert!(warnings.contains("applies at no node"), "{warnings}");
+    assert!(problems_by_kind(&orchestrator)["protection_unused"].starts_with("site all:"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_stays_in_the_rollout_of_the_site_that_was_written_with_it() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = rolling_out_shop(home.path()).await;
+    let write = json!({
+        "admin": app("a.example", "1"),
+        "blog": app("blog.example", "1"),
+        "shop-site": site("a.example", "staff"),
+    });
+    assert_eq!(stage(&orchestrator, write.clone()).await.unwrap(), ["admin", "shop-site"]);
+    let first = rollout(&orchestrator, "admin").unwrap();
+    assert!(stage(&orchestrator, write).await.unwrap().is_empty(), "a repeat changes nothing");
+    assert_eq!(rollout(&orchestrator, "admin"), Some(first.clone()));
+
+    // Whichever of them changes, the other one follows it into the new rollout.
+    let changes = [
+        json!({ "shop-site": site("a.example", "all") }),
+        json!({ "admin": app("a.example", "2") }),
+    ];
+    for change in changes {
+        assert_eq!(stage(&orchestrator, change).await.unwrap(), ["admin", "shop-site"]);
+        assert_eq!(rollout(&orchestrator, "admin"), rollout(&orchestrator, "shop-site"));
+        assert_ne!(rollout(&orchestrator, "admin"), Some(first.clone()));
+    }
+    let at_once = apply(&orchestrator, json!({ "admin": app("a.example", "3") })).await.unwrap();
+    assert!(at_once.contains("site shop-site is still being rolled out"), "{at_once}");
+
+    let mut client = RolloutServiceClient::new(channel(&orchestrator).await);
+    let abort = proto::ControlRolloutRequest { name: "shop-site".into(), action: "abort".into() };
+    let warnings = client.control_rollout(abort).await.unwrap().into_inner().warnings;
+    assert_eq!(
+        warnings,
+        ["shop-site: this change removes authentication from requests of a.example"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn protection_is_not_removed_ahead_of_a_rule_that_is_rolled_out_with_it() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = rolling_out_shop(home.path()).await;
+    let staged = json!({ "shop-app": app("a.example", "1"), "site": site("a.example", "staff") });
+    assert_eq!(stage(&orchestrator, staged.clone()).await.unwrap(), ["shop-app"]);
+    apply(&orchestrator, staged).await.unwrap();
+
+    let deleted = json!({ "shop-app": app("a.example", "public"), "site": null });
+    let refused = stage(&orchestrator, deleted).await.unwrap_err();
+    assert!(refused.message().contains("the deletion of site would remove"), "{refused}");
+    let moved = json!({ "shop-app": app("b.example", "1"), "site": site("b.example", "staff") });
+    assert_eq!(stage(&orchestrator, moved).await.unwrap(), ["shop-app", "site"]);
+    let both = json!({ "shop-app": null, "site": null });
+    assert!(stage(&orchestrator, both).await.unwrap().is_empty());
+}
