@@ -61,15 +61,6 @@ const KINDS: [Kind; 12] = [
     compression::KIND,
 ];
 
-/// The kinds whose settings say `FilterSettings::protects`.
-const PROTECTING: [&str; 5] = [
-    access::KIND.name,
-    rate_limit::KIND.name,
-    basic_auth::KIND.name,
-    forward_auth::KIND.name,
-    jwt::KIND.name,
-];
-
 /// Reads `filters`.
 pub(crate) fn read(
     data: &mut Section<'_>,
@@ -126,14 +117,6 @@ pub(crate) fn activate(rule: &RuleId, filters: &[Filter]) -> ActiveFilters {
 /// The keys of all filters, in the order in which requests pass them.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     KINDS.iter().map(|kind| kind.name)
-}
-
-/// Whether an entry of `filters` protects, also if its settings cannot be read; `None` if it has no
-/// known kind.
-pub(crate) fn protects(entry: &Tree) -> Option<bool> {
-    let kind = KINDS.iter().map(|kind| kind.name).find(|name| entry.get(name).is_some())?;
-    let is_dry_run = entry.at("/rateLimit/dryRun") == Some(&Tree::Flag(true));
-    Some(PROTECTING.contains(&kind) && !is_dry_run)
 }
 
 /// The places of filters that do nothing without targets.

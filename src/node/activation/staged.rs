@@ -12,7 +12,7 @@ use super::worker::LocalNode;
 use crate::model::ids::Version;
 use crate::model::rule::Rule;
 use crate::model::traffic::Figures;
-use crate::wire::rules::outline::Outline;
+use crate::wire::rules::readable_part::ReadablePart;
 use crate::wire::rules::rollout_proto::{self, StagedData};
 
 /// A rule as this node is to use it.
@@ -67,10 +67,10 @@ impl LocalNode {
     }
 
     /// What can be read of the version that this node is meant to use, although it has rejected it.
-    pub(super) fn outline(&self, data: &Bytes) -> Option<Outline> {
+    pub(super) fn readable_part(&self, data: &Bytes) -> Option<ReadablePart> {
         let data = self.meant_version(data)?;
         // The reason for the rejection may have been a panic.
-        catch_unwind(AssertUnwindSafe(|| Outline::read(&data))).ok().flatten()
+        catch_unwind(AssertUnwindSafe(|| ReadablePart::read(&data))).ok().flatten()
     }
 
     fn meant_version(&self, data: &Bytes) -> Option<Bytes> {

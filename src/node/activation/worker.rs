@@ -148,8 +148,9 @@ impl Worker {
             }
             // A person who may not write a rule for some hosts must not be able to close them.
             let serving = serving.filter(|serving| refused_hosts(set, serving).is_none());
-            let outline = serving.and_then(|it| Some((self.node.outline(&it.data)?, it.created)));
-            match outline {
+            let readable =
+                serving.and_then(|it| Some((self.node.readable_part(&it.data)?, it.created)));
+            match readable {
                 Some(newest) => {
                     let is_here = newest.0.rule.nodes.selects(&self.node.region, &self.node.labels);
                     routes.set_rejected(id, is_here.then_some(newest));

@@ -17,7 +17,7 @@ use crate::routing::protection::conditions::{Expressions, ProtectingConditions, 
 use crate::routing::regex_sizes::{self, RegexSizes};
 use crate::routing::table::guards::{Guard, Guards, Routed};
 use crate::routing::table::{Matched, Table};
-use crate::wire::rules::outline::Outline;
+use crate::wire::rules::readable_part::ReadablePart;
 
 /// The memory for the expressions of rejected rules. It is apart from that of active rules, because a
 /// lack of that is one reason for a rejection. Beyond it, an expression closes all that it may match.
@@ -87,19 +87,19 @@ impl Protection {
     pub(super) fn set_rejected(
         &mut self,
         id: &RuleId,
-        newest: Option<(Outline, WallTime)>,
+        newest: Option<(ReadablePart, WallTime)>,
         active: Option<&Rule>,
     ) {
         self.clear_rejected(id);
         let matches_the_same =
-            |active| newest.as_ref().is_some_and(|(outline, _)| outline.matches_as(active));
+            |active| newest.as_ref().is_some_and(|(readable, _)| readable.matches_as(active));
         if active.is_some_and(|active| !matches_the_same(active)) {
             self.outdated.insert(id.clone());
         }
-        let Some((outline, created)) = newest.filter(|(it, _)| !it.refusable.is_empty()) else {
+        let Some((readable, created)) = newest.filter(|(it, _)| !it.refusable.is_empty()) else {
             return;
         };
-        let conditions = outline.rule.alternatives.iter().chain(&outline.refusable);
+        let conditions = readable.rule.alternatives.iter().chain(&readable.refusable);
         let bytes = conditions.map(regex_sizes::of_alternative).sum::<Result<usize, _>>();
         let expressions = match bytes {
             Ok(bytes) if self.expression_sizes.check(id, bytes).is_ok() => {
@@ -110,14 +110,14 @@ impl Protection {
         };
         let has_the_same_filters = |active: &Rule| {
             let filters = active.filters.iter().filter(|filter| filter.parts().0.protects());
-            outline.filters.as_deref().is_some_and(|newest: &[Filter]| filters.eq(newest))
+            readable.filters.as_deref().is_some_and(|newest: &[Filter]| filters.eq(newest))
         };
         let rejected = Rejected {
-            refusable: ProtectingConditions::new(&outline.refusable, Sense::Possibly, expressions),
+            refusable: ProtectingConditions::new(&readable.refusable, Sense::Possibly, expressions),
             is_as_active: active.is_some_and(has_the_same_filters),
         };
-        let created = outline.has_precedence_of_rule().then_some(created);
-        let rule = Arc::new(outline.rule);
+        let created = readable.has_precedence_of_rule().then_some(created);
+        let rule = Arc::new(readable.rule);
         self.rejected.insert(Guard::new(id.clone(), rule, created, expressions, rejected));
     }
 

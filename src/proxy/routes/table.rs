@@ -31,7 +31,7 @@ use crate::routing::prior::Prior;
 use crate::routing::sets::{self};
 use crate::routing::table::{Route, Table};
 use crate::telemetry::request_metrics::RequestMetrics;
-use crate::wire::rules::outline::Outline;
+use crate::wire::rules::readable_part::ReadablePart;
 
 /// A rule to be activated, replaced or removed.
 pub(crate) struct RouteChange {
@@ -129,7 +129,7 @@ impl RoutesState {
     /// Records in the next snapshot that the newest version of a rule is rejected, so that the requests
     /// that it would protect are refused. `newest` is what can be read of it, and when the rule was
     /// created; it is `None` if that version is for other nodes.
-    pub(crate) fn set_rejected(&mut self, id: &RuleId, newest: Option<(Outline, WallTime)>) {
+    pub(crate) fn set_rejected(&mut self, id: &RuleId, newest: Option<(ReadablePart, WallTime)>) {
         let active = self.table.route(id).map(|route| &*route.rule);
         self.protection.set_rejected(id, newest, active);
     }

@@ -7,7 +7,7 @@ use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
 use crate::model::rule::Rule;
 use crate::wire::rules::document::rule_data_from_json;
-use crate::wire::rules::outline::Outline;
+use crate::wire::rules::readable_part::ReadablePart;
 
 /// A proxy whose first rule forwards everything to a target.
 struct Shop {
@@ -123,9 +123,9 @@ fn a_rewritten_path_cannot_leave_its_place() {
 fn a_request_that_a_rejected_rule_would_protect_gets_a_503() {
     let mut shop = Shop::start();
     let data = json!({ "match": under("/admin"), "filters": [only_from("::1")], "respond": {} });
-    let outline = Outline::read(&rule_data_from_json("admin", &data).unwrap().data).unwrap();
+    let readable = ReadablePart::read(&rule_data_from_json("admin", &data).unwrap().data).unwrap();
     let id = RuleId::parse("admin").unwrap();
-    shop.bed.state.set_rejected(&id, Some((outline, WallTime(2))));
+    shop.bed.state.set_rejected(&id, Some((readable, WallTime(2))));
     shop.bed.state.publish();
     shop.expect("GET //admin", 503);
     shop.expect("GET /", 200);

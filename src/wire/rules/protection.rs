@@ -69,14 +69,18 @@ pub(crate) fn newest(data: &Bytes) -> Bytes {
 /// The kind and the settings of a filter, if it refuses requests.
 fn protecting(filter: Encoded<'_>) -> Option<(ProtectionKind, Encoded<'_>)> {
     filter.messages().find_map(|(field, settings)| {
-        let kind = match field.name.as_str() {
-            "access" => ProtectionKind::Access,
-            "basicAuth" | "forwardAuth" | "jwt" => ProtectionKind::Authentication,
-            "rateLimit" if !settings.has("dryRun") => ProtectionKind::RateLimit,
-            _ => return None,
-        };
-        Some((kind, settings))
+        Some((protection_kind(&field.name, settings.has("dryRun"))?, settings))
     })
+}
+
+/// What the filter with this name checks, if it refuses requests.
+pub(super) fn protection_kind(filter: &str, is_dry_run: bool) -> Option<ProtectionKind> {
+    match filter {
+        "access" => Some(ProtectionKind::Access),
+        "basicAuth" | "forwardAuth" | "jwt" => Some(ProtectionKind::Authentication),
+        "rateLimit" if !is_dry_run => Some(ProtectionKind::RateLimit),
+        _ => None,
+    }
 }
 
 impl<'b> Encoded<'b> {
@@ -117,7 +121,7 @@ mod tests {
     use crate::wire::rules::document::{rule_data_from_json, rules_from_yaml_or_json};
 
     proptest! {
-        /// Fails when a new kind of filter protects and `protecting` does not know it.
+        /// Fails when a new kind of filter protects and `protection_kind` does not know it.
         #[test]
         fn an_outline_agrees_with_its_rule(document in any_rule()) {
             let parsed = rule_data_from_json("a", &document).unwrap();

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use super::protection::protection_kind;
 use super::schema::read_data;
 use super::unknown_fields::later_fields;
 use crate::filters;
@@ -22,7 +23,7 @@ const UNPROTECTING_FILTERS: std::ops::Range<u64> = 200..300;
 
 /// The readable part of a rule.
 #[derive(Debug)]
-pub(crate) struct Outline {
+pub(crate) struct ReadablePart {
     /// A rule with its hosts, alternatives and nodes. It is a site or a maintenance rule if the real
     /// one is, and has a fixed response otherwise.
     pub(crate) rule: Rule,
@@ -40,9 +41,9 @@ struct Stored {
     unknown: BTreeSet<(String, u64)>,
 }
 
-impl Outline {
+impl ReadablePart {
     /// Reads the bytes of one version of a rule; `None` if they are no `RuleData` at all.
-    pub(crate) fn read(bytes: &[u8]) -> Option<Outline> {
+    pub(crate) fn read(bytes: &[u8]) -> Option<ReadablePart> {
         let tree = message::decode(rule_data(), bytes).ok()?;
         let stored = Stored { tree, unknown: later_fields(bytes).into_iter().collect() };
         let mut kinds = ["site", "maintenance"].into_iter();
@@ -59,7 +60,7 @@ impl Outline {
         let entries = (0..stored.list("/filters").len()).map(|index| format!("/filters/{index}"));
         let protecting: Vec<String> = entries.filter(|at| stored.may_protect(at)).collect();
         let refusable = protecting.iter().flat_map(|at| stored.refusable(at)).collect();
-        Some(Outline { rule, is_exact, refusable, filters: stored.filters(&protecting) })
+        Some(ReadablePart { rule, is_exact, refusable, filters: stored.filters(&protecting) })
     }
 
     /// Whether it is known to take the same requests as another version.
@@ -123,10 +124,13 @@ impl Stored {
 
     /// Whether an entry of `filters` protects. One of an unknown kind does, unless its number says no.
     fn may_protect(&self, at: &str) -> bool {
-        let known = self.tree.at(at).and_then(filters::protects);
-        known.unwrap_or_else(|| {
-            self.unknown_in(at).any(|number| !UNPROTECTING_FILTERS.contains(&number))
-        })
+        let settings = |name| Some((name, self.tree.at(at)?.get(name)?));
+        match filters::names().find_map(settings) {
+            Some((name, settings)) => {
+                protection_kind(name, settings.get("dryRun").is_some()).is_some()
+            }
+            None => self.unknown_in(at).any(|number| !UNPROTECTING_FILTERS.contains(&number)),
+        }
     }
 
     /// The requests that a protecting entry of `filters` may refuse.
