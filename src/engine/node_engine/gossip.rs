@@ -93,6 +93,11 @@ impl Engine {
             Some(head) => self.compare_heads(peer, head, &said.newer, now),
             None => Default::default(),
         };
+        let is_ahead = said.head.map(|head| head.position()) > self.replica.position();
+        if is_ahead && self.replica.behind_since().is_some() && self.replica.may_pull() {
+            // Its ledger comes first: that may have the sites which protect its overrides.
+            return (want, newer);
+        }
         let mut what: fn(Vec<RuleId>) -> PullWhat = PullWhat::Overrides;
         if said.head.is_none() && said.overrides.is_none() {
             // A plain peer knows rules and versions only.

@@ -150,6 +150,30 @@ fn no_node_ever_has_a_rule_without_the_site_that_it_was_written_with() {
 }
 
 #[test]
+fn a_node_with_an_old_ledger_gets_its_sites_before_later_overrides() {
+    let mut world = World::new(Options { nodes: 2, cities: 2, ..Options::default() }, seed(1));
+    world.checks.observer = Some(open_hosts);
+    world.put("first", "1");
+    world.start_all();
+    world.run(SECOND * 4);
+    world.crash(1);
+    for round in 0..10 {
+        world.set_authority(true);
+        let site = format!("site-{round}");
+        world.put(&site, &format!("site h{round} 0"));
+        assert!(world.run_until(SECOND * 30, |world| world.all_have(&site, 1)).is_some());
+        world.set_authority(false);
+        let rule = format!("rule-{round}");
+        world.write_at(0, vec![override_write(&rule, &format!("private h{round} 0"))]);
+        world.run(SECOND);
+        world.start(1);
+        assert!(world.run_until(SECOND * 60, |world| world.all_have(&rule, 1)).is_some());
+        world.crash(1);
+    }
+    assert_eq!(world.checks.observed, [""; 0]);
+}
+
+#[test]
 fn without_prerequisites_the_same_writes_open_hosts() {
     assert!(!run(seed(0), false).is_empty());
 }
