@@ -119,7 +119,7 @@ impl Caller {
     /// The note of a write by this caller: the name in a credential replaces the one that it says.
     pub(crate) fn sign(&self, said: CommitNote) -> CommitNote {
         match self.author() {
-            Some(author) => CommitNote::new(author, said.message()),
+            Some(author) => CommitNote::new(author, said.message()).forced(said.is_forced()),
             None => said,
         }
     }
@@ -127,7 +127,9 @@ impl Caller {
     /// The same at the port of a node: another node writes in its own name there, and in nobody else's.
     pub(crate) fn sign_at_node(&self, said: CommitNote) -> CommitNote {
         match self {
-            Caller::Known(identity) => CommitNote::new(&identity.name, said.message()),
+            Caller::Known(identity) => {
+                CommitNote::new(&identity.name, said.message()).forced(said.is_forced())
+            }
             _ => said,
         }
     }

@@ -181,7 +181,7 @@ impl Options {
         let id = WriteId::parse(key)
             .ok_or_else(|| bad("Idempotency-Key", "1 to 128 visible ASCII characters"))?;
         let (has_key, said) = (!keys.is_empty(), note_from_headers(headers));
-        let note = caller.sign_at_node(said.clone()).forced(said.is_forced());
+        let note = caller.sign_at_node(said);
         let authorization = headers.get(AUTHORIZATION).cloned();
         Ok(Options { dry_run, overlay, condition, id, has_key, note, caller, authorization })
     }

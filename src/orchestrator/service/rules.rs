@@ -99,7 +99,7 @@ impl Rules {
         let caller = request.extensions().get::<Caller>().cloned();
         let said = note_from_headers(metadata.as_ref());
         let note = match &caller {
-            Some(caller) => caller.sign(said.clone()).forced(said.is_forced()),
+            Some(caller) => caller.sign(said),
             None => said,
         };
         Writer { note, trace, caller }
