@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::identity::host_expression::matches_any;
-use crate::identity::hosts::overlap;
+use crate::identity::hosts::{covers, overlap};
 use crate::identity::name::Identity;
 use crate::model::ids::RuleId;
 use crate::model::rule::HostPattern;
@@ -71,8 +71,13 @@ pub(crate) fn refuse_hosts(
     if !identity.has_unclaimed_hosts() {
         return Some(format!("{identity} may {action} for {} only", identity.hosts.join(", ")));
     }
-    let mut foreign = rules.filter(|(id, _)| !identity.may_write(id.as_str()));
-    let (id, _) = foreign.find(|(_, data)| names_any(data, &unlisted))?;
+    let (own, foreign): (Vec<_>, Vec<_>) =
+        rules.partition(|(id, _)| identity.may_write(id.as_str()));
+    let own = own.iter().flat_map(|(_, data)| NamedHosts::of_versions(data));
+    let own: Vec<HostPattern> = own.flat_map(|named| named.patterns).collect();
+    let mut new = unlisted.clone();
+    new.retain(|host| !own.iter().any(|own| covers(own, host)));
+    let (id, _) = foreign.iter().find(|(_, data)| names_any(data, &unlisted, &new))?;
     Some(format!("{identity} may not {action} for hosts of {id}: a token with --host allows that"))
 }
 
@@ -87,11 +92,12 @@ pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
     })
 }
 
-/// Whether a rule names one of these hosts, in `hosts` or by `hostRegex`.
-fn names_any(data: &Bytes, hosts: &[HostPattern]) -> bool {
+/// Whether a rule names one of these hosts in `hosts`, or one of the `new` ones by `hostRegex`. An
+/// expression such as `www[.].+` is often for the whole fleet, and takes no host from those who have it.
+fn names_any(data: &Bytes, hosts: &[HostPattern], new: &[HostPattern]) -> bool {
     NamedHosts::of_versions(data).iter().any(|NamedHosts { patterns, expressions, .. }| {
         patterns.iter().any(|named| hosts.iter().any(|host| overlap(named, host)))
-            || expressions.iter().any(|expression| matches_any(expression, hosts))
+            || !new.is_empty() && expressions.iter().any(|expression| matches_any(expression, new))
     })
 }
 
@@ -131,6 +137,7 @@ mod tests {
             rule("news", "match: { hosts: [news.test], any: [{ hostRegex: '.+' }] }, respond: {}"),
             rule("rest", "match: { any: [{ not: [{ hostRegex: 'shop.+' }] }] }, respond: {}"),
             rule("shop-eu", &for_host("eu.shop.example")),
+            rule("shop-mail", &for_host("mail2.test")),
             rule("shop-all", "respond: {}"),
         ];
         let change = (RuleId::parse(id).unwrap(), data.map(|data| rule(id, data).1));
@@ -153,6 +160,7 @@ mod tests {
             (&[UNCLAIMED], for_host("bank.example"), true),
             (&[UNCLAIMED], for_host("*.example"), true),
             (&[UNCLAIMED], for_host("mail1.test"), true),
+            (&[UNCLAIMED], for_host("mail2.test"), false),
             (&[UNCLAIMED], for_host("mail.test"), false),
             (&[UNCLAIMED], "maintenance: {}, match: { hosts: [a.example] }".to_owned(), true),
             (&[UNCLAIMED, "bank.example"], for_host("bank.example"), false),
