@@ -125,6 +125,13 @@ impl FurtherMatcher {
         })
     }
 
+    /// Whether each value of a repeated query parameter meets its condition, and not just one of them.
+    pub(super) fn holds_for_all_parameters(&self, query: Option<&str>) -> bool {
+        self.query.iter().all(|text| {
+            parameters(query, text.condition.name.as_bytes()).all(|value| text.is_met_by(&value))
+        })
+    }
+
     /// The first condition that is not met, in the order in which people look at a request.
     pub fn unmet(&self, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
         let is_in = |address: IpAddr| self.client_addresses.iter().any(|it| it.contains(address));

@@ -158,9 +158,13 @@ impl<T> Route<T> {
 
     /// The first further condition of this alternative that a request does not meet.
     pub(super) fn unmet(&self, alternative: usize, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
+        self.further(alternative)?.unmet(request)
+    }
+
+    fn further(&self, alternative: usize) -> Option<&FurtherMatcher> {
         let further = &self.regexes.as_ref()?.further;
         let at = further.binary_search_by_key(&alternative, |it| it.0).ok()?;
-        further[at].1.unmet(request)
+        Some(&further[at].1)
     }
 }
 

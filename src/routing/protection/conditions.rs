@@ -129,11 +129,18 @@ impl ProtectingCondition {
         };
         path && self.has_method(request.method)
             && self.scheme.is_none_or(|scheme| scheme.as_str() == request.scheme)
-            && self.headers.iter().all(|(name, value)| self.has_header(request, name, value))
-            && self.query.iter().all(|(name, value)| self.has_parameter(request, name, value))
+            && self.headers.iter().all(|(name, value)| has_header(request, name, value, self.sense))
+            && self
+                .query
+                .iter()
+                .all(|(name, value)| has_parameter(request, name, value, self.sense))
             && match &self.further {
                 Further::Fixed(holds) => *holds,
-                Further::Matcher(matcher) => matcher.unmet(request).is_none(),
+                Further::Matcher(matcher) => {
+                    matcher.unmet(request).is_none()
+                        && (self.sense == Sense::Possibly
+                            || matcher.holds_for_all_parameters(request.query))
+                }
             }
             && !self.not.iter().any(|condition| condition.holds(request, reading))
     }
@@ -152,30 +159,6 @@ impl ProtectingCondition {
             }
         };
         self.methods.is_empty() || self.methods.iter().any(is_sent)
-    }
-
-    /// Of a repeated header, some targets take the first value and some the last.
-    fn has_header(&self, request: &MatchInput<'_>, name: &str, value: &str) -> bool {
-        let mut values = request.headers.into_iter().flat_map(|headers| headers.get_all(name));
-        match self.sense {
-            Sense::Possibly => values.any(|sent| sent == value),
-            Sense::Certainly => {
-                values.next().is_some_and(|sent| sent == value) && values.all(|sent| sent == value)
-            }
-        }
-    }
-
-    /// The same holds for parameters, which targets also decode.
-    fn has_parameter(&self, request: &MatchInput<'_>, name: &str, value: &str) -> bool {
-        let (decoded_name, decoded_value) = (decoded(name), decoded(value));
-        let mut values = parameters(request.query, &decoded_name);
-        match self.sense {
-            Sense::Possibly => values.any(|sent| sent == decoded_value),
-            Sense::Certainly => {
-                request.query.and_then(|query| matcher::parameter(query, name)) == Some(value)
-                    && values.all(|sent| sent == decoded_value)
-            }
-        }
     }
 }
 
@@ -197,6 +180,38 @@ impl Further {
         match FurtherMatcher::compile(&conditions) {
             Ok(matcher) => Further::Matcher(Box::new(matcher)),
             Err(_) => Further::Fixed(sense == Sense::Possibly),
+        }
+    }
+}
+
+/// Whether a request has the `headers` and the `query` of an alternative, whichever value of a repeated
+/// name a target takes.
+pub(crate) fn has_values_certainly(alternative: &Alternative, request: &MatchInput<'_>) -> bool {
+    let Alternative { headers, query, .. } = alternative;
+    headers.iter().all(|(name, value)| has_header(request, name, value, Sense::Certainly))
+        && query.iter().all(|(name, value)| has_parameter(request, name, value, Sense::Certainly))
+}
+
+/// Of a repeated header, some targets take the first value and some the last.
+fn has_header(request: &MatchInput<'_>, name: &str, value: &str, sense: Sense) -> bool {
+    let mut values = request.headers.into_iter().flat_map(|headers| headers.get_all(name));
+    match sense {
+        Sense::Possibly => values.any(|sent| sent == value),
+        Sense::Certainly => {
+            values.next().is_some_and(|sent| sent == value) && values.all(|sent| sent == value)
+        }
+    }
+}
+
+/// The same holds for parameters, which targets also decode.
+fn has_parameter(request: &MatchInput<'_>, name: &str, value: &str, sense: Sense) -> bool {
+    let (decoded_name, decoded_value) = (decoded(name), decoded(value));
+    let mut values = parameters(request.query, &decoded_name);
+    match sense {
+        Sense::Possibly => values.any(|sent| sent == decoded_value),
+        Sense::Certainly => {
+            request.query.and_then(|query| matcher::parameter(query, name)) == Some(value)
+                && values.all(|sent| sent == decoded_value)
         }
     }
 }

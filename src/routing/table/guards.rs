@@ -17,7 +17,9 @@ use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
 use crate::model::rule::{Action, HostPattern, PathMatch, Rule};
 use crate::routing::matcher::{self, MatchInput, Rank};
-use crate::routing::protection::conditions::{Expressions, ProtectingCondition, Sense};
+use crate::routing::protection::conditions::{
+    Expressions, ProtectingCondition, Sense, has_values_certainly,
+};
 use crate::routing::protection::readings::{Reading, Readings, Steps, fold};
 
 /// Guards by host and by folded path. A copy is a few pointers.
@@ -219,7 +221,7 @@ impl<'r, R> Routed<'r, R> {
     /// Current rules that match the request if its path is read in this way: the one that has taken it,
     /// and the one that the table finds for this reading.
     fn rules_for(&self, reading: &Reading<'_>) -> [Option<Matched<'r, R>>; 2] {
-        let taken = self.taken.filter(|taken| (self.is_current)(&taken.route.id));
+        let taken = self.taken.filter(|taken| self.is_certain(taken));
         let taken = taken.and_then(|&Matched { route, alternative, prefix }| {
             let condition = route.rule.alternatives[alternative].path.as_ref();
             let path = reading.path_without(Steps::spelled_by(condition));
@@ -237,10 +239,19 @@ impl<'r, R> Routed<'r, R> {
         let header = |name: &str| self.request.headers?.get(name)?.to_str().ok();
         let request = MatchInput { path: reading.path, ..*self.request };
         // A redirect may pass the request on to the next rule.
-        let found = self.table.find_where(&request, &header, &|route, _| {
-            (self.is_current)(&route.id) && !matches!(route.rule.action, Action::Redirect(_))
+        let found = self.table.find_matched(&request, &header, &|found| {
+            self.is_certain(found) && !matches!(found.route.rule.action, Action::Redirect(_))
         });
         [taken, found]
+    }
+
+    /// Whether a rule is current, and matches whichever value of a repeated name a target takes.
+    fn is_certain(&self, matched: &Matched<'_, R>) -> bool {
+        let Matched { route, alternative, .. } = *matched;
+        let further = route.further(alternative);
+        (self.is_current)(&route.id)
+            && has_values_certainly(&route.rule.alternatives[alternative], self.request)
+            && further.is_none_or(|further| further.holds_for_all_parameters(self.request.query))
     }
 }
 
