@@ -23,9 +23,10 @@ const FAILS_CLOSED: u32 = 2;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{noun} {rule} protects its hosts, and cannot be put in force at {}, whose release is too old \
-     for it; update these nodes, or `tradewind forget` those that are gone; --force writes it all \
+     for it{}; update these nodes, or `tradewind forget` those that are gone; --force writes it all \
      the same",
-    named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes")
+    named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes"),
+    .older_site.as_ref().map(|id| format!(" and applies only the older site {id}")).unwrap_or_default()
 )]
 pub struct NodesTooOld {
     /// The first such rule of the write.
@@ -34,6 +35,8 @@ pub struct NodesTooOld {
     pub noun: &'static str,
     /// The known nodes that it is for and that do not understand it. Invariant: never empty.
     pub nodes: Vec<NodeId>,
+    /// The site that these nodes would apply in its place.
+    pub older_site: Option<RuleId>,
 }
 
 /// One version of a protecting rule, or of any site, in the ledger.
@@ -76,22 +79,44 @@ pub fn check_formats(change: &RuleChange, followers: &Followers) -> Result<(), N
     if nodes.is_empty() {
         return Ok(());
     }
-    Err(NodesTooOld { rule: change.id.clone(), noun: after.noun(), nodes })
+    Err(NodesTooOld { rule: change.id.clone(), noun: after.noun(), nodes, older_site: None })
+}
+
+/// Whether a known node applies only the oldest of several sites.
+pub fn has_older_nodes(followers: &Followers) -> bool {
+    followers.iter().any(|follower| follower.hello.rule_format < FAILS_CLOSED)
+}
+
+/// Checks that a write puts no protecting site behind an older one, which is all that nodes of earlier
+/// releases apply. The arguments are the sites before and after the write.
+///
+/// # Errors
+/// Names both sites and such nodes.
+pub fn check_sites(
+    before: &[&Held],
+    after: &[&Held],
+    followers: &Followers,
+) -> Result<(), NodesTooOld> {
+    for nodes in classes(followers.iter()) {
+        let known = gaps(before, nodes[0]).into_iter();
+        let known: BTreeSet<_> = known.map(|(host, at, _)| (host, &before[at].id)).collect();
+        for (host, at, cause) in gaps(after, nodes[0]) {
+            if let Cause::OlderSite(older) = cause
+                && !known.contains(&(host, &after[at].id))
+            {
+                let nodes = nodes.iter().map(|node| node.hello.node.clone()).collect();
+                let (rule, older_site) = (after[at].id.clone(), Some(older.clone()));
+                return Err(NodesTooOld { rule, noun: "site", nodes, older_site });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// An error for each host that a node of an earlier release serves without its protection.
 pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Problem> {
-    // Nodes of one class have the same gaps, so the rules are compared once for all of them.
-    let mut classes: BTreeMap<_, Vec<&Follower>> = BTreeMap::new();
-    for follower in followers.iter().filter(|follower| !follower.shut_down) {
-        let Hello { rule_format, region, labels, .. } = &follower.hello;
-        if *rule_format < FAILS_CLOSED {
-            let class = (rule_format, region, labels, rejected(follower));
-            classes.entry(class).or_default().push(follower);
-        }
-    }
     let mut open: BTreeMap<Gap<'_>, Vec<&str>> = BTreeMap::new();
-    for nodes in classes.values() {
+    for nodes in classes(followers.iter().filter(|follower| !follower.shut_down)) {
         for gap in gaps(rules, nodes[0]) {
             open.entry(gap).or_default().extend(nodes.iter().map(|one| one.hello.node.as_str()));
         }
@@ -114,6 +139,20 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Problem> {
         problems.push(Problem::new(Severity::Error, KIND, text, "update these nodes".to_owned()));
     }
     problems
+}
+
+/// The nodes of earlier releases, in groups that have the same gaps, so that rules are compared once
+/// for each group.
+fn classes<'f>(followers: impl Iterator<Item = &'f Follower>) -> Vec<Vec<&'f Follower>> {
+    let mut classes: BTreeMap<_, Vec<&Follower>> = BTreeMap::new();
+    for follower in followers {
+        let Hello { rule_format, region, labels, .. } = &follower.hello;
+        if *rule_format < FAILS_CLOSED {
+            let class = (rule_format, region, labels, rejected(follower));
+            classes.entry(class).or_default().push(follower);
+        }
+    }
+    classes.into_values().collect()
 }
 
 /// The protection that is not in force at one node.

@@ -10,6 +10,7 @@ use crate::engine::commits::Commits;
 use crate::engine::filed::{Filed, FiledKind};
 use crate::engine::followers::Forgetting;
 use crate::engine::log_entry::LogEntry;
+use crate::engine::protection::older_nodes::has_older_nodes;
 use crate::engine::recovery::{Offer, RecoverError};
 use crate::engine::write::{Answer, Write};
 use crate::engine::write_memory::Remembered;
@@ -206,6 +207,12 @@ impl State {
         if !write.note.is_forced() {
             let changes = ProtectionChanges::of(before, &write.intents);
             changes.check_formats(&shared.fleet.followers()).map_err(DriverError::NodesTooOld)?;
+            if changes.has_sites() && has_older_nodes(&shared.fleet.followers()) {
+                // The index follows the published ledger; `before` may have writes that are not stored.
+                let protection = shared.records.protection.of(&shared.records.view().ledger);
+                let checked = changes.check_sites(&protection, &shared.fleet.followers());
+                checked.map_err(DriverError::NodesTooOld)?;
+            }
         }
         self.expressions.after(&write.intents).map_err(DriverError::Expressions)
     }

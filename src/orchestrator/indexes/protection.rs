@@ -12,12 +12,15 @@ use crate::engine::followers::Followers;
 use crate::engine::node_state::Severity;
 use crate::engine::problems::Problem;
 use crate::engine::protection::host_index::HostIndex;
-use crate::engine::protection::older_nodes::{Held, NodesTooOld, check_formats, open_hosts};
+use crate::engine::protection::older_nodes::{
+    Held, NodesTooOld, check_formats, check_sites, open_hosts,
+};
 use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
 use crate::engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
 use crate::engine::write::Intent;
 use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
+use crate::model::moment::WallTime;
 use crate::model::record::Record;
 use crate::model::record_kind::RecordKind;
 use crate::wire::rules::protection::{StoredRules, is_site, newest};
@@ -79,8 +82,7 @@ impl Protection {
         let mut problems = open_hosts(&versions.collect::<Vec<_>>(), followers);
         // Many rules have the same selector, and a fleet may have thousands of nodes.
         let mut used = BTreeSet::new();
-        let newest =
-            self.0.iter().filter_map(|entry| entry.next.as_ref().or(entry.settled.as_ref()));
+        let newest = self.0.iter().filter_map(|entry| entry.newest());
         let unused = newest.filter_map(|Held { id, outline, .. }| {
             let selector = (&outline.nodes.regions, &outline.nodes.labels);
             if !outline.protects() || used.contains(&selector) {
@@ -162,6 +164,34 @@ impl ProtectionChanges {
         self.0.iter().filter(is_newer).try_for_each(|change| check_formats(change, followers))
     }
 
+    /// Whether a site is written.
+    pub(crate) fn has_sites(&self) -> bool {
+        self.0.iter().any(|change| change.after.as_ref().is_some_and(|after| after.is_site))
+    }
+
+    /// Checks that no protecting site gets behind an older one at nodes that apply only that.
+    pub(crate) fn check_sites(
+        &self,
+        protection: &Protection,
+        followers: &Followers,
+    ) -> Result<(), NodesTooOld> {
+        let newest = protection.0.iter().filter_map(|entry| entry.newest());
+        let mut after: BTreeMap<&RuleId, &Held> = newest.map(|held| (&held.id, held)).collect();
+        let before: Vec<&Held> = after.values().copied().filter(|it| it.outline.is_site).collect();
+        let mut written = Vec::new();
+        for RuleChange { id, after: outline, .. } in &self.0 {
+            // A new site is younger than all others.
+            let created = after.remove(id).map_or(WallTime(u64::MAX), |held| held.created);
+            written.extend(outline.clone().map(|outline| Held {
+                id: id.clone(),
+                created,
+                outline,
+            }));
+        }
+        let after = after.into_values().chain(&written).filter(|held| held.outline.is_site);
+        check_sites(&before, &after.collect::<Vec<_>>(), followers)
+    }
+
     /// Warnings about written protection that applies at no node.
     pub(crate) fn unused(&self, followers: &Followers) -> Vec<Warning> {
         let warning = |change: &RuleChange| {
@@ -172,6 +202,10 @@ impl ProtectionChanges {
 }
 
 impl Entry {
+    fn newest(&self) -> Option<&Held> {
+        self.next.as_ref().or(self.settled.as_ref())
+    }
+
     fn of(record: &Record) -> Option<Entry> {
         let data = record.body.data().filter(|_| record.is_live_rule())?;
         let (settled, next) = match staged_data(data) {

@@ -104,6 +104,30 @@ async fn protection_that_a_known_node_does_not_understand_needs_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_protecting_site_gets_behind_another_one_at_a_node_that_applies_only_the_older() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let plain = |hosts: &[&str]| json!({ "site": {}, "match": { "hosts": hosts } });
+    apply(&orchestrator, json!({ "team": plain(&["a.example"]) })).await.unwrap();
+    let _current = Node::join_with_format(&orchestrator, "current", 2).await;
+    apply(&orchestrator, json!({ "x-behind": site("a.example", "staff") })).await.unwrap();
+
+    let _old = Node::join_with_format(&orchestrator, "old", 1).await;
+    let accepted =
+        json!({ "x-behind": site("a.example", "all"), "wiki": site("b.example", "staff") });
+    apply(&orchestrator, accepted).await.unwrap();
+    for (write, hidden) in [
+        (json!({ "x-second": site("a.example", "staff") }), "site x-second"),
+        (json!({ "team": plain(&["a.example", "b.example"]) }), "site wiki"),
+    ] {
+        let refused = apply(&orchestrator, write).await.unwrap_err();
+        let parts = [hidden, "at old,", "applies only the older site team"];
+        assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
+    }
+    apply(&orchestrator, json!({ "x-headers": plain(&["b.example"]) })).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn removed_and_unused_protection_is_warned_of() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
