@@ -73,6 +73,10 @@ fn found_text(value: &Value) -> String {
     let Some(rule) = value["rule"].as_str() else {
         return one_line(value["why"].as_str().unwrap_or("no rule")).into_owned();
     };
+    if value["action"] == "rejected" {
+        let why = "would protect the request, but this node rejects it and responds with 503";
+        return format!("rule {} {why}", one_line(rule));
+    }
     let (version, alternative) = (&value["version"], &value["alternative"]);
     let mut text = format!("rule {} v{version}, alternative {alternative}", one_line(rule));
     if let Some(response) = own_response(value) {
@@ -135,9 +139,6 @@ fn own_response(explained: &Value) -> Option<String> {
         "redirect" => format!("redirects to {} with status {status}", one_line(location)),
         "access" => format!("a filter refuses the request with status {status}"),
         "close" => "a filter closes the connection without a response".to_owned(),
-        "rejected" => {
-            format!("the proxy responds with status {status} until that rule is corrected")
-        }
         "preflight" => format!("a filter responds to the preflight with status {status}"),
         "maintenance" if status == 503 => {
             "the host is in maintenance: the proxy responds with status 503".to_owned()

@@ -12,10 +12,26 @@ use super::outline::{Outline, Protection, ProtectionKind, RuleChange, host_text}
 use crate::engine::followers::Followers;
 use crate::engine::problems::named;
 use crate::model::ids::RuleId;
-use crate::model::rule::NodeSelector;
+use crate::model::rule::{HostPattern, NodeSelector};
 
 /// A warning about one rule of a write.
 pub type Warning = (RuleId, String);
+
+/// Protection that a change takes from the requests of one host pattern.
+pub(crate) struct Loss<'a> {
+    /// The rule or site that had it.
+    pub(crate) rule: &'a RuleId,
+    /// `None` stands for every host.
+    pub(crate) host: Option<&'a HostPattern>,
+    kinds: Vec<ProtectionKind>,
+}
+
+/// What a filter must have in common with another in order to replace it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Compared {
+    Kinds,
+    Settings,
+}
 
 /// The changes that remove protection from hosts. `others` are the rules and sites before the write;
 /// those without protection may be left out.
@@ -23,6 +39,22 @@ pub fn removed_protection<'a>(
     changes: &'a [RuleChange],
     others: impl Iterator<Item = (&'a RuleId, &'a Outline)>,
 ) -> Vec<Warning> {
+    let warning = |losses: &[Loss<'_>]| {
+        let hosts: Vec<String> = losses.iter().map(|loss| host_text(loss.host)).collect();
+        let hosts = named(&hosts.iter().map(String::as_str).collect::<Vec<_>>(), "hosts");
+        let kinds = ProtectionKind::list(losses.iter().flat_map(|loss| &loss.kinds).copied());
+        (losses[0].rule.clone(), format!("this change removes {kinds} from requests of {hosts}"))
+    };
+    let losses = lost_protection(changes, others, Compared::Kinds);
+    losses.chunk_by(|one, next| one.rule == next.rule).map(warning).collect()
+}
+
+/// The same for each host pattern, in the order of the changes.
+pub(crate) fn lost_protection<'a>(
+    changes: &'a [RuleChange],
+    others: impl Iterator<Item = (&'a RuleId, &'a Outline)>,
+    compared: Compared,
+) -> Vec<Loss<'a>> {
     if changes.iter().all(|change| change.loosened().is_none()) {
         return Vec::new();
     }
@@ -34,27 +66,22 @@ pub fn removed_protection<'a>(
     for rule in sites.map(|(_, site)| site).chain(new).filter(|rule| rule.protects()) {
         remaining.insert_rule(rule, rule);
     }
-    let warning = |change: &RuleChange| {
-        let before = change.loosened()?;
-        let (mut hosts, mut kinds) = (Vec::new(), Vec::new());
-        for pattern in before.patterns() {
-            let candidates = remaining.including(pattern);
-            let is_lost =
-                |one: &&Protection| !candidates.iter().any(|other| replaces(other, before, one));
-            let lost: Vec<&Protection> = before.protections.iter().filter(is_lost).collect();
-            if !lost.is_empty() {
-                hosts.push(host_text(pattern));
-                kinds.extend(lost.iter().map(|one| one.kind));
+    let mut losses = Vec::new();
+    for change in changes {
+        let Some(before) = change.loosened() else { continue };
+        for host in before.patterns() {
+            let candidates = remaining.including(host);
+            let is_lost = |one: &&Protection| {
+                !candidates.iter().any(|other| replaces(other, before, one, compared))
+            };
+            let kinds: Vec<_> =
+                before.protections.iter().filter(is_lost).map(|it| it.kind).collect();
+            if !kinds.is_empty() {
+                losses.push(Loss { rule: &change.id, host, kinds });
             }
         }
-        let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
-        let kinds = ProtectionKind::list(kinds.into_iter());
-        (!hosts.is_empty()).then(|| {
-            let hosts = named(&hosts, "hosts");
-            (change.id.clone(), format!("this change removes {kinds} from requests of {hosts}"))
-        })
-    };
-    changes.iter().filter_map(warning).collect()
+    }
+    losses
 }
 
 /// Why a protecting rule or site applies at no node, if so. A fleet without nodes says nothing.
@@ -73,9 +100,16 @@ pub fn applies_nowhere(rule: &Outline, followers: &Followers) -> Option<String> 
 }
 
 /// Whether `other` checks all requests that one protection of `before` checked, for a host of both.
-fn replaces(other: &Outline, before: &Outline, protection: &Protection) -> bool {
+fn replaces(
+    other: &Outline,
+    before: &Outline,
+    protection: &Protection,
+    compared: Compared,
+) -> bool {
     let is_like = |own: &Protection| {
-        own.kind == protection.kind && includes_requests(&own.when, &protection.when)
+        own.kind == protection.kind
+            && (compared == Compared::Kinds || own.settings == protection.settings)
+            && includes_requests(&own.when, &protection.when)
     };
     let has_requests = other.is_site
         || !before.is_site && includes_requests(&other.alternatives, &before.alternatives);

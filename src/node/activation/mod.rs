@@ -5,12 +5,13 @@
 //! traffic. If a rule cannot be activated, its last active version stays active; the disk keeps
 //! that version for the next start. Requests that the newest version would protect get a 503. Costs O(changed rules).
 
+mod rejections;
 mod staged;
 #[cfg(test)]
 mod tests;
 mod worker;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 
@@ -85,6 +86,7 @@ impl Activator {
             fallback,
             active: BTreeMap::new(),
             refused: VecDeque::new(),
+            exposed: BTreeSet::new(),
         }));
         let shared = worker.clone();
         std::thread::Builder::new().name("activation".to_string()).spawn(move || {

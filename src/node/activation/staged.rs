@@ -73,7 +73,8 @@ impl LocalNode {
         catch_unwind(AssertUnwindSafe(|| ReadablePart::read(&data))).ok().flatten()
     }
 
-    fn meant_version(&self, data: &Bytes) -> Option<Bytes> {
+    /// The version in these bytes that this node is meant to use.
+    pub(super) fn meant_version(&self, data: &Bytes) -> Option<Bytes> {
         match rollout_proto::decode(data) {
             Ok(None) => Some(data.clone()),
             Ok(Some(staged)) if staged.rollout.includes(&self.id, &self.region) => {

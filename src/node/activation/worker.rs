@@ -42,6 +42,8 @@ pub(super) struct Worker {
     /// Rules that the route table refused, because all rules together would need too much memory.
     /// They are tried again with later changes, which may free some.
     pub(super) refused: VecDeque<RuleId>,
+    /// Rejected rules whose hosts have lost protection meanwhile; see `rejections`.
+    pub(super) exposed: BTreeSet<RuleId>,
 }
 
 /// The properties of this node that decide which rules it activates.
@@ -102,9 +104,10 @@ impl Worker {
             }
         };
         ids.extend(self.refused.drain(..self.refused.len().min(RETRIED)));
+        let before = self.before(&ids);
         let mut changes = Vec::new();
         let mut accepted = BTreeMap::new();
-        for id in ids.iter().cloned() {
+        for id in ids {
             match set.serving(&id) {
                 None => changes.extend(self.remove(&id)),
                 // The active version is the newest again, for example after an overlay was
@@ -129,36 +132,8 @@ impl Worker {
             }
         }
         self.apply(changes, accepted);
-        self.publish(set, &ids);
+        self.publish(set, &before);
         lock(&self.states).rejected.values().cloned().collect()
-    }
-
-    /// Publishes the route table, once it knows which of these rules are rejected.
-    fn publish(&self, set: &RuleSet, ids: &BTreeSet<RuleId>) {
-        let rejected: BTreeSet<&RuleId> = {
-            let states = lock(&self.states);
-            ids.iter().filter(|id| states.rejected.contains_key(*id)).collect()
-        };
-        let mut routes = lock(&self.routes);
-        for id in ids {
-            let serving = rejected.contains(id).then(|| set.serving(id)).flatten();
-            // A rejected overlay ends at once, and changes nothing.
-            if serving.as_ref().is_some_and(|serving| serving.overlay) {
-                continue;
-            }
-            // A person who may not write a rule for some hosts must not be able to close them.
-            let serving = serving.filter(|serving| refused_hosts(set, serving).is_none());
-            let readable =
-                serving.and_then(|it| Some((self.node.readable_part(&it.data)?, it.created)));
-            match readable {
-                Some(newest) => {
-                    let is_here = newest.0.rule.nodes.selects(&self.node.region, &self.node.labels);
-                    routes.set_rejected(id, is_here.then_some(newest));
-                }
-                None => routes.clear_rejected(id),
-            }
-        }
-        routes.publish();
     }
 
     /// Changes the next route table. `accepted` are the rules that become active unless the table
@@ -297,7 +272,7 @@ fn choose(node: &LocalNode, set: &RuleSet, serving: &Serving) -> Result<Chosen, 
 }
 
 /// Why the person who wrote a rule at a node may not have its hosts.
-fn refused_hosts(set: &RuleSet, serving: &Serving) -> Option<String> {
+pub(super) fn refused_hosts(set: &RuleSet, serving: &Serving) -> Option<String> {
     let held = set.overrides.of(&serving.id).filter(|held| Some(held.version) == serving.version);
     let writer = held?.writer.as_ref().filter(|_| !serving.overlay)?;
     let change = (serving.id.clone(), Some(serving.data.clone()));

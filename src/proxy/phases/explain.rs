@@ -87,7 +87,7 @@ pub(crate) fn explain(
     let names = sites.iter().map(|site| site.id.clone()).collect();
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
     if let Some(rejected) = further.rejected {
-        return Ok(Some(Explanation::of_rejected(rejected.clone())));
+        return Ok(Some(Explanation::of_rejected(rejected)));
     }
     let is_taken = matched.is_some();
     let mut held = None;

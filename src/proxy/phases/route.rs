@@ -24,7 +24,7 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     let matched = rule_for(&routes, &url, &exchange.parts.method, &asked);
     let sites = routes.sites(&url.authority.host);
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
-    let refusal = further.rejected.map(|_| Failure::ProtectionRejected);
+    let refusal = further.rejected.is_some().then_some(Failure::ProtectionRejected);
     let mut held = None;
     let matched = routes.with_sites(&sites, &further.routes, matched, &mut held);
     let matched = matched.ok_or(refusal.unwrap_or(Failure::NoRoute))?;

@@ -5,6 +5,6 @@ pub(crate) mod active;
 pub(in crate::proxy) mod checks;
 pub(in crate::proxy) mod policy;
 pub(crate) mod prober;
-pub(in crate::proxy) mod protection;
+pub(crate) mod protection;
 pub(crate) mod sites;
 pub(crate) mod table;

@@ -10,7 +10,7 @@ use imbl::OrdSet;
 
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
-use crate::model::rule::{Action, Filter, Rule};
+use crate::model::rule::{Action, Alternative, Filter, Rule};
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
 use crate::routing::matcher::MatchInput;
 use crate::routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
@@ -30,7 +30,19 @@ pub(crate) struct Protection {
     rejected: Guards<Rejected>,
     /// Rules whose active version matches other requests than their newest one, which is rejected.
     outdated: OrdSet<RuleId>,
+    /// Rules whose active version serves nothing, because it is exposed.
+    withdrawn: OrdSet<RuleId>,
     expression_sizes: RegexSizes,
+}
+
+/// The newest version of a rule, which this node has rejected.
+pub(crate) struct RejectedVersion {
+    /// What can be read of it; `None` if it is for other nodes.
+    pub(crate) readable: Option<ReadablePart>,
+    pub(crate) created: WallTime,
+    /// Whether its hosts have lost protection meanwhile. Then all requests of this version and of the
+    /// active one are refused.
+    pub(crate) is_exposed: bool,
 }
 
 /// The protection of a rule whose newest version is rejected.
@@ -48,7 +60,7 @@ pub(crate) struct FurtherProtection<'p> {
     /// Sites and rules whose protecting filters apply.
     pub(crate) routes: Vec<&'p Arc<ActiveRoute>>,
     /// A rejected rule or site that would protect the request.
-    pub(crate) rejected: Option<&'p RuleId>,
+    pub(crate) rejected: Option<RuleId>,
 }
 
 impl Protection {
@@ -58,6 +70,7 @@ impl Protection {
             active: Guards::new(seed),
             rejected: Guards::new(seed),
             outdated: OrdSet::new(),
+            withdrawn: OrdSet::new(),
             expression_sizes: RegexSizes::new(REJECTED_EXPRESSION_BYTES),
         }
     }
@@ -79,26 +92,34 @@ impl Protection {
     pub(super) fn clear_rejected(&mut self, id: &RuleId) {
         self.rejected.remove(id);
         self.outdated.remove(id);
+        self.withdrawn.remove(id);
         self.expression_sizes.set(id, 0);
     }
 
-    /// Records the newest version of a rule, which is rejected. `newest` is `None` if it is for other
-    /// nodes, and `active` is the version that stays in its place.
+    /// Records the newest version of a rule, which is rejected. `active` is the version that stays in
+    /// its place.
     pub(super) fn set_rejected(
         &mut self,
         id: &RuleId,
-        newest: Option<(ReadablePart, WallTime)>,
+        newest: RejectedVersion,
         active: Option<&Rule>,
     ) {
         self.clear_rejected(id);
-        let matches_the_same =
-            |active| newest.as_ref().is_some_and(|(readable, _)| readable.matches_as(active));
-        if active.is_some_and(|active| !matches_the_same(active)) {
-            self.outdated.insert(id.clone());
+        let RejectedVersion { readable, created, is_exposed } = newest;
+        if let Some(active) = active {
+            if !readable.as_ref().is_some_and(|readable| readable.matches_as(active)) {
+                self.outdated.insert(id.clone());
+            }
+            if is_exposed {
+                self.withdrawn.insert(id.clone());
+            }
         }
-        let Some((readable, created)) = newest.filter(|(it, _)| !it.refusable.is_empty()) else {
+        let Some(mut readable) = readable else { return };
+        if is_exposed {
+            readable.refusable = vec![Alternative::default()];
+        } else if readable.refusable.is_empty() {
             return;
-        };
+        }
         let conditions = readable.rule.alternatives.iter().chain(&readable.refusable);
         let bytes = conditions.map(regex_sizes::of_alternative).sum::<Result<usize, _>>();
         let expressions = match bytes {
@@ -114,7 +135,7 @@ impl Protection {
         };
         let rejected = Rejected {
             refusable: ProtectingConditions::new(&readable.refusable, Sense::Possibly, expressions),
-            is_as_active: active.is_some_and(has_the_same_filters),
+            is_as_active: !is_exposed && active.is_some_and(has_the_same_filters),
         };
         let created = readable.has_precedence_of_rule().then_some(created);
         let rule = Arc::new(readable.rule);
@@ -130,7 +151,7 @@ impl Protection {
         taken: Option<&Matched<'_, ActiveRule>>,
         sites: &[&Arc<ActiveRoute>],
     ) -> FurtherProtection<'p> {
-        if self.active.is_empty() && self.rejected.is_empty() {
+        if self.active.is_empty() && self.rejected.is_empty() && self.withdrawn.is_empty() {
             return FurtherProtection::default();
         }
         let is_current = |id: &RuleId| !self.outdated.contains(id);
@@ -149,6 +170,9 @@ impl Protection {
         };
         let routes: Vec<&Arc<ActiveRoute>> =
             self.active.find(routed, &is_wanted).into_iter().map(|guard| &guard.payload).collect();
+        if let Some(taken) = taken.filter(|taken| self.withdrawn.contains(&taken.id)) {
+            return FurtherProtection { routes, rejected: Some(taken.id.clone()) };
+        }
         if self.rejected.is_empty() || taken.is_some_and(|route| route.is_maintenance()) {
             return FurtherProtection { routes, rejected: None };
         }
@@ -158,7 +182,7 @@ impl Protection {
         };
         let mut missing = self.rejected.find(routed, &is_missing).into_iter();
         let rejected = missing.find(|guard| guard.payload.refusable.hold(routed.request));
-        FurtherProtection { routes, rejected: rejected.map(|guard| &guard.id) }
+        FurtherProtection { routes, rejected: rejected.map(|guard| guard.id.clone()) }
     }
 
     /// Whether the rule that takes a request could give it what another route protects.

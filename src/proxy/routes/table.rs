@@ -20,7 +20,7 @@ use crate::model::traffic::Figures;
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule, RuleStats, TargetState, Upstream};
 use crate::proxy::routes::checks::{Check, Checks, Pending};
 use crate::proxy::routes::policy::RecentPolicies;
-use crate::proxy::routes::protection::Protection;
+use crate::proxy::routes::protection::{Protection, RejectedVersion};
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::routing::cell::{Standing, TargetCell};
@@ -31,7 +31,6 @@ use crate::routing::prior::Prior;
 use crate::routing::sets::{self};
 use crate::routing::table::{Route, Table};
 use crate::telemetry::request_metrics::RequestMetrics;
-use crate::wire::rules::readable_part::ReadablePart;
 
 /// A rule to be activated, replaced or removed.
 pub(crate) struct RouteChange {
@@ -127,9 +126,8 @@ impl RoutesState {
     }
 
     /// Records in the next snapshot that the newest version of a rule is rejected, so that the requests
-    /// that it would protect are refused. `newest` is what can be read of it, and when the rule was
-    /// created; it is `None` if that version is for other nodes.
-    pub(crate) fn set_rejected(&mut self, id: &RuleId, newest: Option<(ReadablePart, WallTime)>) {
+    /// that it would protect are refused.
+    pub(crate) fn set_rejected(&mut self, id: &RuleId, newest: RejectedVersion) {
         let active = self.table.route(id).map(|route| &*route.rule);
         self.protection.set_rejected(id, newest, active);
     }

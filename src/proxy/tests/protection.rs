@@ -6,6 +6,7 @@ use super::bed::{Bed, Origin, field, ok, status};
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
 use crate::model::rule::Rule;
+use crate::proxy::routes::protection::RejectedVersion;
 use crate::wire::rules::document::rule_data_from_json;
 use crate::wire::rules::readable_part::ReadablePart;
 
@@ -78,6 +79,26 @@ fn another_spelling_needs_the_protection_of_the_rule_that_it_may_mean() {
 }
 
 #[test]
+fn an_open_rule_is_no_exception_for_a_repeated_name_with_another_value() {
+    let mut shop = Shop::start();
+    shop.put("api", json!({ "match": under("/api"), "filters": [only_from("10.0.0.0/8")] }));
+    let path = json!({ "prefix": "/api" });
+    let public = json!([
+        { "path": path, "query": { "mode": "public" } },
+        { "path": path, "queryText": [{ "name": "file", "contains": "public" }] },
+    ]);
+    shop.put("public", json!({ "match": { "any": public } }));
+    for (query, expected) in [
+        ("mode=public&mode=public&a=1&a=2", 200),
+        ("mode=public&mode=secret", 403),
+        ("file=public1&file=public2", 200),
+        ("file=secret&file=public", 403),
+    ] {
+        shop.expect(&format!("GET /api?{query}"), expected);
+    }
+}
+
+#[test]
 fn a_redirect_to_a_protected_path_needs_no_password() {
     let mut shop = Shop::start();
     let exact = |path: &str| json!({ "any": [{ "path": { "exact": path } }] });
@@ -125,7 +146,8 @@ fn a_request_that_a_rejected_rule_would_protect_gets_a_503() {
     let data = json!({ "match": under("/admin"), "filters": [only_from("::1")], "respond": {} });
     let readable = ReadablePart::read(&rule_data_from_json("admin", &data).unwrap().data).unwrap();
     let id = RuleId::parse("admin").unwrap();
-    shop.bed.state.set_rejected(&id, Some((readable, WallTime(2))));
+    let (readable, created) = (Some(readable), WallTime(2));
+    shop.bed.state.set_rejected(&id, RejectedVersion { readable, created, is_exposed: false });
     shop.bed.state.publish();
     shop.expect("GET //admin", 503);
     shop.expect("GET /", 200);

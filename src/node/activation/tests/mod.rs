@@ -107,6 +107,7 @@ fn worker(directory: &Path, fallback: BTreeMap<RuleId, (Version, Bytes)>) -> Wor
         fallback,
         active: BTreeMap::new(),
         refused: VecDeque::new(),
+        exposed: BTreeSet::new(),
     }
 }
 

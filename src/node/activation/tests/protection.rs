@@ -123,6 +123,42 @@ fn a_rejected_rule_that_is_gone_from_a_new_ledger_closes_nothing() {
 }
 
 #[test]
+fn a_rejected_rule_is_closed_when_its_hosts_lose_protection() {
+    let site = |host: &str, filter: Value| {
+        bytes(&json!({ "site": {}, "match": { "hosts": [host] }, "filters": [filter] }))
+    };
+    let app = |host: &str, target: &str| {
+        bytes(&json!({ "match": { "hosts": [host] }, "targets": [{ "url": target }] }))
+    };
+    let admin = json!({ "access": { "deny": [{ "path": { "prefix": "/admin" } }] } });
+    let other = json!({ "access": { "deny": [{ "path": { "prefix": "/other" } }] } });
+    let [site_id, app_id] = ["site", "app"].map(|id| RuleId::parse(id).unwrap());
+    for (what, host, new_site, is_one_write, expected) in [
+        ("both move", "b.x", Some(site("b.x", admin.clone())), true, 503),
+        ("the site is deleted", "a.x", None, true, 503),
+        ("the site is deleted later", "a.x", None, false, 503),
+        ("other settings", "a.x", Some(site("a.x", other.clone())), true, 503),
+        ("other settings later", "a.x", Some(site("a.x", other)), false, 200),
+        ("more hosts", "a.x", Some(site("*.x", admin.clone())), true, 200),
+    ] {
+        let mut node = TestNode::start();
+        node.put("site", &site("a.x", admin.clone()));
+        node.put("app", &app("a.x", ALLOWED));
+        node.receive(&app_id, Some(&app(host, REFUSED)));
+        if !is_one_write {
+            node.worker.update_routes(&node.set, Changed::Rules(vec![app_id.clone()]));
+        }
+        node.receive(&site_id, new_site.as_ref());
+        node.worker.update_routes(&node.set, Changed::Everything);
+        assert_eq!(node.statuses(["a.x/"]), [expected], "{what}");
+        assert_eq!(node.put("app", &app("c.y", REFUSED)), 1);
+        assert_eq!(node.statuses(["a.x/"]), [expected], "{what}, and another rejected version");
+        assert_eq!(node.put("app", &app("a.x", ALLOWED)), 0);
+        assert_eq!(node.statuses(["a.x/"]), [200], "{what}, and a valid version");
+    }
+}
+
+#[test]
 fn fields_of_later_releases_close_what_may_be_protected() {
     let site =
         |filters: Value| json!({ "site": {}, "match": { "hosts": ["a.x"] }, "filters": filters });

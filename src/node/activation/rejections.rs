@@ -1,0 +1,128 @@
+//! Tells the route table which requests it has to refuse because of rejected rules.
+//!
+//! There are two reasons. The rejected version may protect requests. Or the rule is *exposed*: its
+//! hosts have lost protection, which was meant to happen only with the version that is not in force.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::worker::{Worker, lock, refused_hosts};
+use crate::engine::protection::host_index::HostIndex;
+use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
+use crate::engine::protection::warnings::{Compared, lost_protection};
+use crate::model::ids::{RuleId, Version};
+use crate::model::rule::NodeSelector;
+use crate::model::rule_set::{RuleSet, Serving};
+use crate::proxy::routes::protection::RejectedVersion;
+use crate::wire::rules::protection::StoredRules;
+
+/// The rules of one activation as they were before it.
+pub(super) struct Before(BTreeMap<RuleId, Earlier>);
+
+struct Earlier {
+    active: Option<Bytes>,
+    rejected: Option<Version>,
+}
+
+impl Worker {
+    /// Notes the state of rules that are about to be activated.
+    pub(super) fn before(&self, ids: &BTreeSet<RuleId>) -> Before {
+        let states = lock(&self.states);
+        let earlier = |id: &RuleId| Earlier {
+            active: self.active.get(id).map(|serving| serving.data.clone()),
+            rejected: states.rejected.get(id).map(|rejected| rejected.version),
+        };
+        Before(ids.iter().map(|id| (id.clone(), earlier(id))).collect())
+    }
+
+    /// Publishes the route table, once it knows what the rejected rules close.
+    pub(super) fn publish(&mut self, set: &RuleSet, before: &Before) {
+        let rejected = self.rejected_versions(set);
+        self.exposed.retain(|id| rejected.contains_key(id));
+        let exposed = self.newly_exposed(&rejected, before);
+        self.exposed.extend(exposed.iter().cloned());
+        let mut routes = lock(&self.routes);
+        for id in before.0.keys().chain(&exposed) {
+            let Some(serving) = rejected.get(id) else {
+                routes.clear_rejected(id);
+                continue;
+            };
+            // A rejected overlay ends at once, and changes nothing.
+            if serving.overlay {
+                continue;
+            }
+            let is_exposed = self.exposed.contains(id);
+            if is_exposed {
+                // A restart forgets that it is exposed, so it must not bring the old version back.
+                self.fallback.remove(id);
+                self.disk.fallback(id.clone(), None);
+            }
+            // A person who may not write a rule for some hosts must not be able to close them.
+            let data = refused_hosts(set, serving).is_none().then_some(&serving.data);
+            match data.and_then(|data| self.node.readable_part(data)) {
+                Some(readable) => {
+                    let is_here = readable.rule.nodes.selects(&self.node.region, &self.node.labels);
+                    let (readable, created) = (is_here.then_some(readable), serving.created);
+                    routes.set_rejected(id, RejectedVersion { readable, created, is_exposed });
+                }
+                None => routes.clear_rejected(id),
+            }
+        }
+        routes.publish();
+    }
+
+    fn rejected_versions(&self, set: &RuleSet) -> BTreeMap<RuleId, Serving> {
+        let states = lock(&self.states);
+        states.rejected.keys().filter_map(|id| Some((id.clone(), set.serving(id)?))).collect()
+    }
+
+    /// The rejected rules whose hosts have lost protection in this activation. For a rule that was
+    /// rejected in it, other settings of a filter are a loss, too: they may have been meant for it.
+    fn newly_exposed(&self, rejected: &BTreeMap<RuleId, Serving>, before: &Before) -> Vec<RuleId> {
+        if rejected.is_empty() {
+            return Vec::new();
+        }
+        let changes = self.changes_of_protection(before);
+        if changes.iter().all(|change| change.loosened().is_none()) {
+            return Vec::new();
+        }
+        let [removed, changed] = [Compared::Kinds, Compared::Settings].map(|compared| {
+            let mut hosts = HostIndex::default();
+            for loss in lost_protection(&changes, std::iter::empty(), compared) {
+                hosts.insert(loss.host, loss.rule);
+            }
+            hosts
+        });
+        let is_exposed = |serving: &&Serving| {
+            let earlier = before.0.get(&serving.id);
+            let is_new = earlier.is_some_and(|earlier| earlier.rejected != serving.version);
+            let lost = if is_new { &changed } else { &removed };
+            let active = self.active.get(&serving.id).map(|active| &active.data);
+            let versions = [Some(&serving.data), active].into_iter().flatten();
+            let mut rules = versions.filter_map(|data| self.outline(data)).filter(|it| !it.is_site);
+            let is_other = |loser: &&RuleId| **loser != serving.id;
+            !serving.overlay && rules.any(|rule| lost.overlapping_rule(&rule).iter().any(is_other))
+        };
+        rejected.values().filter(is_exposed).map(|serving| serving.id.clone()).collect()
+    }
+
+    /// What the activation has done to the protection that is in force at this node.
+    fn changes_of_protection(&self, before: &Before) -> Vec<RuleChange> {
+        let change = |(id, earlier): (&RuleId, &Earlier)| {
+            let versions = [earlier.active.as_ref(), self.active.get(id).map(|now| &now.data)];
+            if versions[0] == versions[1] {
+                return None;
+            }
+            let [before, after] = versions.map(|data| self.outline(data?));
+            Some(RuleChange { id: id.clone(), before, after })
+        };
+        before.0.iter().filter_map(change).collect()
+    }
+
+    fn outline(&self, data: &Bytes) -> Option<Outline> {
+        let outline = StoredRules.outline(&self.node.meant_version(data)?)?;
+        // Other nodes do not matter here.
+        Some(Outline { nodes: NodeSelector::default(), ..outline })
+    }
+}
