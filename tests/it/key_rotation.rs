@@ -32,6 +32,8 @@ impl Node {
         arguments.push(data.display().to_string());
         let mut node = Node { arguments, data, traffic, peer, process: None };
         node.restart();
+        // The caller may stop the orchestrator next.
+        eventually(WAIT, "the node joins", || cluster.live(name).then_some(()));
         node
     }
 
