@@ -43,7 +43,8 @@ impl Worker {
         let exposed = self.newly_exposed(&rejected, before);
         self.exposed.extend(exposed.iter().cloned());
         let mut routes = lock(&self.routes);
-        for id in before.0.keys().chain(&exposed) {
+        let unchanged = exposed.iter().filter(|id| !before.0.contains_key(*id));
+        for id in before.0.keys().chain(unchanged) {
             let Some(serving) = rejected.get(id) else {
                 routes.clear_rejected(id);
                 continue;

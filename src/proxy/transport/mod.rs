@@ -4,7 +4,7 @@ pub(in crate::proxy) mod activity;
 pub(in crate::proxy) mod body;
 pub(crate) mod buffers;
 pub(in crate::proxy) mod client_body;
-pub(in crate::proxy) mod delegate;
+pub(crate) mod delegate;
 pub(in crate::proxy) mod exchange_error;
 pub(in crate::proxy) mod failure;
 pub(in crate::proxy) mod header_presence;
