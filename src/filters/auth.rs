@@ -1,6 +1,7 @@
 //! The authentication methods of active rules, and what the filters for them have in common.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderName;
@@ -22,7 +23,7 @@ pub(crate) enum AuthMethod {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct BasicAuth {
     pub(crate) realm: String,
-    pub(crate) users: Vec<User>,
+    pub(crate) users: Arc<Vec<User>>,
     /// A file of the node with more of them.
     pub(crate) file: Option<String>,
     /// Whether the target gets the password, too.

@@ -157,6 +157,10 @@ pub(super) fn write(
     number(record.attempts.into(), line);
     line.extend_from_slice(b",\"status\":");
     number(record.status.into(), line);
+    if let Some(reason) = record.auth_failure {
+        line.extend_from_slice(b",\"auth_failure\":");
+        string(Some(reason.as_str().as_bytes()), line);
+    }
     line.extend_from_slice(b",\"bytes\":");
     number(record.sent, line);
     line.extend_from_slice(b",\"duration_ms\":");

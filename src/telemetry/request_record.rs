@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use http::Version;
 
+use super::auth_failure::AuthFailure;
 use crate::model::ids;
 use crate::model::moment::Moment;
 use crate::model::responses::Responses;
@@ -33,6 +34,8 @@ pub(crate) struct RequestRecord {
     /// To the head of a target's response.
     pub(crate) responded: Option<Duration>,
     pub(crate) outcome: Outcome,
+    /// Why authentication has refused the request.
+    pub(crate) auth_failure: Option<AuthFailure>,
 }
 
 /// How a request ended.
@@ -67,6 +70,7 @@ impl RequestRecord {
             overhead: None,
             responded: None,
             outcome: Outcome::Cancelled,
+            auth_failure: None,
         }
     }
 

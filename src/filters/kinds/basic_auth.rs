@@ -19,9 +19,14 @@ fn read(
     findings: &mut Findings,
 ) -> Option<Filter> {
     let realm = settings.read("realm", some_text, findings);
-    let allows_hidden = reading.state.allows_hidden_passwords();
-    let user = if allows_hidden { passwords::read_shown_line } else { passwords::read_line };
-    let users = settings.read_list("users", USERS, user, findings);
+    let user = if reading.state.allows_hidden_passwords() {
+        passwords::read_shown_line
+    } else if reading.state.is_new() {
+        passwords::read_line
+    } else {
+        passwords::read_accepted_line
+    };
+    let users = Arc::new(settings.read_list("users", USERS, user, findings));
     let file = settings.read("usersFile", file_name, findings);
     if !settings.has_content("users") && !settings.has("usersFile") {
         let detail = "needs users or usersFile";

@@ -13,6 +13,7 @@ pub(super) mod request_headers;
 pub(super) mod response_headers;
 pub(super) mod rewrite;
 
+pub(crate) mod hash_cost;
 pub(super) mod header_edits;
 pub(crate) mod passwords;
 mod url_templates;

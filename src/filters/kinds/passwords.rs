@@ -4,12 +4,14 @@
 //! millisecond to a second: never on a traffic thread.
 
 use std::borrow::Cow;
+use std::hint::black_box;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use md5::{Digest, Md5};
-use sha_crypt::{PasswordVerifier, ShaCrypt};
+use sha_crypt::{Params, PasswordVerifier, ShaCrypt, password_hash};
 
+use super::hash_cost::{HashCost, HashKind, MAX_BCRYPT_COST, MAX_SHA_ROUNDS};
 use crate::model::login::User;
 use crate::schema::problems::{Flaw, quoted};
 use crate::schema::section::Normal;
@@ -20,21 +22,37 @@ impl Normal for User {
     }
 }
 
-/// Reads one line; hashes of other kinds are refused.
+/// Reads one line. Hashes of other kinds are refused, and so are those that take too long to check.
 pub(crate) fn read_line(line: &str) -> Result<User, Flaw> {
+    let user = read_accepted_line(line)?;
+    if HashCost::of(&user.hash).is_some_and(|cost| !cost.is_allowed()) {
+        let detail = format!(
+            "the hash of {} takes too long to check: the limits are the cost {MAX_BCRYPT_COST} for \
+             bcrypt and {MAX_SHA_ROUNDS} rounds for SHA crypt",
+            quoted(&user.name)
+        );
+        return Err(Flaw::new(detail).hint(USAGE));
+    }
+    Ok(user)
+}
+
+/// Reads one line of a rule that an earlier release may have accepted with any cost. The other users
+/// of that rule must still get in.
+pub(crate) fn read_accepted_line(line: &str) -> Result<User, Flaw> {
     let line = line.trim();
-    let usage = "make a line with: tradewind password NAME";
     let Some((name, hash)) = line.split_once(':').filter(|(name, _)| !name.is_empty()) else {
         // It may be a password.
-        return Err(Flaw::new("a user is NAME:HASH").hint(usage));
+        return Err(Flaw::new("a user is NAME:HASH").hint(USAGE));
     };
+    // A third field is a comment, as for nginx and Apache.
+    let hash = hash.split_once(':').map_or(hash, |(hash, _)| hash);
     if hash.is_empty() || hash == HIDDEN {
         let flaw = Flaw::new(format!("the password of {} is not shown here", quoted(name)));
         return Err(flaw.hint("read the rule with a token that may write it, or give a new hash"));
     }
     if !KINDS.iter().any(|kind| hash.starts_with(kind)) || !hash.is_ascii() {
         let detail = format!("the hash of {} is neither bcrypt, apr1 nor SHA crypt", quoted(name));
-        return Err(Flaw::new(detail).hint(usage));
+        return Err(Flaw::new(detail).hint(USAGE));
     }
     Ok(User { name: name.to_owned(), hash: hash.to_owned() })
 }
@@ -43,23 +61,47 @@ pub(crate) fn read_line(line: &str) -> Result<User, Flaw> {
 pub(crate) fn read_shown_line(line: &str) -> Result<User, Flaw> {
     match line.split_once(':') {
         Some((name, HIDDEN)) => Ok(User { name: name.to_owned(), hash: HIDDEN.to_owned() }),
-        _ => read_line(line),
+        _ => read_accepted_line(line),
     }
 }
 
-/// Whether this is the password; takes its time.
-pub(crate) fn verify(password: &str, hash: &str) -> bool {
-    if let Some(rest) = hash.strip_prefix("$apr1$") {
-        return rest.split_once('$').is_some_and(|(salt, expected)| {
+/// Whether this is the password. `None` means that nothing was computed, because the hash is malformed
+/// or too expensive.
+pub(crate) fn verify(password: &str, hash: &str) -> Option<bool> {
+    let cost = HashCost::of(hash).filter(|cost| cost.is_allowed())?;
+    match cost.kind {
+        HashKind::Bcrypt => bcrypt::verify(password, hash).ok(),
+        HashKind::Apr1 { .. } => {
+            let (salt, expected) = hash.strip_prefix("$apr1$")?.split_once('$')?;
             let made = apr1(password.as_bytes(), salt.as_bytes());
-            blake3::hash(made.as_bytes()) == blake3::hash(expected.as_bytes())
-        });
+            Some(blake3::hash(made.as_bytes()) == blake3::hash(expected.as_bytes()))
+        }
+        HashKind::Sha256 { .. } | HashKind::Sha512 { .. } => {
+            let hash = sha_crypt::PasswordHashRef::new(hash).ok()?;
+            match ShaCrypt::default().verify_password(password.as_bytes(), hash) {
+                Ok(()) => Some(true),
+                Err(password_hash::Error::PasswordInvalid) => Some(false),
+                Err(_) => None,
+            }
+        }
     }
-    if hash.starts_with("$5$") || hash.starts_with("$6$") {
-        let Ok(hash) = sha_crypt::PasswordHashRef::new(hash) else { return false };
-        return ShaCrypt::default().verify_password(password.as_bytes(), hash).is_ok();
+}
+
+/// Does the work of `verify` for a hash of this cost, and discards the result.
+pub(crate) fn compute_decoy(password: &str, cost: HashCost) {
+    const SALT: [u8; 16] = [b'a'; 16];
+    let password = black_box(password.as_bytes());
+    let rounds = Params::new(cost.work).unwrap_or_default();
+    match cost.kind {
+        HashKind::Bcrypt => _ = black_box(bcrypt::hash_with_salt(password, cost.work, SALT)),
+        HashKind::Apr1 { salt } => _ = black_box(apr1(password, &SALT[..salt])),
+        HashKind::Sha256 { salt } => {
+            black_box(sha_crypt::sha256_crypt(password, &SALT[..salt], rounds));
+        }
+        HashKind::Sha512 { salt } => {
+            black_box(sha_crypt::sha512_crypt(password, &SALT[..salt], rounds));
+        }
     }
-    bcrypt::verify(password, hash).unwrap_or(false)
 }
 
 /// Name and password of a header `Authorization: Basic …`.
@@ -128,6 +170,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
 
 /// What stands for a hash that somebody may not see.
 pub(crate) const HIDDEN: &str = "…";
+const USAGE: &str = "make a line with: tradewind password NAME";
 const KINDS: [&str; 7] = ["$2y$", "$2b$", "$2a$", "$2x$", "$apr1$", "$5$", "$6$"];
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
@@ -148,12 +191,23 @@ mod tests {
                  lwBBpyoKbTns3KX9gn63f0jzfZ.n/",
             ),
         ] {
-            assert!(verify(password, hash) && !verify("another", hash), "{hash}");
+            let results = (verify(password, hash), verify("another", hash));
+            assert_eq!(results, (Some(true), Some(false)), "{hash}");
         }
         let bcrypt = bcrypt::hash("secret", 4).unwrap();
-        assert!(verify("secret", &bcrypt) && !verify("Secret", &bcrypt));
-        assert!(!verify(HIDDEN, HIDDEN) && !verify("", HIDDEN));
-        assert!(!verify("secret", "$2y$nonsense") && !verify("secret", "$5$"));
+        assert_eq!(
+            (verify("secret", &bcrypt), verify("Secret", &bcrypt)),
+            (Some(true), Some(false))
+        );
+        for unusable in [HIDDEN, "$2y$nonsense", "$2y$10$short", "$5$", "$6$rounds=999999999$a$bb"]
+        {
+            assert_eq!(verify(HIDDEN, unusable), None, "{unusable}");
+        }
+    }
+
+    #[test]
+    fn a_comment_is_no_part_of_the_hash() {
+        assert_eq!(read_line("anna:$apr1$a$b:Anna Müller: sales").unwrap().hash, "$apr1$a$b");
     }
 
     #[test]
@@ -164,6 +218,8 @@ mod tests {
             ("secret", "NAME:HASH"),
             ("anna:…", "not shown here"),
             ("anna:{SHA}x", "neither bcrypt"),
+            ("anna:$2y$18$a", "takes too long"),
+            ("anna:$6$rounds=999999999$a$b", "takes too long"),
         ] {
             let flaw = read_line(line).unwrap_err();
             assert!(

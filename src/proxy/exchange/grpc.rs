@@ -98,6 +98,8 @@ fn status(failure: Failure, overdue: bool) -> u16 {
             INTERNAL
         }
         Failure::SlowRequest => CANCELLED,
+        // Callers take this as a reason to get new credentials.
+        Failure::Denied(StatusCode::UNAUTHORIZED) => UNAUTHENTICATED,
         Failure::Denied(_) | Failure::Closed => PERMISSION_DENIED,
         // A retry would fail in the same way.
         Failure::TooLarge | Failure::TargetTooLong => RESOURCE_EXHAUSTED,
@@ -112,6 +114,7 @@ const RESOURCE_EXHAUSTED: u16 = 8;
 const UNIMPLEMENTED: u16 = 12;
 const INTERNAL: u16 = 13;
 const UNAVAILABLE: u16 = 14;
+const UNAUTHENTICATED: u16 = 16;
 
 #[cfg(test)]
 mod tests {

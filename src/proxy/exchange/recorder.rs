@@ -24,6 +24,7 @@ use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::headers::REQUEST_ID;
 use crate::proxy::upstream::relays::Relay;
 use crate::telemetry::access_line::{LineTexts, Texts};
+use crate::telemetry::auth_failure::AuthFailure;
 use crate::telemetry::request_metrics::{CountedAt, RuleCounters};
 use crate::telemetry::request_record::{Outcome, RequestRecord};
 
@@ -218,6 +219,11 @@ impl RequestRecorder {
     /// Bytes of the response body, or of what a tunnel carries, were passed on to the client.
     pub(crate) fn sent(&self, bytes: usize) {
         self.record.borrow_mut().sent += bytes as u64;
+    }
+
+    /// Authentication refuses the request for this reason.
+    pub(crate) fn auth_failed(&self, reason: AuthFailure) {
+        self.record.borrow_mut().auth_failure = Some(reason);
     }
 
     /// How the request ends, unless something else happens before.

@@ -19,15 +19,15 @@ use super::targets::Origin2;
 use crate::model::rule::{Action, Balance, Rule, Scheme};
 use crate::telemetry::access_log::AccessLog;
 
-struct Logged {
-    bed: Bed,
+pub(super) struct Logged {
+    pub(super) bed: Bed,
     path: PathBuf,
     log: Arc<AccessLog>,
     _directory: tempfile::TempDir,
 }
 
 impl Logged {
-    fn start(rule: Rule) -> Logged {
+    pub(super) fn start(rule: Rule) -> Logged {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("access.log");
         let log = Arc::new(AccessLog::open(&path).unwrap());
@@ -50,7 +50,7 @@ impl Logged {
     }
 
     /// The same, and leaves an empty log.
-    fn take_lines(&self, count: usize) -> Vec<Value> {
+    pub(super) fn take_lines(&self, count: usize) -> Vec<Value> {
         let lines = self.lines(count);
         std::fs::write(&self.path, "").unwrap();
         lines

@@ -3,9 +3,11 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use http::Request;
 use serde_json::{Value, json};
 
-use super::bed::{Bed, Origin, Setup, field, ok, status};
+use super::bed::{Bed, Origin, Setup, block_on, field, ok, status};
+use super::http2;
 use crate::model::network::Network;
 use crate::model::rule::Rule;
 use crate::wire::rules::document::rule_data_from_json;
@@ -54,6 +56,17 @@ impl AuthBed {
         let head =
             format!("{request} HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{headers}\r\n");
         status(&self.bed.raw(&head))
+    }
+
+    /// The `grpc-status` in the response head of a call without credentials.
+    pub(super) fn grpc_status(&self, path: &str) -> String {
+        let call = Request::post(format!("http://shop{path}"));
+        let call = call.header("content-type", "application/grpc").body(()).unwrap();
+        block_on(async {
+            let client = http2::connect(&self.bed, &h2::client::Builder::new()).await;
+            let (response, _) = client.ready().await.unwrap().send_request(call, true).unwrap();
+            response.await.unwrap().headers()["grpc-status"].to_str().unwrap().to_owned()
+        })
     }
 
     /// The head that the target receives of a request that passes.

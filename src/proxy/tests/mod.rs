@@ -34,6 +34,7 @@ mod lingering;
 mod local_responses;
 mod malformed_responses;
 mod metrics;
+mod passwords;
 mod policies;
 mod protection;
 mod proxy_protocol;

@@ -1,41 +1,69 @@
 //! Basic authentication (RFC 7617).
 
-use http::header::{AUTHORIZATION, HeaderValue};
+use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 
 use super::identity::Identity;
+use super::password::checker::UserList;
 use super::state::AuthState;
 use crate::filters::BasicAuth;
 use crate::filters::kinds::passwords;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::transport::failure::Failure;
+use crate::telemetry::auth_failure::AuthFailure;
 
 /// Checks the password, and returns the user's name if the rule has a header for it.
-///
-/// While the password file cannot be read, only the users in the rule itself can be checked.
 pub(super) async fn check(
     state: &AuthState,
     settings: &BasicAuth,
     exchange: &mut Exchange,
 ) -> Result<Identity, Failure> {
-    let file = settings.file.as_ref().and_then(|name| state.file(name));
-    let lacks_file = settings.file.is_some() && file.is_none();
+    let name = verify(state, settings, exchange).await;
+    let name = name.map_err(|reason| refuse(reason, settings, exchange))?;
+    let header = settings.user_header.clone().zip(HeaderValue::from_str(&name).ok());
+    Ok(header.into_iter().collect())
+}
+
+/// Returns the name of the user. While the password file cannot be read, only the users in the rule
+/// itself can be checked.
+async fn verify(
+    state: &AuthState,
+    settings: &BasicAuth,
+    exchange: &Exchange,
+) -> Result<String, AuthFailure> {
+    let in_file = settings.file.as_ref().and_then(|name| state.file(name));
+    let lacks_file = settings.file.is_some() && in_file.is_none();
     if lacks_file && settings.users.is_empty() {
-        return Err(Failure::AuthUnavailable);
+        return Err(AuthFailure::UsersUnavailable);
     }
-    let challenge = || format!("Basic realm=\"{}\", charset=\"UTF-8\"", settings.realm);
-    let sent = exchange.parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
-    let Some((name, password)) = sent.and_then(passwords::credentials) else {
-        return Err(exchange.unauthorized(&challenge()));
-    };
-    let listed = file.as_deref().map_or(&[][..], Vec::as_slice);
-    let user = settings.users.iter().chain(listed).find(|user| user.name == name);
-    let checked = state.check_password(user, &name, password, exchange.worker.clock.now());
-    if checked.await.map_err(|_| Failure::Overloaded)? {
-        let header = settings.user_header.clone().zip(HeaderValue::from_str(&name).ok());
-        return Ok(header.into_iter().collect());
+    let (name, password) = credentials(&exchange.parts.headers)?;
+    let users = UserList { in_rule: settings.users.clone(), in_file };
+    match state.passwords.check(users, &name, password, exchange).await {
+        Ok(()) => Ok(name),
+        Err(AuthFailure::UnknownUser | AuthFailure::WrongPassword) if lacks_file => {
+            Err(AuthFailure::UsersUnavailable)
+        }
+        Err(reason) => Err(reason),
     }
-    if lacks_file {
-        return Err(Failure::AuthUnavailable);
+}
+
+fn credentials(headers: &HeaderMap) -> Result<(String, String), AuthFailure> {
+    let sent = headers.get(AUTHORIZATION).ok_or(AuthFailure::NoCredentials)?;
+    let (name, password) =
+        passwords::credentials(sent.as_bytes()).ok_or(AuthFailure::MalformedCredentials)?;
+    // Some clients send this before they ask their user.
+    if name.is_empty() && password.is_empty() {
+        return Err(AuthFailure::NoCredentials);
     }
-    Err(exchange.unauthorized(&challenge()))
+    Ok((name, password))
+}
+
+fn refuse(reason: AuthFailure, settings: &BasicAuth, exchange: &mut Exchange) -> Failure {
+    exchange.recorder.auth_failed(reason);
+    match reason {
+        AuthFailure::UsersUnavailable => Failure::AuthUnavailable,
+        AuthFailure::TooManyChecks => Failure::Overloaded,
+        _ => {
+            exchange.unauthorized(&format!("Basic realm=\"{}\", charset=\"UTF-8\"", settings.realm))
+        }
+    }
 }

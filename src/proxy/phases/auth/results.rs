@@ -30,6 +30,16 @@ impl<T: Clone> Results<T> {
         results.get(key).filter(|(until, _)| *until > now).map(|(_, result)| result.clone())
     }
 
+    /// Extends the life of a result that has not expired; returns whether there is one.
+    pub(super) fn renew(&self, key: &Key, now: Moment, lifetime: Duration) -> bool {
+        let mut results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some((until, _)) = results.get_mut(key).filter(|(until, _)| *until > now) else {
+            return false;
+        };
+        *until = now + lifetime;
+        true
+    }
+
     /// Remembers a result for at most `lifetime`.
     pub(super) fn insert(&self, key: Key, result: T, now: Moment, lifetime: Duration) {
         let mut results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -100,6 +110,15 @@ mod tests {
         assert_eq!(results.get(&key(&1), Moment::START + MINUTE / 2), Some(true));
         assert_eq!(results.get(&key(&1), Moment::START + MINUTE), None);
         assert_eq!(results.get(&key(&2), Moment::START), None);
+    }
+
+    #[test]
+    fn a_result_can_be_renewed_until_it_expires() {
+        let results = Results::default();
+        results.insert(key(&1), (), Moment::START, MINUTE);
+        assert!(results.renew(&key(&1), Moment::START + MINUTE / 2, MINUTE));
+        assert!(results.renew(&key(&1), Moment::START + MINUTE, MINUTE));
+        assert!(!results.renew(&key(&1), Moment::START + MINUTE * 2, MINUTE));
     }
 
     #[test]

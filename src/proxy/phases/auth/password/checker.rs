@@ -1,0 +1,158 @@
+//! Decides whether a name and a password belong to a list of users, and remembers the results.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::equal_time;
+use super::pool::{Check, HashPool, Requester};
+use crate::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
+use crate::model::login::User;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::phases::auth::results::{Digest, Key, Results};
+use crate::telemetry::auth_failure::AuthFailure;
+
+/// How long a right password is remembered after its last use. Users who are active therefore never
+/// wait in the queue again. A changed hash takes effect at once, because it is part of the key.
+const RIGHT_LIFETIME: Duration = Duration::from_secs(60);
+/// How long a wrong password is not checked again.
+const WRONG_LIFETIME: Duration = Duration::from_secs(5);
+
+/// Checks passwords for all traffic threads of a node.
+#[derive(Debug)]
+pub(crate) struct PasswordChecker {
+    /// A random key, without which no password can be recovered from what is remembered.
+    secret: [u8; 32],
+    right: Arc<Results<()>>,
+    /// These are kept apart, so that guesses cannot displace the right passwords.
+    wrong: Arc<Results<()>>,
+    pool: HashPool,
+}
+
+/// The users of one `basicAuth` filter.
+pub(crate) struct UserList {
+    pub(crate) in_rule: Arc<Vec<User>>,
+    pub(crate) in_file: Option<Arc<Vec<User>>>,
+}
+
+impl Default for PasswordChecker {
+    fn default() -> PasswordChecker {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        PasswordChecker {
+            secret: rand::random(),
+            right: Arc::default(),
+            wrong: Arc::default(),
+            pool: HashPool::new((processors / 2).max(1)),
+        }
+    }
+}
+
+impl PasswordChecker {
+    /// Succeeds if the list has a user with this name and password.
+    pub(crate) async fn check(
+        &self,
+        users: UserList,
+        name: &str,
+        password: String,
+        exchange: &Exchange,
+    ) -> Result<(), AuthFailure> {
+        if password.len() > MAX_PASSWORD_BYTES {
+            return Err(AuthFailure::PasswordTooLong);
+        }
+        let clock = exchange.worker.clock;
+        let hash = users.hash_of(name);
+        let failure = hash.map_or(AuthFailure::UnknownUser, |_| AuthFailure::WrongPassword);
+        let credentials = self.key(&(hash, name, &password));
+        if self.right.renew(&credentials, clock.now(), RIGHT_LIFETIME) {
+            return Ok(());
+        }
+        // If lists shared refusals, a quick one would reveal that a name is unknown in both.
+        let key = self.key(&(credentials, Arc::as_ptr(&users.in_rule).addr()));
+        if self.wrong.get(&key, clock.now()).is_some() {
+            return Err(failure);
+        }
+        let hash = hash.map(str::to_owned);
+        let (right, wrong) = (self.right.clone(), self.wrong.clone());
+        let work = Box::new(move || {
+            // An equal check may have ended since the lookup above.
+            let is_right = right.get(&credentials, clock.now()).is_some()
+                || equal_time::verify(&password, hash.as_deref(), users.all().map(|it| &*it.hash));
+            if is_right {
+                right.insert(credentials, (), clock.now(), RIGHT_LIFETIME);
+            } else {
+                wrong.insert(key, (), clock.now(), WRONG_LIFETIME);
+            }
+            is_right
+        });
+        let requester = self.requester(exchange, name);
+        match self.pool.submit(Check { key, requester, work }).result().await {
+            Some(true) => Ok(()),
+            Some(false) => Err(failure),
+            None => Err(AuthFailure::TooManyChecks),
+        }
+    }
+
+    fn requester(&self, exchange: &Exchange, name: &str) -> Requester {
+        Requester {
+            rule: self.key(&exchange.route.as_ref().map(|route| route.id.as_str())),
+            host: self.key(&exchange.url().authority.host),
+            client: self.key(&client_network(exchange.client_address())),
+            user: self.key(&name),
+        }
+    }
+
+    fn key(&self, value: &impl std::hash::Hash) -> Key {
+        let mut digest = Digest::new(&self.secret);
+        digest.add(value);
+        digest.finish()
+    }
+}
+
+impl UserList {
+    fn all(&self) -> impl Iterator<Item = &User> {
+        self.in_rule.iter().chain(self.in_file.iter().flat_map(|users| users.iter()))
+    }
+
+    /// The hash in the first line with this name. All lines are compared, so that the search takes
+    /// as long for a known name as for an unknown one.
+    fn hash_of(&self, name: &str) -> Option<&str> {
+        let lines = self.all().filter(|user| user.name == name);
+        lines.reduce(|first, _| first).map(|user| user.hash.as_str())
+    }
+}
+
+/// What counts as one client: an IPv4 address, or the /64 that a subscriber of IPv6 usually has.
+fn client_network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        v4 => v4,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_of_a_name_applies_and_the_rule_comes_before_the_file() {
+        let users = |lines: &[(&str, &str)]| {
+            let user = |(name, hash): &(&str, &str)| User {
+                name: (*name).to_owned(),
+                hash: (*hash).to_owned(),
+            };
+            Arc::new(lines.iter().map(user).collect::<Vec<User>>())
+        };
+        let in_file = Some(users(&[("anna", "2"), ("ben", "3"), ("ben", "4")]));
+        let list = UserList { in_rule: users(&[("anna", "1")]), in_file };
+        let found = ["anna", "ben", "cleo"].map(|name| list.hash_of(name));
+        assert_eq!(found, [Some("1"), Some("3"), None]);
+    }
+
+    #[test]
+    fn the_addresses_of_one_ipv6_network_are_one_client() {
+        let client = |text: &str| client_network(text.parse().unwrap());
+        assert_eq!(client("2001:db8:0:1::1"), client("2001:db8:0:1:ffff::2"));
+        assert_ne!(client("2001:db8:0:1::1"), client("2001:db8:0:2::1"));
+        assert_ne!(client("::ffff:192.0.2.1"), client("::ffff:192.0.2.2"));
+    }
+}

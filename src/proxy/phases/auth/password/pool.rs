@@ -1,0 +1,253 @@
+//! The threads that compute password hashes, and the checks that wait for them.
+//!
+//! These threads do nothing else, so a check never waits for a DNS lookup or a disk, as it could in
+//! Tokio's blocking pool. They are started when there is work, and end when there is none.
+//!
+//! Invariant: the checks of one host leave one thread free, so the check of another host starts at
+//! once, however long a hash takes.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
+
+use super::fair_queue::FairQueue;
+use crate::proxy::phases::auth::results::Key;
+
+/// The most checks that wait. With bcrypt's usual cost, one thread needs half a minute for them.
+const MAX_WAITING: usize = 512;
+
+/// Runs password checks on threads of its own. Clones share the threads.
+#[derive(Clone)]
+pub(super) struct HashPool(Arc<Mutex<State>>);
+
+/// One computation, and for whom it is made.
+pub(super) struct Check {
+    /// Equal for checks that have the same result.
+    pub(super) key: Key,
+    pub(super) requester: Requester,
+    /// Returns whether the password is right.
+    pub(super) work: Box<dyn FnOnce() -> bool + Send>,
+}
+
+/// The groups that take turns, from the widest to the narrowest.
+#[derive(Clone, Copy)]
+pub(super) struct Requester {
+    /// This comes before the host, because a client can invent any number of hosts for a wildcard.
+    pub(super) rule: Key,
+    pub(super) host: Key,
+    pub(super) client: Key,
+    /// Behind a NAT, many users have one address.
+    pub(super) user: Key,
+}
+
+/// The result of a check that waits or runs. A check whose tickets are all dropped is skipped.
+pub(super) struct Ticket(watch::Receiver<Option<bool>>);
+
+struct State {
+    threads_per_host: usize,
+    waiting: FairQueue<Key, Check>,
+    /// For each thread, the host of the check that it runs.
+    running: Vec<Key>,
+    /// Where the result of each waiting or running check is sent.
+    results: HashMap<Key, watch::Sender<Option<bool>>>,
+}
+
+impl HashPool {
+    /// A pool with at most `threads_per_host + 1` threads.
+    pub(super) fn new(threads_per_host: usize) -> HashPool {
+        HashPool(Arc::new(Mutex::new(State {
+            threads_per_host,
+            waiting: FairQueue::new(),
+            running: Vec::new(),
+            results: HashMap::new(),
+        })))
+    }
+
+    /// Queues a check, unless an equal one waits or runs already.
+    pub(super) fn submit(&self, check: Check) -> Ticket {
+        let mut state = self.state();
+        if let Some(result) = state.results.get(&check.key) {
+            return Ticket(result.subscribe());
+        }
+        let (sender, receiver) = watch::channel(None);
+        state.results.insert(check.key, sender);
+        let Requester { rule, host, client, user } = check.requester;
+        state.waiting.push(&[rule, host, client, user], check);
+        let first = state.start_next();
+        if state.waiting.len() > MAX_WAITING
+            && let Some(evicted) = state.waiting.evict()
+        {
+            state.results.remove(&evicted.key);
+        }
+        drop(state);
+        if let Some(first) = first {
+            self.spawn(first);
+        }
+        Ticket(receiver)
+    }
+
+    fn spawn(&self, first: Check) {
+        let (key, host) = (first.key, first.requester.host);
+        let pool = self.clone();
+        let thread = std::thread::Builder::new().name("passwords".to_owned());
+        if let Err(error) = thread.spawn(move || pool.run(first)) {
+            tracing::warn!(%error, "cannot start a thread to check a password");
+            self.state().finish(key, host, None);
+        }
+    }
+
+    /// Runs checks until none is left that may start.
+    fn run(&self, first: Check) {
+        let mut next = Some(first);
+        while let Some(Check { key, requester, work }) = next {
+            let is_right = catch_unwind(AssertUnwindSafe(work)).unwrap_or(false);
+            let mut state = self.state();
+            state.finish(key, requester.host, Some(is_right));
+            next = state.start_next();
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for HashPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HashPool").finish_non_exhaustive()
+    }
+}
+
+impl Ticket {
+    /// Whether the password is right; `None` if the check was dropped because too many wait.
+    pub(super) async fn result(mut self) -> Option<bool> {
+        *self.0.wait_for(Option::is_some).await.ok()?
+    }
+}
+
+impl State {
+    /// Takes the next check that may run now, and counts it as running.
+    fn start_next(&mut self) -> Option<Check> {
+        if self.running.len() > self.threads_per_host {
+            return None;
+        }
+        loop {
+            let check = self.waiting.pop(&|check| {
+                let of_host = self.running.iter().filter(|host| **host == check.requester.host);
+                of_host.count() < self.threads_per_host
+            })?;
+            if self.results.get(&check.key).is_some_and(|result| !result.is_closed()) {
+                self.running.push(check.requester.host);
+                return Some(check);
+            }
+            self.results.remove(&check.key);
+        }
+    }
+
+    fn finish(&mut self, key: Key, host: Key, result: Option<bool>) {
+        if let Some(index) = self.running.iter().position(|running| *running == host) {
+            self.running.swap_remove(index);
+        }
+        if let Some(sender) = self.results.remove(&key) {
+            sender.send_replace(result);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, Sender, channel};
+
+    use super::*;
+    use crate::proxy::phases::auth::results::Digest;
+
+    /// A pool with one thread per host, in which a check of the host `blog` runs until `release`.
+    struct BusyPool {
+        pool: HashPool,
+        gate: Sender<()>,
+        /// The passwords of the other checks, in the order in which they ran.
+        ran: (Sender<String>, Receiver<String>),
+    }
+
+    fn key(text: &str) -> Key {
+        let mut digest = Digest::new(&[0; 32]);
+        digest.add(text);
+        digest.finish()
+    }
+
+    fn requester(host: &str, client: &str) -> Requester {
+        Requester { rule: key("one"), host: key(host), client: key(client), user: key("anna") }
+    }
+
+    impl BusyPool {
+        fn start() -> BusyPool {
+            let pool = HashPool::new(1);
+            let (gate, opened) = channel();
+            let work = Box::new(move || opened.recv().is_ok());
+            pool.submit(Check { key: key("slow"), requester: requester("blog", "a"), work });
+            BusyPool { pool, gate, ran: channel() }
+        }
+
+        fn submit(&self, host: &str, client: &str, password: &str) -> Ticket {
+            let (ran, own) = (self.ran.0.clone(), password.to_owned());
+            let work = Box::new(move || ran.send(own.clone()).is_ok() && own == "right");
+            self.pool.submit(Check { key: key(password), requester: requester(host, client), work })
+        }
+
+        fn release(&self) {
+            self.gate.send(()).unwrap();
+        }
+
+        fn ran(&self) -> Vec<String> {
+            self.ran.1.try_iter().collect()
+        }
+    }
+
+    #[tokio::test]
+    async fn another_host_does_not_wait_for_the_checks_of_a_busy_one() {
+        let busy = BusyPool::start();
+        let _waiting = busy.submit("blog", "b", "wrong");
+        assert_eq!(busy.submit("wiki", "a", "right").result().await, Some(true));
+        assert_eq!(busy.ran(), ["right"]);
+    }
+
+    #[tokio::test]
+    async fn equal_checks_are_computed_once_and_abandoned_ones_never() {
+        let busy = BusyPool::start();
+        drop(busy.submit("blog", "a", "abandoned"));
+        let mut tickets: Vec<Ticket> = (0..40).map(|_| busy.submit("blog", "a", "right")).collect();
+        // The request that has queued the check leaves, and the others still need it.
+        tickets.remove(0);
+        busy.release();
+        for ticket in tickets {
+            assert_eq!(ticket.result().await, Some(true));
+        }
+        assert_eq!(busy.ran(), ["right"]);
+    }
+
+    #[tokio::test]
+    async fn a_client_that_fills_the_queue_loses_its_own_checks() {
+        let busy = BusyPool::start();
+        let guess = |number: usize| busy.submit("blog", "a", &number.to_string());
+        let mut guesses: Vec<Ticket> = (0..MAX_WAITING).map(guess).collect();
+        let other = busy.submit("blog", "b", "right");
+        assert_eq!(guesses.pop().unwrap().result().await, None);
+        busy.release();
+        assert_eq!(other.result().await, Some(true));
+        assert_eq!(guesses.pop().unwrap().result().await, Some(false));
+        assert_eq!(busy.ran()[..3], ["0", "right", "1"]);
+    }
+
+    #[tokio::test]
+    async fn a_check_that_panics_is_a_refusal_and_frees_its_thread() {
+        let pool = HashPool::new(1);
+        let requester = requester("blog", "a");
+        let broken = Check { key: key("a"), requester, work: Box::new(|| panic!("on purpose")) };
+        assert_eq!(pool.submit(broken).result().await, Some(false));
+        let next = Check { key: key("a"), requester, work: Box::new(|| true) };
+        assert_eq!(pool.submit(next).result().await, Some(true));
+    }
+}
