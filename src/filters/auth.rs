@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderName;
+use http::header::{AUTHORIZATION, HeaderName};
 
 use crate::model::ids::RuleId;
 use crate::model::login::{KeySource, User};
@@ -59,6 +59,7 @@ pub(crate) struct RememberBy {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TokenAuth {
     pub(crate) keys: KeySource,
+    pub(crate) source: TokenSource,
     pub(crate) issuer: Option<String>,
     /// One of these has to be in the token; none means any.
     pub(crate) audience: Vec<String>,
@@ -66,6 +67,26 @@ pub(crate) struct TokenAuth {
     pub(crate) claims: BTreeMap<String, String>,
     /// Claims that the target gets as headers.
     pub(crate) copied: Vec<(String, HeaderName)>,
+}
+
+/// Where requests carry their token. Invariant: at least one of the places is given.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct TokenSource {
+    pub(crate) header: Option<HeaderName>,
+    pub(crate) cookie: Option<String>,
+}
+
+impl Default for TokenSource {
+    fn default() -> TokenSource {
+        TokenSource { header: Some(AUTHORIZATION), cookie: None }
+    }
+}
+
+impl TokenSource {
+    /// Whether the token is only taken from `Authorization`.
+    pub(crate) fn is_default(&self) -> bool {
+        *self == TokenSource::default()
+    }
 }
 
 impl AuthMethod {

@@ -29,7 +29,7 @@ use crate::schema::tree::Tree;
 
 pub(crate) use active::{ActiveFilters, Answer, EditHead, Stage};
 pub(crate) use active_limit::ActiveLimit;
-pub(crate) use auth::{AuthMethod, BasicAuth, ForwardAuth, RememberBy, TokenAuth};
+pub(crate) use auth::{AuthMethod, BasicAuth, ForwardAuth, RememberBy, TokenAuth, TokenSource};
 pub(crate) use coding::Coding;
 pub(crate) use error_response::ErrorResponse;
 pub(crate) use filter_input::FilterInput;

@@ -49,6 +49,8 @@ pub(crate) enum ProblemCode {
     NoEffect,
     /// Matches fewer requests than it seems to. Only ever a warning.
     NarrowMatch,
+    /// Lets in more clients than it seems to. Only ever a warning.
+    Permissive,
 }
 
 impl ProblemCode {
@@ -66,6 +68,7 @@ impl ProblemCode {
             ProblemCode::Duplicate => "duplicate",
             ProblemCode::NoEffect => "no_effect",
             ProblemCode::NarrowMatch => "narrow_match",
+            ProblemCode::Permissive => "permissive",
         }
     }
 }

@@ -16,6 +16,23 @@ pub(crate) enum AuthFailure {
     TooManyChecks,
     /// The password file cannot be read.
     UsersUnavailable,
+    /// No key of the issuer has the token's `kid`.
+    UnknownKey,
+    /// The token's `alg` is not supported, or not that of its key.
+    WrongAlgorithm,
+    BadSignature,
+    /// The token has no claim `exp`.
+    NoExpiry,
+    TokenExpired,
+    TokenNotYetValid,
+    WrongIssuer,
+    WrongAudience,
+    /// A claim that the rule requires is missing or has another value.
+    WrongClaim,
+    /// The token is valid, but lacks a scope that the rule requires.
+    InsufficientScope,
+    /// The node has no keys of the issuer.
+    KeysUnavailable,
 }
 
 impl AuthFailure {
@@ -29,6 +46,17 @@ impl AuthFailure {
             AuthFailure::PasswordTooLong => "password_too_long",
             AuthFailure::TooManyChecks => "too_many_checks",
             AuthFailure::UsersUnavailable => "users_unavailable",
+            AuthFailure::UnknownKey => "unknown_key",
+            AuthFailure::WrongAlgorithm => "wrong_algorithm",
+            AuthFailure::BadSignature => "bad_signature",
+            AuthFailure::NoExpiry => "no_expiry",
+            AuthFailure::TokenExpired => "token_expired",
+            AuthFailure::TokenNotYetValid => "token_not_yet_valid",
+            AuthFailure::WrongIssuer => "wrong_issuer",
+            AuthFailure::WrongAudience => "wrong_audience",
+            AuthFailure::WrongClaim => "wrong_claim",
+            AuthFailure::InsufficientScope => "insufficient_scope",
+            AuthFailure::KeysUnavailable => "keys_unavailable",
         }
     }
 }

@@ -57,6 +57,39 @@ fn the_target_gets_copied_claims_and_never_the_clients_own_values() {
 }
 
 #[test]
+fn a_token_in_a_header_or_a_cookie_needs_its_scope_and_its_nested_role() {
+    let issuer = Issuer::with_key("issuer.pem");
+    let filter = json!({ "jwt": {
+        "keysFile": "keys.json",
+        "tokenHeader": "x-token",
+        "tokenCookie": "token",
+        "claims": { "scope": "orders:read", "realm_access.roles": "admin" },
+        "copyClaims": { "realm_access.roles": "x-roles" },
+    } });
+    let node = Node::start(&filter, &[("keys.json", &issuer.key_set())]);
+    let token = |scope: &str, role: &str| {
+        let mut claims = claims();
+        claims["scope"] = json!(scope);
+        claims["realm_access"] = json!({ "roles": [role] });
+        issuer.bearer(&claims).replace("Bearer ", "")
+    };
+    let valid = token("openid orders:read", "admin");
+    node.wait_for_status(&format!("Bearer {valid}"), 401);
+
+    let received = node.get(&[("x-token", &valid)]).body;
+    assert_eq!(header_values(&received, "x-roles"), ["[\"admin\"]"]);
+    let received = node.get(&[("cookie", &format!("token={valid}; a=1; token=forged"))]).body;
+    assert_eq!(header_values(&received, "cookie"), [format!("token={valid}; a=1")]);
+
+    let other_role = node.get(&[("x-token", &token("orders:read", "user"))]);
+    assert_challenge(&other_role, "Bearer error=\"invalid_token\"", "another role");
+    let other_scope = node.get(&[("x-token", &token("orders:readers", "admin"))]);
+    assert_eq!(other_scope.status, 403);
+    let challenge = header_values(&other_scope.head, "www-authenticate");
+    assert_eq!(challenge, ["Bearer error=\"insufficient_scope\""]);
+}
+
+#[test]
 fn no_token_passes_while_the_keys_cannot_be_loaded() {
     let issuer = Issuer::with_key("issuer.pem");
     let keys = issuer.key_set();

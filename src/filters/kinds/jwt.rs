@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
+use http::header::{AUTHORIZATION, HeaderName};
+
 use crate::filters::active::Activation;
-use crate::filters::auth::{AuthMethod, TokenAuth, file_name, header, some_text};
+use crate::filters::auth::{AuthMethod, TokenAuth, TokenSource, file_name, header, some_text};
+use crate::filters::header_spelling::is_read_as;
 use crate::filters::kind::{Kind, Reading};
 use crate::model::limits::CONDITIONS;
 use crate::model::login::KeySource;
 use crate::model::rule::{Filter, FilterSettings, same};
-use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
+use crate::schema::text;
 
 pub(crate) const KIND: Kind =
     Kind { name: "jwt", needs_targets: false, repeats: false, read, activate };
@@ -31,8 +35,41 @@ fn read(
     let readers = (some_text as fn(&str) -> _, header as fn(&str) -> _);
     let copied = settings.read_pairs("copyClaims", CONDITIONS, "claim", readers, findings);
     let copied = copied.into_iter().filter_map(|(claim, name)| Some((claim, name.parse().ok()?)));
-    let copied = copied.collect();
-    Some(Filter::Other(Arc::new(TokenAuth { keys: keys?, issuer, audience, claims, copied })))
+    let copied: Vec<(String, HeaderName)> = copied.collect();
+    let source = read_source(settings, findings);
+    // The client's own values of these headers are removed before the token is looked for.
+    let is_copied_to = |name: &HeaderName| {
+        copied.iter().any(|(_, header)| is_read_as(header.as_str(), name.as_str()))
+    };
+    if source.header.as_ref().is_some_and(|name| *name != AUTHORIZATION && is_copied_to(name)) {
+        let flaw = Flaw::new("is also a header of copyClaims").code(ProblemCode::Conflict);
+        findings.add(&settings.place("tokenHeader"), flaw.hint("copy the claim to another header"));
+    }
+    Some(Filter::Other(Arc::new(TokenAuth {
+        keys: keys?,
+        source,
+        issuer,
+        audience,
+        claims,
+        copied,
+    })))
+}
+
+fn read_source(settings: &mut Section<'_>, findings: &mut Findings) -> TokenSource {
+    let header = settings.read("tokenHeader", token_header, findings);
+    let cookie = settings.read("tokenCookie", text::cookie_name, findings);
+    if header.is_none() && cookie.is_none() {
+        return TokenSource::default();
+    }
+    TokenSource { header: header.and_then(|name| name.parse().ok()), cookie }
+}
+
+fn token_header(name: &str) -> Result<String, Flaw> {
+    if name.eq_ignore_ascii_case("cookie") {
+        let flaw = Flaw::new("this header holds all cookies");
+        return Err(flaw.hint("name the cookie with the token in tokenCookie"));
+    }
+    header(name)
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 
-use crate::filters::TokenAuth;
+use crate::filters::{TokenAuth, TokenSource};
 use crate::model::login::KeySource;
 use crate::proxy::phases::auth::key_set::KeySet;
 
@@ -33,7 +33,7 @@ pub fn check(bytes: &[u8]) -> bool {
 
     // Arbitrary keys may be weak enough to verify anything, so only a panic is a failure here.
     if let Ok(keys) = KeySet::read(key_set) {
-        keys.claims(&token, &rule, NOW_SECONDS);
+        let _ = keys.claims(&token, &rule, NOW_SECONDS);
     }
 
     let public = BASE64.encode(key.public_key());
@@ -45,10 +45,10 @@ pub fn check(bytes: &[u8]) -> bool {
         format!("{message}."),
         format!("{message}.{other_signature}"),
     ] {
-        assert_eq!(keys.claims(&forged, &rule, NOW_SECONDS), None);
+        assert!(keys.claims(&forged, &rule, NOW_SECONDS).is_err());
     }
 
-    let Some(accepted) = keys.claims(&token, &rule, NOW_SECONDS) else { return false };
+    let Ok(accepted) = keys.claims(&token, &rule, NOW_SECONDS) else { return false };
     let parse = |part| serde_json::from_slice::<Value>(part).expect("an accepted token is JSON");
     assert_eq!(accepted, parse(claims));
     assert_meets_rule(&parse(header), &accepted);
@@ -58,6 +58,7 @@ pub fn check(bytes: &[u8]) -> bool {
 fn rule() -> TokenAuth {
     TokenAuth {
         keys: KeySource::File("keys.json".to_owned()),
+        source: TokenSource::default(),
         issuer: Some(ISSUER.to_owned()),
         audience: vec!["shop".to_owned()],
         claims: BTreeMap::from([("role".to_owned(), "admin".to_owned())]),

@@ -98,6 +98,8 @@ const ALIASES: &[(&str, &str, &str)] = &[
     ("Jwt", "jwksFile file", "keysFile"),
     ("Jwt", "iss", "issuer"),
     ("Jwt", "aud", "audience"),
+    ("Jwt", "header fromHeaders", "tokenHeader"),
+    ("Jwt", "cookie fromCookies", "tokenCookie"),
     ("Compression", "encodings algorithms", "codings"),
     ("Compression", "gzip_types includedContentTypes contentTypes", "types"),
     ("Compression", "minLength minimum_length gzip_min_length minResponseBodyBytes", "minSize"),

@@ -5,7 +5,7 @@ use http::Response;
 use http::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
 
 use super::state::AuthState;
-use super::{basic, forward, identity, jwt};
+use super::{basic, forward, identity, jwt, token_source};
 use crate::filters::AuthMethod;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
@@ -34,13 +34,18 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
     for method in &methods {
         let found = match method {
             AuthMethod::Basic(settings) => basic::check(state, settings, exchange).await?,
-            AuthMethod::Token(settings) => jwt::check(state, settings, exchange)?,
+            AuthMethod::Token(settings) => jwt::check(state, settings, exchange).await?,
             AuthMethod::Forward(settings) => forward::check(state, settings, exchange).await?,
         };
         // The most specific filter comes first, so its values take precedence.
         identity::merge(&mut exchange.added_headers, found);
     }
-    // Only now, because every method reads it.
+    // The headers change only now, because every method reads them.
+    for method in &methods {
+        if let AuthMethod::Token(settings) = method {
+            token_source::remove_unverified(&settings.source, &mut exchange.parts.headers);
+        }
+    }
     if withholds_authorization(&methods) {
         exchange.parts.headers.remove(AUTHORIZATION);
     }

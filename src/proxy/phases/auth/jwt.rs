@@ -1,35 +1,33 @@
-//! Authentication with a JWT as bearer token (RFC 6750). `key_set` verifies the token.
+//! Authentication with a JWT (RFC 6750). `key_set` verifies the token, and `claims` its content.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use http::StatusCode;
+use http::header::HeaderValue;
+use serde_json::Value;
 
 use super::identity::Identity;
 use super::state::AuthState;
+use super::{claims, token_source};
 use crate::filters::TokenAuth;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::transport::failure::Failure;
+use crate::telemetry::auth_failure::AuthFailure;
 
 /// Verifies the token, and returns the claims that the rule copies.
-pub(super) fn check(
+pub(super) async fn check(
     state: &AuthState,
     settings: &TokenAuth,
     exchange: &mut Exchange,
 ) -> Result<Identity, Failure> {
-    let keys = state.keys().get(&settings.keys).cloned().ok_or(Failure::AuthUnavailable)?;
-    let Some(token) = bearer_token(&exchange.parts.headers) else {
-        return Err(exchange.unauthorized("Bearer"));
-    };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let Some(claims) = keys.claims(token, settings, now) else {
-        return Err(exchange.unauthorized("Bearer error=\"invalid_token\""));
-    };
+    let claims = verify(state, settings, exchange).await;
+    let claims = claims.map_err(|reason| refuse(reason, exchange))?;
     let mut identity = Identity::new();
     for (claim, header) in &settings.copied {
-        let text = match &claims[claim.as_str()] {
-            serde_json::Value::Null => continue,
-            serde_json::Value::String(text) => text.clone(),
-            other => other.to_string(),
+        let text = match claims::find(&claims, claim) {
+            None | Some(Value::Null) => continue,
+            Some(Value::String(text)) => text.clone(),
+            Some(other) => other.to_string(),
         };
         if let Ok(value) = HeaderValue::from_str(&text) {
             identity.push((header.clone(), value));
@@ -38,7 +36,32 @@ pub(super) fn check(
     Ok(identity)
 }
 
-fn bearer_token(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+/// Returns the claims of the request's token, if the rule accepts it.
+async fn verify(
+    state: &AuthState,
+    settings: &TokenAuth,
+    exchange: &Exchange,
+) -> Result<Value, AuthFailure> {
+    let token = token_source::find(&settings.source, &exchange.parts.headers);
+    let token = token.map(String::from_utf8_lossy);
+    let keys = state.keys().get(&settings.keys).cloned();
+    let keys = keys.ok_or(AuthFailure::KeysUnavailable)?;
+    let token = token.ok_or(AuthFailure::NoCredentials)?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    keys.claims(&token, settings, now)
+}
+
+/// The status and the challenge are those of RFC 6750, section 3.1.
+fn refuse(reason: AuthFailure, exchange: &mut Exchange) -> Failure {
+    exchange.recorder.auth_failed(reason);
+    match reason {
+        AuthFailure::KeysUnavailable => Failure::AuthUnavailable,
+        AuthFailure::NoCredentials => exchange.unauthorized("Bearer"),
+        AuthFailure::InsufficientScope => {
+            let challenge = HeaderValue::from_static("Bearer error=\"insufficient_scope\"");
+            exchange.challenge = Some(challenge);
+            Failure::Denied(StatusCode::FORBIDDEN)
+        }
+        _ => exchange.unauthorized("Bearer error=\"invalid_token\""),
+    }
 }

@@ -1,0 +1,169 @@
+//! Compares the claims of a verified token with what a rule requires (RFC 7519, section 4).
+
+use serde_json::Value;
+
+use crate::filters::TokenAuth;
+use crate::telemetry::auth_failure::AuthFailure;
+
+/// By how many seconds the clocks of the issuer and the node may differ.
+const LEEWAY_SECONDS: f64 = 30.0;
+/// Claims that hold words separated by spaces: `scope` of RFC 9068, and `scp` of Entra ID and Okta.
+const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
+
+/// Checks the times, the issuer, the audience and the other claims. `now` is in seconds since 1970.
+pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), AuthFailure> {
+    #[allow(clippy::cast_precision_loss, reason = "seconds far below 2^52")]
+    let now = now as f64;
+    let expires = claims["exp"].as_f64().ok_or(AuthFailure::NoExpiry)?;
+    if now >= expires + LEEWAY_SECONDS {
+        return Err(AuthFailure::TokenExpired);
+    }
+    if claims["nbf"].as_f64().is_some_and(|begins| now < begins - LEEWAY_SECONDS) {
+        return Err(AuthFailure::TokenNotYetValid);
+    }
+    if rule.issuer.as_deref().is_some_and(|issuer| claims["iss"] != issuer) {
+        return Err(AuthFailure::WrongIssuer);
+    }
+    let is_audience = |audience: &String| has_value(&claims["aud"], audience);
+    if !rule.audience.is_empty() && !rule.audience.iter().any(is_audience) {
+        return Err(AuthFailure::WrongAudience);
+    }
+    let mut result = Ok(());
+    for (name, required) in &rule.claims {
+        let claim = find(claims, name).unwrap_or(&Value::Null);
+        if has_value(claim, required) {
+            continue;
+        }
+        if !SCOPE_CLAIMS.contains(&name.as_str()) {
+            return Err(AuthFailure::WrongClaim);
+        }
+        if !required.split_ascii_whitespace().all(|scope| has_scope(claim, scope)) {
+            result = Err(AuthFailure::InsufficientScope);
+        }
+    }
+    result
+}
+
+/// The claim with this name, or else the nested claim with this path, such as `realm_access.roles`.
+/// Names may contain dots at every level, as URLs do; the longest name that fits is tried first.
+pub(super) fn find<'c>(claims: &'c Value, path: &str) -> Option<&'c Value> {
+    let object = claims.as_object()?;
+    object.get(path).or_else(|| {
+        let mut dots = path.rmatch_indices('.');
+        dots.find_map(|(dot, _)| find(object.get(&path[..dot])?, &path[dot + 1..]))
+    })
+}
+
+/// Whether a claim is this text, or a list with it.
+fn has_value(claim: &Value, text: &str) -> bool {
+    match claim {
+        Value::Array(items) => items.iter().any(|item| has_value(item, text)),
+        Value::String(value) => value == text,
+        Value::Bool(_) | Value::Number(_) => {
+            let value = claim.to_string();
+            value == text
+        }
+        Value::Null | Value::Object(_) => false,
+    }
+}
+
+fn has_scope(claim: &Value, scope: &str) -> bool {
+    match claim {
+        Value::String(scopes) => scopes.split(' ').any(|granted| granted == scope),
+        list => has_value(list, scope),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::filters::TokenSource;
+    use crate::model::login::KeySource;
+
+    fn rule(claims: &[(&str, &str)]) -> TokenAuth {
+        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        TokenAuth {
+            keys: KeySource::File("keys.json".to_owned()),
+            source: TokenSource::default(),
+            issuer: Some("https://id.example".to_owned()),
+            audience: vec!["shop".to_owned()],
+            claims: claims.iter().map(owned).collect(),
+            copied: Vec::new(),
+        }
+    }
+
+    /// Checks a valid token that has these claims in addition to, or in place of, its own.
+    fn checked(more: &Value, required: &[(&str, &str)]) -> Result<(), AuthFailure> {
+        let mut claims = json!({ "iss": "https://id.example", "aud": ["a", "shop"], "exp": 1_000 });
+        claims.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        check(&claims, &rule(required), 900)
+    }
+
+    #[test]
+    fn each_registered_claim_has_its_own_reason() {
+        for (more, expected) in [
+            (json!({ "exp": 871, "nbf": 930 }), Ok(())),
+            (json!({ "exp": 870 }), Err(AuthFailure::TokenExpired)),
+            (json!({ "exp": null }), Err(AuthFailure::NoExpiry)),
+            (json!({ "nbf": 931 }), Err(AuthFailure::TokenNotYetValid)),
+            (json!({ "iss": "https://other.example" }), Err(AuthFailure::WrongIssuer)),
+            (json!({ "aud": "blog" }), Err(AuthFailure::WrongAudience)),
+        ] {
+            assert_eq!(checked(&more, &[]), expected, "{more}");
+        }
+    }
+
+    #[test]
+    fn a_token_needs_every_required_word_of_its_scope() {
+        for (name, granted) in [
+            ("scope", json!("a read write")),
+            ("scp", json!("write read")),
+            ("scp", json!(["read", "write"])),
+        ] {
+            let more = json!({ name: granted });
+            for required in ["read", "write read"] {
+                assert_eq!(checked(&more, &[(name, required)]), Ok(()), "{required} in {more}");
+            }
+            for required in ["rea", "READ", "read delete"] {
+                let result = checked(&more, &[(name, required)]);
+                assert_eq!(result, Err(AuthFailure::InsufficientScope), "{required} in {more}");
+            }
+        }
+        assert_eq!(checked(&json!({}), &[("scope", "read")]), Err(AuthFailure::InsufficientScope));
+    }
+
+    #[test]
+    fn other_claims_are_not_split_into_words() {
+        let more = json!({ "role": "former admin", "level": 3 });
+        assert_eq!(checked(&more, &[("role", "admin")]), Err(AuthFailure::WrongClaim));
+        assert_eq!(checked(&more, &[("role", "former admin"), ("level", "3")]), Ok(()));
+    }
+
+    #[test]
+    fn a_dot_leads_into_a_claim_unless_it_belongs_to_a_name() {
+        let more = json!({
+            "realm_access": { "roles": ["user", "admin"] },
+            "resource_access": { "shop.example": { "roles": ["buyer"] } },
+            "https://example.com/roles": ["editor"],
+            "https://example.com/app": { "plan": "paid" },
+            "team.name": "flat",
+            "team": { "name": "nested" },
+        });
+        for required in [
+            ("realm_access.roles", "admin"),
+            ("resource_access.shop.example.roles", "buyer"),
+            ("https://example.com/roles", "editor"),
+            ("https://example.com/app.plan", "paid"),
+            ("team.name", "flat"),
+        ] {
+            assert_eq!(checked(&more, &[required]), Ok(()), "{required:?}");
+        }
+        for required in
+            [("realm_access.roles", "buyer"), ("roles", "admin"), ("team.name", "nested")]
+        {
+            assert_eq!(checked(&more, &[required]), Err(AuthFailure::WrongClaim), "{required:?}");
+        }
+    }
+}
