@@ -40,6 +40,8 @@ pub(crate) struct ForwardAuth {
     pub(crate) path: String,
     /// Headers of its response that the target gets.
     pub(crate) copied: Vec<HeaderName>,
+    /// The cookies of its approval that the client gets; none means all.
+    pub(crate) copied_cookies: Vec<String>,
     /// How long an approval is reused.
     pub(crate) remembered: Duration,
     /// Without this, an approval is reused only for an equal request.

@@ -109,7 +109,7 @@ impl Pipeline {
         // Metrics and the access log show the HTTP status of an error, also for gRPC.
         exchange.recorder.respond(response.status());
         error_page::convert_for_streams(exchange, &mut response, failure);
-        auth::add_challenge(exchange, &mut response);
+        auth::add_response_headers(exchange, &mut response);
         observe::finish(exchange, &mut response);
         response
     }

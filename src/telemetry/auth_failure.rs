@@ -33,6 +33,10 @@ pub(crate) enum AuthFailure {
     InsufficientScope,
     /// The node has no keys of the issuer.
     KeysUnavailable,
+    /// The auth service has refused the request, or redirects it to a sign-in page.
+    ServiceRefused,
+    /// The auth service has no rule, does not respond, or responds with a server error.
+    ServiceUnavailable,
 }
 
 impl AuthFailure {
@@ -57,6 +61,8 @@ impl AuthFailure {
             AuthFailure::WrongClaim => "wrong_claim",
             AuthFailure::InsufficientScope => "insufficient_scope",
             AuthFailure::KeysUnavailable => "keys_unavailable",
+            AuthFailure::ServiceRefused => "service_refused",
+            AuthFailure::ServiceUnavailable => "service_unavailable",
         }
     }
 }

@@ -30,6 +30,11 @@ fn read(
     let path = settings.read("path", text::target_path, findings);
     let copied = settings.read_list("copyHeaders", CONDITIONS, header, findings);
     let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
+    let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
+    if settings.has_empty_list("copyCookies") {
+        let flaw = Flaw::new("names no cookie").hint("leave it out to pass on all cookies");
+        findings.add(&settings.place("copyCookies"), flaw);
+    }
     let remembered = settings.read("remember", remembered, findings).unwrap_or_default();
     let remembered_by = settings
         .section("rememberBy", findings)
@@ -42,6 +47,7 @@ fn read(
         rule: RuleId::parse(&rule?)?,
         path: path?,
         copied,
+        copied_cookies,
         remembered,
         remembered_by,
     })))

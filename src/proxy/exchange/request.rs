@@ -45,6 +45,8 @@ pub(crate) struct Exchange {
     pub(crate) call: Option<Call>,
     /// Where interim responses go, if the client can receive any.
     pub(crate) interim: Option<Rc<Interim>>,
+    /// Whether this node has made the request itself, see `subrequest`.
+    pub(crate) is_subrequest: bool,
 
     /// The request id that this node generated, because the client sent none.
     pub(crate) generated_id: Option<HeaderValue>,
@@ -62,6 +64,8 @@ pub(crate) struct Exchange {
     pub(crate) added_headers: Vec<(HeaderName, HeaderValue)>,
     /// The value of `WWW-Authenticate` for a client that has to authenticate.
     pub(crate) challenge: Option<HeaderValue>,
+    /// The values of `Set-Cookie` with which auth services have approved the request.
+    pub(crate) auth_cookies: Vec<HeaderValue>,
     /// The key by which a hash policy selects the target.
     pub(crate) hash_key: Option<u64>,
     /// How long to wait for the head of a response: the rule's timeout, or that of a gRPC caller
@@ -120,6 +124,7 @@ impl Exchange {
             trusted,
             upgrade,
             call,
+            is_subrequest: false,
             generated_id: None,
             trace: None,
             stored_url: StoredUrl::default(),
@@ -129,6 +134,7 @@ impl Exchange {
             outgoing: OutgoingUrl::default(),
             added_headers: Vec::new(),
             challenge: None,
+            auth_cookies: Vec::new(),
             hash_key: None,
             head_timeout: Duration::ZERO,
             deadline: None,
@@ -143,6 +149,8 @@ impl Exchange {
         let (worker, client) = (self.worker.clone(), self.client.clone());
         let mut subrequest = Exchange {
             trusted: self.trusted.clone(),
+            is_subrequest: true,
+            generated_id: self.generated_id.clone(),
             stored_url: self.stored_url.clone(),
             ..Exchange::new(worker, client, recorder, parts, ClientBody::Empty)
         };

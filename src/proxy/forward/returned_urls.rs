@@ -34,7 +34,8 @@ pub(crate) fn map(
     attempt: &TargetAttempt<'_>,
     exchange: &Exchange,
 ) {
-    if !presence.location && !presence.set_cookie {
+    // An auth service does not serve the requested host, so its URLs must not be mapped to it.
+    if !presence.location && !presence.set_cookie || exchange.is_subrequest {
         return;
     }
     let rewrites = &attempt.route.payload.policy.filters.rewrite;

@@ -6,6 +6,7 @@
 mod access_log;
 mod approvals;
 mod auth_bed;
+mod auth_service;
 mod bed;
 mod bounds;
 mod buffering;

@@ -93,6 +93,7 @@ const ALIASES: &[(&str, &str, &str)] = &[
     ("BasicAuth", "file htpasswd auth_basic_user_file", "usersFile"),
     ("BasicAuth", "headerField", "userHeader"),
     ("ForwardAuth", "authResponseHeaders", "copyHeaders"),
+    ("ForwardAuth", "addAuthCookiesToResponse", "copyCookies"),
     ("ForwardAuth", "uri", "path"),
     ("Jwt", "jwks jwks_uri jwksUrl url", "keysUrl"),
     ("Jwt", "jwksFile file", "keysFile"),

@@ -57,6 +57,7 @@ const FIELDS: &[(u32, &str, &str)] = &[
     (1, "Buffering", "request response"),
     (2, "ForwardAuth", "rememberBy"),
     (2, "RememberBy", "cookies headers identityHeader"),
+    (3, "ForwardAuth", "copyCookies"),
     (3, "Jwt", "tokenHeader tokenCookie"),
 ];
 

@@ -1,15 +1,14 @@
 //! Forward authentication: an auth service decides about each request, in a sub-request.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
-use http::header::HeaderValue;
+use http::header::{HeaderValue, WWW_AUTHENTICATE};
 use http::uri::PathAndQuery;
-use http::{HeaderMap, Response, StatusCode};
-use http_body::Body;
+use http::{HeaderMap, Method, Response, StatusCode};
 
 use super::approval::ApprovalKeys;
 use super::identity::Identity;
+use super::service_cookies;
 use super::service_request::ServiceRequest;
 use super::state::AuthState;
 use crate::filters::ForwardAuth;
@@ -19,18 +18,20 @@ use crate::proxy::exchange::reply::Reply;
 use crate::proxy::forward::attempts;
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::unused_body;
+use crate::telemetry::auth_failure::AuthFailure;
 
 /// Asks the auth service, unless its approval is remembered. The client gets any response of the
 /// service that is no success.
 pub(super) async fn check(
     state: &AuthState,
     settings: &ForwardAuth,
-    exchange: &Exchange,
+    exchange: &mut Exchange,
 ) -> Result<Identity, Reply> {
     let service = exchange.worker.routes.load().route(&settings.rule).cloned();
     let service = service
         .filter(|route| !route.payload.upstreams.is_empty())
-        .ok_or(Failure::AuthUnavailable)?;
+        .ok_or_else(|| unavailable(exchange))?;
     let request = ServiceRequest::about(exchange)?;
     let asked_at = exchange.worker.clock.now();
     let keys = ApprovalKeys::of(state, settings, &service, &request, exchange);
@@ -39,7 +40,7 @@ pub(super) async fn check(
     }
     let response = ask_service(settings, service, request, exchange).await?;
     if !response.status().is_success() {
-        return Err(response.into());
+        return Err(refusal(response, exchange).await);
     }
     let (head, body) = response.into_parts();
     let identity = copied_headers(settings, &head.headers);
@@ -48,7 +49,8 @@ pub(super) async fn check(
         let now = exchange.worker.clock.now();
         state.approvals.insert(key, identity.clone(), now, settings.remembered);
     }
-    read_to_end(body).await;
+    exchange.auth_cookies.extend(service_cookies::selected(settings, &head.headers));
+    discard(body).await;
     Ok(identity)
 }
 
@@ -62,10 +64,56 @@ async fn ask_service(
     let service_path = settings.path.parse::<PathAndQuery>().map_err(|_| Failure::Internal)?;
     let mut subrequest = request.into_subrequest(exchange, service);
     subrequest.outgoing.uri = service_path.into();
+    subrequest.outgoing.host = rewritten_host(&subrequest)?;
     let response = attempts::forward(&mut subrequest).await;
     let status = response.as_ref().map_or(StatusCode::SERVICE_UNAVAILABLE, Response::status);
     subrequest.recorder.respond(status);
-    response.map_err(|_| Failure::AuthUnavailable)
+    response.map_err(|_| unavailable(exchange))
+}
+
+/// The `rewrite.host` of the service's rule. A `hostTemplate` is not used: it would let the client
+/// choose the virtual host that decides, and a default page with the status 200 lets everybody in.
+fn rewritten_host(subrequest: &Exchange) -> Result<Option<HeaderValue>, Failure> {
+    let rewrite = subrequest.filters().and_then(|it| it.rewrite.applying(&subrequest.input).next());
+    let host = rewrite.and_then(|rewrite| rewrite.host.as_deref());
+    host.map(HeaderValue::from_str).transpose().map_err(|_| Failure::Internal)
+}
+
+fn unavailable(exchange: &Exchange) -> Failure {
+    exchange.recorder.auth_failed(AuthFailure::ServiceUnavailable);
+    Failure::AuthUnavailable
+}
+
+/// The service's refusal, in a form that the client can read: the service has answered a GET.
+async fn refusal(response: Response<ProxyBody>, exchange: &mut Exchange) -> Reply {
+    let reason = if response.status().is_server_error() {
+        AuthFailure::ServiceUnavailable
+    } else {
+        AuthFailure::ServiceRefused
+    };
+    exchange.recorder.auth_failed(reason);
+    let (head, body) = response.into_parts();
+    if exchange.call.is_some() && !head.headers.contains_key("grpc-status") {
+        discard(body).await;
+        exchange.challenge = head.headers.get(WWW_AUTHENTICATE).cloned();
+        return grpc_failure(head.status).into();
+    }
+    if exchange.parts.method == Method::HEAD {
+        discard(body).await;
+        return Response::from_parts(head, ProxyBody::empty()).into();
+    }
+    Response::from_parts(head, body).into()
+}
+
+/// What a refusal means to a gRPC caller, which can neither follow a redirect nor show a page.
+fn grpc_failure(status: StatusCode) -> Failure {
+    if status.is_redirection() {
+        Failure::Denied(StatusCode::UNAUTHORIZED)
+    } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+        Failure::AuthUnavailable
+    } else {
+        Failure::Denied(status)
+    }
 }
 
 /// The headers of the service's response that the target gets.
@@ -80,15 +128,7 @@ fn copied_headers(settings: &ForwardAuth, response: &HeaderMap) -> Identity {
     identity
 }
 
-/// Reads the rest of a short response, so that its connection is used again.
-async fn read_to_end(mut body: ProxyBody) {
-    let mut read = 0;
-    while read < MAX_DISCARDED_BYTES {
-        let frame = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
-        let Some(Ok(frame)) = frame else { return };
-        read += frame.data_ref().map_or(0, bytes::Bytes::len);
-    }
+/// Reads a body that is short and arrives at once, so that its connection is used again.
+async fn discard(mut body: ProxyBody) {
+    unused_body::discard(&mut body, &HeaderMap::new()).await;
 }
-
-/// Reading more of a response costs more than a new connection.
-const MAX_DISCARDED_BYTES: usize = 64 << 10;

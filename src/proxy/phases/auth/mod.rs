@@ -1,8 +1,10 @@
-//! Authentication: `check` runs the methods of a rule, each of which has a file, and `identity`
-//! guards the headers that they set. `service_request` and `approval` belong to forward
-//! authentication. `state` holds the users, keys and remembered `results` that all traffic threads
-//! share. `password` computes password hashes. For `jwt`, `token_source` finds the token, `key_set` and
-//! `public_key` verify its signature, and `claims` checks its content.
+//! Authentication: `check` runs the methods of a rule, and `identity` guards the headers that they
+//! set. `state` holds the users, keys and remembered `results` that all traffic threads share.
+//!
+//! - `basic` reads the credentials, and `password` checks them.
+//! - `jwt` finds the token with `token_source`, verifies its signature with `key_set` and
+//!   `public_key`, and checks its `claims`.
+//! - `forward` sends a `service_request`, remembers the `approval`, and passes on `service_cookies`.
 
 mod approval;
 mod basic;
@@ -15,9 +17,10 @@ pub(crate) mod key_set;
 mod password;
 mod public_key;
 mod results;
+mod service_cookies;
 mod service_request;
 pub(crate) mod state;
 mod token_source;
 pub(crate) mod users_file;
 
-pub(crate) use check::{add_challenge, authenticate};
+pub(crate) use check::{add_response_headers, authenticate};

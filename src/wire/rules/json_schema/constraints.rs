@@ -97,6 +97,7 @@ pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
         ("RuleData", "targets")
             | ("Filter", "when")
             | ("Alternative" | "Condition", "clientAddress")
+            | ("ForwardAuth", "copyCookies")
             | ("Cors", "origins")
             | ("Errors", "pages")
             | ("ErrorPage", "statuses")
