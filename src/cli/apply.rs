@@ -8,7 +8,7 @@ use super::arguments::ApplyArguments;
 use super::commit::{Options, Wait, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
 use super::never_matching;
-use super::rule_files::{RulePaths, read, warn};
+use super::rule_files::{RulePaths, read, warn, warn_of_protected_auth_services};
 use crate::console::client::Write;
 use crate::console::confirm::confirm;
 use crate::console::failure::Failure;
@@ -21,6 +21,7 @@ use crate::wire::rules::document::{ParsedRule, rule_data_to_json};
 pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
     let rules = read(&paths.all()?)?;
     warn(&rules);
+    warn_of_protected_auth_services(&rules);
     match rules.len() {
         1 => say!("1 rule is valid"),
         count => say!("{count} rules are valid"),

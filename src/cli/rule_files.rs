@@ -11,11 +11,15 @@ use clap::Args;
 
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
+use crate::engine::protection::auth_services::auth_service_warning;
+use crate::engine::protection::outline::OutlineReader;
 use crate::model::ids::RuleId;
+use crate::model::rule::Action;
 use crate::wire::file_text;
 use crate::wire::rules::document::{ParsedRule, rules_from_file};
 use crate::wire::rules::lines::problems_of_file;
 use crate::wire::rules::other_proxies::OtherProxy;
+use crate::wire::rules::protection::StoredRules;
 use crate::wire::rules::warnings::warnings;
 
 #[derive(Debug, Args)]
@@ -79,6 +83,19 @@ pub(super) fn warn(rules: &[ParsedRule]) {
     for rule in rules {
         for warning in warnings(&rule.data) {
             eprintln!("warning: {}: {}", rule.id, one_line(&warning.to_string()));
+        }
+    }
+}
+
+/// Prints warnings about sites that protect their own auth service. A write gets them from the
+/// server instead, which also knows the rules that are not in these files.
+pub(super) fn warn_of_protected_auth_services(rules: &[ParsedRule]) {
+    let outline_of =
+        |id: &RuleId| StoredRules.outline(&rules.iter().find(|rule| rule.id == *id)?.data);
+    for site in rules.iter().filter(|rule| rule.rule.action == Action::Site) {
+        let outline = StoredRules.outline(&site.data);
+        if let Some(warning) = outline.and_then(|it| auth_service_warning(&it, outline_of)) {
+            eprintln!("warning: {}: {warning}", site.id);
         }
     }
 }

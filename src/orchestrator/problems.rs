@@ -49,6 +49,7 @@ pub(crate) fn problems_with(
     problems.extend(shared.fleet.clocks().problem(now));
     {
         let protection = shared.records.protection.of(&view.ledger);
+        problems.extend(protection.protected_auth_services(&view.ledger));
         let (followers, head) = (shared.fleet.followers(), view.ledger.position());
         let seen = shared.fleet.observe(&followers, head);
         problems.extend(protection.problems(&followers));

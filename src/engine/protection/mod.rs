@@ -5,6 +5,7 @@
 
 pub mod outline;
 
+pub mod auth_services;
 pub mod older_nodes;
 pub mod order;
 pub mod warnings;

@@ -28,6 +28,8 @@ pub struct Outline {
     pub protections: Vec<Protection>,
     /// The rules whose targets are its auth services.
     pub auth_rules: Vec<RuleId>,
+    /// Those of `auth_rules` whose filter exempts no host and no path with `when`.
+    pub auth_rules_of_all_urls: Vec<RuleId>,
     /// The lowest rule format of a node that knows all of its fields.
     pub format: u32,
 }

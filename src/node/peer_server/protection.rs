@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::engine::port::{OverrideWrite, WriteRefused};
+use crate::engine::protection::auth_services::auth_service_warning;
 use crate::engine::protection::order::order_overrides;
 use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
 use crate::engine::protection::warnings::{Warning, removed_protection};
@@ -28,10 +29,11 @@ pub(super) fn prepare_overrides(
         return Ok(Vec::new());
     }
     // It may look at all rules.
-    Ok(run_blocking(|| warnings(&relevant, set)))
+    Ok(run_blocking(|| warnings(&relevant, writes, set)))
 }
 
-fn warnings(writes: &[&OverrideWrite], set: &RuleSet) -> Vec<Warning> {
+/// `writes` are those of `all` that change protection.
+fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> Vec<Warning> {
     let change = |write: &&OverrideWrite| RuleChange {
         id: write.id.clone(),
         before: data(set, &write.id).and_then(|data| StoredRules.outline(&data)),
@@ -46,6 +48,13 @@ fn warnings(writes: &[&OverrideWrite], set: &RuleSet) -> Vec<Warning> {
         }));
     }
     let mut warnings = removed_protection(&changes, sites.iter().map(|(id, site)| (id, site)));
+    let outline_of = |id: &RuleId| match all.iter().find(|write| write.id == *id) {
+        Some(write) => StoredRules.outline(write.body.data()?),
+        None => StoredRules.outline(&data(set, id)?),
+    };
+    warnings.extend(changes.iter().filter_map(|change| {
+        Some((change.id.clone(), auth_service_warning(change.after.as_ref()?, outline_of)?))
+    }));
     // One such warning is enough for the whole write.
     let protecting = changes.iter().find(|one| one.after.as_ref().is_some_and(Outline::protects));
     warnings.extend(protecting.map(|change| (change.id.clone(), UNCHECKED.to_owned())));

@@ -11,6 +11,9 @@ use super::ledger_index::LedgerIndex;
 use crate::engine::followers::Followers;
 use crate::engine::node_state::Severity;
 use crate::engine::problems::Problem;
+use crate::engine::protection::auth_services::{
+    REMEDY, auth_service_warning, protected_auth_service,
+};
 use crate::engine::protection::host_index::HostIndex;
 use crate::engine::protection::older_nodes::{
     Held, NodesTooOld, check_formats, check_sites, open_hosts,
@@ -71,6 +74,7 @@ impl ProtectionIndex {
         let others = settled.map(|held| (&held.id, &held.outline));
         let mut warnings = removed_protection(&changes.0, others);
         warnings.extend(protection.ahead_of_rollouts(ledger, intents));
+        warnings.extend(changes.protected_auth_services(ledger, intents));
         warnings
     }
 }
@@ -99,6 +103,18 @@ impl Protection {
         });
         problems.extend(unused.take(NAMED));
         problems
+    }
+
+    /// Sites that protect the sign-in page of their own auth service.
+    pub(crate) fn protected_auth_services(&self, ledger: &Ledger) -> Vec<Problem> {
+        let outline_of = |id: &RuleId| StoredRules.outline(&newest(held_data(ledger, id)?));
+        let problem = |Held { id, outline, .. }: &Held| {
+            let text = format!("site {id}: {}", protected_auth_service(outline, outline_of)?);
+            let problem =
+                Problem::new(Severity::Warning, "auth_service_protected", text, REMEDY.to_owned());
+            Some(Problem { rule: Some(id.clone()), ..problem })
+        };
+        self.0.iter().filter_map(|entry| entry.newest()).filter_map(problem).take(NAMED).collect()
     }
 
     /// Warnings about rules that a write puts in force everywhere, while protection of their hosts is
@@ -192,6 +208,19 @@ impl ProtectionChanges {
         check_sites(&before, &after.collect::<Vec<_>>(), followers)
     }
 
+    /// Warnings about written sites that protect the sign-in page of their own auth service.
+    fn protected_auth_services(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
+        let outline_of = |id: &RuleId| {
+            let written = intents.iter().find(|intent| intent.id == *id);
+            let data = written.map_or_else(|| held_data(ledger, id), |intent| intent.body.data());
+            StoredRules.outline(&newest(data?))
+        };
+        let warning = |change: &RuleChange| {
+            Some((change.id.clone(), auth_service_warning(change.after.as_ref()?, outline_of)?))
+        };
+        self.0.iter().filter_map(warning).collect()
+    }
+
     /// Warnings about written protection that applies at no node.
     pub(crate) fn unused(&self, followers: &Followers) -> Vec<Warning> {
         let warning = |change: &RuleChange| {
@@ -242,5 +271,5 @@ fn held_data<'a>(ledger: &'a Ledger, id: &RuleId) -> Option<&'a Bytes> {
     ledger.record(id)?.body.data()
 }
 
-/// Rules that apply at no node and become problems one by one.
+/// How many rules with the same kind of problem are reported one by one.
 const NAMED: usize = 20;

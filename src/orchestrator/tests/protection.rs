@@ -144,6 +144,26 @@ async fn removed_and_unused_protection_is_warned_of() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_site_that_protects_its_own_auth_service_is_warned_of() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let site = |path: &str| {
+        let filters = json!([{ "forwardAuth": { "rule": "login", "path": path } }]);
+        json!({ "site": {}, "match": { "hosts": ["*.a.example"] }, "filters": filters })
+    };
+    let together = json!({ "login": app("auth.a.example", ""), "staff": site("/a") });
+    for write in [together, json!({ "staff": site("/b") })] {
+        let warnings = apply(&orchestrator, write).await.unwrap();
+        assert!(warnings.contains("its own auth service (for auth.a.example)"), "{warnings}");
+    }
+    assert!(problems_by_kind(&orchestrator)["auth_service_protected"].starts_with("site staff:"));
+
+    let moved = json!({ "login": app("auth.b.example", ""), "staff": site("/c") });
+    assert_eq!(apply(&orchestrator, moved).await.unwrap(), "");
+    assert_eq!(problems_by_kind(&orchestrator).get("auth_service_protected"), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rule_stays_in_the_rollout_of_the_site_that_was_written_with_it() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = rolling_out_shop(home.path()).await;

@@ -33,7 +33,8 @@ impl OutlineReader for StoredRules {
         let (rule, decoded) = (Encoded::rule(&data), proto::RuleData::decode(&*data).ok()?);
         let hosts = decoded.r#match.unwrap_or_default().hosts;
         let nodes = decoded.nodes.unwrap_or_default();
-        let auth_services = decoded.filters.iter().filter_map(|one| one.forward_auth.as_ref());
+        let auth_rule = |one: &proto::Filter| RuleId::parse(&one.forward_auth.as_ref()?.rule);
+        let of_all_urls = decoded.filters.iter().filter(|one| applies_to_all_urls(one));
         let protection = |filter: Encoded<'_>| {
             let (kind, settings) = protecting(filter)?;
             let when = filter.all("when").map(Encoded::copy).collect();
@@ -50,7 +51,8 @@ impl OutlineReader for StoredRules {
             is_site: decoded.site.is_some(),
             has_limits: decoded.limits.is_some(),
             protections: rule.all("filters").filter_map(protection).collect(),
-            auth_rules: auth_services.filter_map(|auth| RuleId::parse(&auth.rule)).collect(),
+            auth_rules: decoded.filters.iter().filter_map(auth_rule).collect(),
+            auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
             format: needed_format(&data),
         })
     }
@@ -64,6 +66,16 @@ pub(crate) fn is_site(data: &[u8]) -> bool {
 /// The newest version of a rule: in a rollout the one that takes over.
 pub(crate) fn newest(data: &Bytes) -> Bytes {
     rollout_of(data).map_or_else(|| data.clone(), |rollout| rollout.next)
+}
+
+/// Whether a filter applies to some clients whatever the host and the path are.
+fn applies_to_all_urls(filter: &proto::Filter) -> bool {
+    let ignores_url = |when: &proto::Alternative| {
+        when.path.is_none()
+            && when.host_regex.is_empty()
+            && when.not.iter().all(|not| not.path.is_none() && not.host_regex.is_empty())
+    };
+    filter.when.is_empty() || filter.when.iter().any(ignores_url)
 }
 
 /// The kind and the settings of a filter, if it refuses requests.
@@ -116,6 +128,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::engine::protection::auth_services::protected_auth_service;
     use crate::model::rule::Action;
     use crate::wire::any_rule::any_rule;
     use crate::wire::rules::document::{rule_data_from_json, rules_from_yaml_or_json};
@@ -132,6 +145,38 @@ mod tests {
             prop_assert_eq!(outline.is_site, rule.action == Action::Site);
             prop_assert_eq!(is_site(&parsed.data), outline.is_site);
             prop_assert_eq!(outline.hosts, rule.hosts);
+        }
+    }
+
+    #[test]
+    fn a_site_that_protects_its_own_auth_service_is_found() {
+        let outline = |data: String| {
+            let rule = rules_from_yaml_or_json(&format!("{{ id: a, data: {data} }}")).unwrap();
+            StoredRules.outline(&rule[0].data)
+        };
+        for (site_hosts, when, service_hosts, is_found) in [
+            ("'*.a.example'", "", "auth.a.example", true),
+            ("", "", "auth.a.example", true),
+            ("shop.a.example", "", "shop.a.example", true),
+            ("'*.a.example'", "", "", true),
+            ("'*.a.example'", "when: [not: [clientAddress: [10.0.0.0/8]]]", "auth.a.example", true),
+            ("'*.a.example'", "when: [not: [hostRegex: 'auth[.].*']]", "auth.a.example", false),
+            ("'*.a.example'", "when: [path: { prefix: /admin }]", "auth.a.example", false),
+            ("'*.a.example'", "", "a.example, auth.b.example", false),
+            ("", "", "login.invalid", false),
+        ] {
+            let filter = format!("{{ forwardAuth: {{ rule: login, path: / }}, {when} }}");
+            let matching = |hosts: &str| match hosts {
+                "" => String::new(),
+                _ => format!("match: {{ hosts: [{hosts}] }}"),
+            };
+            let site = format!("{{ site: {{}}, filters: [{filter}], {} }}", matching(site_hosts));
+            let service = format!("{{ respond: {{}}, {} }}", matching(service_hosts));
+            let site = outline(site).unwrap();
+            let found = protected_auth_service(&site, |_| outline(service.clone()));
+            assert_eq!(found.is_some(), is_found, "{site_hosts} {when} {service_hosts}");
+            let rule = Outline { is_site: false, ..site };
+            assert_eq!(protected_auth_service(&rule, |_| outline(service.clone())), None);
         }
     }
 

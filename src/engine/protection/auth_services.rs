@@ -1,0 +1,49 @@
+//! Finds sites whose `forwardAuth` also protects the sign-in page of its own auth service.
+//!
+//! A visitor of such a site is redirected to that page, which redirects to itself, so nobody can
+//! sign in. This happens easily with a wildcard such as `*.example.com` and `auth.example.com`.
+
+use super::host_index::HostIndex;
+use super::outline::{Outline, host_text};
+use crate::model::ids::RuleId;
+use crate::model::rule::HostPattern;
+
+/// What to do about a site that `protected_auth_service` reports.
+pub const REMEDY: &str = "exempt the auth service with `when` and `not`, or list the other hosts \
+                          in the site";
+
+/// Describes how a site protects the host of its own auth service, if it does. `outline_of` finds
+/// the other rules.
+pub fn protected_auth_service(
+    site: &Outline,
+    outline_of: impl Fn(&RuleId) -> Option<Outline>,
+) -> Option<String> {
+    if !site.is_site || site.auth_rules_of_all_urls.is_empty() {
+        return None;
+    }
+    let mut protected = HostIndex::default();
+    protected.insert_rule(site, ());
+    site.auth_rules_of_all_urls.iter().find_map(|id| {
+        let service = outline_of(id)?;
+        let mut hosts = service.patterns().filter(|host| !is_never_requested(*host));
+        let host = hosts.find(|host| !protected.overlapping(*host).is_empty())?;
+        Some(format!(
+            "its forwardAuth also protects the rule {id} of its own auth service (for {}), so \
+             visitors cannot reach a sign-in page there",
+            host_text(host)
+        ))
+    })
+}
+
+/// The same as a warning for the author of the site, with the remedy.
+pub fn auth_service_warning(
+    site: &Outline,
+    outline_of: impl Fn(&RuleId) -> Option<Outline>,
+) -> Option<String> {
+    protected_auth_service(site, outline_of).map(|cause| format!("{cause}; {REMEDY}"))
+}
+
+/// A service without pages for visitors gets a host below `.invalid` (RFC 6761), as from `import`.
+fn is_never_requested(host: Option<&HostPattern>) -> bool {
+    matches!(host, Some(HostPattern::Exact(name)) if name.ends_with(".invalid"))
+}
