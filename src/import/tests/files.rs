@@ -111,3 +111,28 @@ fn a_rule_whose_protection_is_missing_refuses_everybody() {
         assert_eq!(import.all_notes().count() > 0, has_notes, "{middleware}: {shown}");
     }
 }
+
+#[test]
+fn the_settings_of_forward_auth_are_carried_over_or_listed() {
+    for (settings, cookies, note) in [
+        ("addAuthCookiesToResponse: [Session, b]", Some("- Session\n      - b"), None),
+        ("preserveLocationHeader: true, preserveRequestMethod: false", None, None),
+        (
+            "addAuthCookiesToResponse: [a], addAuthCookiesToResponseRegex: b",
+            None,
+            Some("all cookies"),
+        ),
+        ("preserveRequestMethod: true", None, Some("X-Forwarded-Method")),
+    ] {
+        let text = format!(
+            "http:\n  routers: {{ a: {{ rule: 'Host(`a.b`)', service: a, middlewares: [m] }} }}\n  \
+             services: {{ a: {{ loadBalancer: {{ servers: [{{ url: 'http://c' }}] }} }} }}\n  \
+             middlewares: {{ m: {{ forwardAuth: {{ address: 'http://login', {settings} }} }} }}\n"
+        );
+        let import = import("a.yaml", text.into_bytes());
+        let shown = import.to_yaml().unwrap();
+        assert_eq!(shown.contains("copyCookies:"), cookies.is_some(), "{shown}");
+        assert_eq!(import.all_notes().count(), usize::from(note.is_some()), "{shown}");
+        assert!(cookies.into_iter().chain(note).all(|text| shown.contains(text)), "{shown}");
+    }
+}

@@ -93,21 +93,30 @@ pub(super) fn forward_auth(mut settings: Fields, place: &str, route: &mut Route)
     if !copied.is_empty() {
         login["copyHeaders"] = json!(copied);
     }
+    let cookies = settings.texts("addAuthCookiesToResponse");
+    if settings.text("addAuthCookiesToResponseRegex").is_some_and(|regex| !regex.is_empty()) {
+        let what = format!("{place}, addAuthCookiesToResponseRegex: clients get all cookies");
+        route.draft.note(Note::new(what, "list their names in copyCookies of forwardAuth"));
+    } else if !cookies.is_empty() {
+        login["copyCookies"] = json!(cookies);
+    }
+    if settings.flag("preserveRequestMethod") {
+        let what = format!("{place}, preserveRequestMethod: the auth service always gets a GET");
+        route.draft.note(Note::new(what, "let the service read X-Forwarded-Method"));
+    }
     for key in ["tls", "authResponseHeadersRegex", "forwardBody", "headerField"] {
         if settings.take(key).is_some_and(|value| value != json!(false)) {
             let what = format!("{place}, {key}: rules have no such setting");
             route.draft.note(Note::new(what, "docs/RULES.md, \"Logins\""));
         }
     }
-    // The service gets all headers, and no body; its cookies reach the client with what it responds.
+    // The service gets all headers and no body, and its `Location` is always preserved.
     settings.ignore(&[
         "trustForwardHeader",
         "authRequestHeaders",
-        "addAuthCookiesToResponse",
         "maxBodySize",
         "maxResponseBodySize",
         "preserveLocationHeader",
-        "preserveRequestMethod",
     ]);
     route.draft.filters.add("forwardAuth", login);
     rest(settings, place, route);
