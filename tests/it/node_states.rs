@@ -27,7 +27,8 @@ fn check(fleet: &Fleet) -> (Option<i32>, String) {
 #[test]
 fn a_node_that_ends_normally_is_no_problem_and_a_killed_or_stopped_one_is() {
     let mut fleet = Fleet::start(3);
-    becomes(&fleet, 0, "live");
+    // Rows are found by their position, so all of them have to exist.
+    becomes(&fleet, 2, "live");
     let ended = fleet.nodes[0].process.take().unwrap().terminate();
     assert_eq!(ended, Some(0));
     let row = becomes(&fleet, 0, "shut_down");
