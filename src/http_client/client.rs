@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, LOCATION};
+use http::header::LOCATION;
 use http::uri::Scheme;
 use http::{Method, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
@@ -31,7 +31,8 @@ pub(crate) struct Options {
     pub(crate) timeout: Duration,
     /// How many connections to each server stay open for later requests.
     pub(crate) idle_connections: usize,
-    /// Whether redirects of GET requests are followed. None is followed from HTTPS to HTTP.
+    /// Whether redirects of GET requests are followed: within the origin, and from HTTP to HTTPS on
+    /// the same host.
     pub(crate) follows_redirects: bool,
 }
 
@@ -93,9 +94,6 @@ impl<C: Connect + Clone + Send + Sync + 'static> HttpClient<C> {
             let response = response.map_err(|error| HttpError::Failed(error.into()))?;
             let next = if follows { redirect(request.uri(), &response) } else { None };
             let Some(next) = next else { return Ok(response) };
-            if next.authority() != request.uri().authority() {
-                request.headers_mut().remove(AUTHORIZATION);
-            }
             *request.uri_mut() = next;
         }
         Err(HttpError::TooManyRedirects)
@@ -113,17 +111,22 @@ fn redirect(from: &Uri, response: &Response<Incoming>) -> Option<Uri> {
         return None;
     }
     let location = response.headers().get(LOCATION)?.to_str().ok()?;
-    let (scheme, authority, path) = (from.scheme()?, from.authority()?, from.path());
-    // RFC 3986, section 5.2. Dot segments are left to the server.
-    let url = match location.as_bytes() {
-        [b'/', b'/', ..] => format!("{scheme}:{location}"),
-        [b'/', ..] => format!("{scheme}://{authority}{location}"),
-        [b'?', ..] => format!("{scheme}://{authority}{path}{location}"),
-        _ if location.split(['/', '?']).next()?.contains(':') => location.to_owned(),
-        _ => format!("{scheme}://{authority}{}/{location}", path.rsplit_once('/')?.0),
-    };
-    let url: Uri = url.parse().ok()?;
-    [scheme, &Scheme::HTTPS].contains(&url.scheme()?).then_some(url)
+    let base = from.to_string();
+    let base = fluent_uri::Uri::parse(base.as_str()).ok()?;
+    let url = fluent_uri::UriRef::parse(location).ok()?.resolve_against(&base).ok()?;
+    let url: Uri = url.as_str().parse().ok()?;
+    let is_same_host = url.host()?.eq_ignore_ascii_case(from.host()?);
+    let is_same_port = url.scheme() == from.scheme() && port(&url) == port(from);
+    let is_upgrade = !is_https(from) && is_https(&url);
+    (is_same_host && (is_same_port || is_upgrade)).then_some(url)
+}
+
+fn is_https(url: &Uri) -> bool {
+    url.scheme() == Some(&Scheme::HTTPS)
+}
+
+fn port(url: &Uri) -> u16 {
+    url.port_u16().unwrap_or(if is_https(url) { 443 } else { 80 })
 }
 
 /// The statuses that a client may follow by itself (RFC 9110, section 15.4).

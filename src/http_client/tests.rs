@@ -213,16 +213,20 @@ async fn redirects_are_followed_only_where_the_caller_chooses_it() {
     let (server, other) = (serve(None).await, serve(None).await);
     let url = format!("http://{server}/to//new");
     assert_eq!(get(Dialer::default(), &url).await.unwrap().status(), 302);
-    for (path, arrives_at, keeps_credentials) in [
-        ("/to//new".to_owned(), "/new", true),
-        ("/keys/old".to_owned(), "/keys/new", true),
-        (format!("/to/http://{other}/new"), "/new", false),
-        (format!("/to///{other}/new"), "/new", false),
+    for (path, arrives_at) in [
+        ("/to//new".to_owned(), "/new"),
+        ("/keys/old".to_owned(), "/keys/new"),
+        ("/to/../new".to_owned(), "/new"),
+        (format!("/to/http://{server}/new"), "/new"),
+        (format!("/to///{server}/new"), "/new"),
     ] {
         let response = follow(Dialer::default(), &format!("http://{server}{path}")).await;
         let head = response.unwrap().into_body();
         assert!(head.starts_with(&format!("GET {arrives_at} ")), "{path}: {head}");
-        assert_eq!(head.contains("secret"), keeps_credentials, "{path}");
+    }
+    for origin in [other.to_string(), format!("localhost:{}", server.port())] {
+        let url = format!("http://{server}/to/http://{origin}/new");
+        assert_eq!(follow(Dialer::default(), &url).await.unwrap().status(), 302, "{origin}");
     }
     let why = follow(Dialer::default(), &format!("http://{server}/loop")).await.unwrap_err();
     assert_eq!(why, "it redirects more than 5 times");
@@ -231,16 +235,16 @@ async fn redirects_are_followed_only_where_the_caller_chooses_it() {
 #[tokio::test]
 async fn a_redirect_neither_leaves_tls_nor_passes_the_address_filter() {
     let ca = PrivateCa::new();
-    let (secure, plain, other) = (serve(Some(&ca)).await, serve(None).await, serve(None).await);
+    let (secure, plain) = (serve(Some(&ca)).await, serve(None).await);
     let dialer = Dialer::external(Some(&ca.file)).unwrap();
     let down = follow(dialer.clone(), &format!("https://{secure}/to/http://{plain}/")).await;
     assert_eq!(down.unwrap().status(), 302);
     let up = follow(dialer, &format!("http://{plain}/to/https://{secure}/")).await;
     assert_eq!(up.unwrap().status(), 200);
     let destination = Destination::Filtered(Arc::new(OnlyPort(plain.port())));
-    let dialer = Dialer { destination, ..Dialer::default() };
+    let dialer = Dialer { destination, ..Dialer::external(Some(&ca.file)).unwrap() };
     get(dialer.clone(), &format!("http://{plain}/")).await.unwrap();
-    let why = follow(dialer, &format!("http://{plain}/to/http://{other}/")).await.unwrap_err();
+    let why = follow(dialer, &format!("http://{plain}/to/https://{secure}/")).await.unwrap_err();
     assert_eq!(why, "no address of this host may be asked");
 }
 
