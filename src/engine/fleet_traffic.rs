@@ -12,6 +12,7 @@ use super::times::TIMES;
 use crate::model::expiry::Expiry;
 use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::latencies::Latencies;
+use crate::model::login::AuthProblem;
 use crate::model::moment::Moment;
 use crate::model::traffic::{
     Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
@@ -83,6 +84,8 @@ pub struct NodeTraffic {
     pub expiring: Vec<Expiry>,
     /// Clients beyond a rate limit.
     pub refused: Vec<RefusedClient>,
+    /// Password files, keys and auth services that it cannot use.
+    pub auth_problems: Vec<AuthProblem>,
 }
 
 /// One target of one version of a rule.
@@ -168,6 +171,7 @@ impl FleetTraffic {
             distances: summary.distances.clone(),
             expiring: summary.expiring.clone(),
             refused: summary.refused.clone(),
+            auth_problems: summary.auth_problems.clone(),
         };
         self.nodes.insert(node.clone(), traffic);
     }

@@ -11,6 +11,7 @@ mod node_engine;
 pub use node_engine::Engine;
 
 pub mod adoption;
+pub mod auth_problems;
 pub mod clocks;
 pub mod colleagues;
 pub mod commits;

@@ -62,8 +62,12 @@ impl Dialer {
     pub(crate) fn external(ca_file: Option<&Path>) -> Result<Dialer, UnusableFile> {
         let tls = client::config(Trust::read(ca_file)?, None)
             .map_err(|why| CertificateError::Tls(why).at(ca_file.unwrap_or(Path::new("TLS"))))?;
-        let proxy = PROXY.clone();
-        Ok(Dialer { destination: Destination::Host, tls: Some(Arc::new(tls)), proxy })
+        Ok(Dialer::with_tls(Arc::new(tls)))
+    }
+
+    /// As `external`, with a TLS configuration that offers no ALPN.
+    pub(crate) fn with_tls(tls: Arc<ClientConfig>) -> Dialer {
+        Dialer { destination: Destination::Host, tls: Some(tls), proxy: PROXY.clone() }
     }
 
     async fn open(self, url: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {

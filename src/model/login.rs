@@ -1,4 +1,9 @@
-//! Who may log in, and whose tokens count.
+//! The users and keys that rules authenticate with, and what can be wrong with their sources.
+
+use std::fmt;
+
+use super::ids::RuleId;
+use super::words::words;
 
 /// Somebody with a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,4 +21,69 @@ pub enum KeySource {
     Url(String),
     /// In a file of each node.
     File(String),
+}
+
+words! {
+    /// What is wrong with something that authentication depends on, the worst first.
+    pub enum AuthFault {
+        /// A password file or key file cannot be read, or a key file has no usable key.
+        UnusableFile = "unusable_file",
+        /// No key of an issuer is known.
+        NoKeys = "no_keys",
+        /// The rule that `forwardAuth` names is not active, or has no targets.
+        NoService = "no_service",
+        /// The keys of an issuer cannot be fetched again, and the former ones stay in use.
+        StaleKeys = "stale_keys",
+        /// Some lines of a password file are ignored.
+        BadLines = "bad_lines",
+    }
+}
+
+/// A fault of one source at one node.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AuthProblem {
+    /// What is wrong.
+    pub fault: AuthFault,
+    /// The name of the file, the URL, or the id of the auth service's rule.
+    pub source: String,
+    /// The cause, for people.
+    pub cause: String,
+    /// One of the rules or sites that use the source.
+    pub rule: RuleId,
+}
+
+impl AuthFault {
+    /// What it means for requests.
+    pub fn consequence(self) -> &'static str {
+        match self {
+            AuthFault::UnusableFile => "requests get a 503 because a file cannot be used",
+            AuthFault::NoKeys => "requests get a 503 because no key of the issuer is known",
+            AuthFault::NoService => "requests get a 503 because `forwardAuth.rule` cannot be used",
+            AuthFault::StaleKeys => "the keys cannot be fetched, and the former keys stay in use",
+            AuthFault::BadLines => "some lines of a password file are ignored",
+        }
+    }
+
+    /// What an operator can do about it.
+    pub fn next_step(self) -> &'static str {
+        match self {
+            AuthFault::UnusableFile => {
+                "put a readable file of that name into the directory `logins` of the node's --data"
+            }
+            AuthFault::NoKeys | AuthFault::StaleKeys => {
+                "check `keysUrl` and that the node reaches it; name a private CA with --target-ca"
+            }
+            AuthFault::NoService => {
+                "correct `forwardAuth.rule`, or apply a rule with that id and targets for these nodes"
+            }
+            AuthFault::BadLines => "make new lines with: tradewind password NAME",
+        }
+    }
+}
+
+impl fmt::Display for AuthProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let AuthProblem { fault, source, cause, rule } = self;
+        write!(f, "rule {rule}: {} ({source}: {cause})", fault.consequence())
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::ids::{RuleId, Version};
 use super::latencies::{BUCKETS, Latencies};
+use super::login::AuthProblem;
 use super::moment::WallTime;
 use super::responses::{PLACES, Responses};
 use crate::model::words::words;
@@ -34,6 +35,8 @@ pub struct TrafficSummary {
     pub expiring: Vec<(String, WallTime)>,
     /// Clients that were refused because of a rate limit, the most frequent first.
     pub refused: Vec<RefusedClient>,
+    /// Password files, keys and auth services that the node cannot use, the worst first.
+    pub auth_problems: Vec<AuthProblem>,
 }
 
 /// A client that has reached a rate limit.

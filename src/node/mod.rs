@@ -7,6 +7,7 @@
 pub(crate) mod lifecycle;
 
 mod activation;
+mod auth_loading;
 mod certificates;
 mod disk;
 mod driver;

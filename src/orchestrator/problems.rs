@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use super::dependencies::Dependencies;
 use super::records::Records;
 use super::shared::Shared;
+use crate::engine::auth_problems::auth_problems;
 use crate::engine::credentials::{former_key_problem, old_token_problems, peer_auth_problem};
 use crate::engine::expiry::{certificate_problems, token_problems};
 use crate::engine::fence::Fence;
@@ -60,6 +61,7 @@ pub(crate) fn problems_with(
         let (traffic, wall) = (shared.fleet.traffic(), shared.clock.wall());
         problems.extend(traffic_problems(overview, &traffic, rules, now));
         problems.extend(refused_clients(&traffic, now));
+        problems.extend(auth_problems(&traffic, now));
         let certificates = traffic.nodes(now).map(|(node, of)| (node, &*of.expiring));
         problems.extend(certificate_problems(certificates, wall));
         problems.extend(token_problems(&shared.cluster.token.ending(), wall));

@@ -17,6 +17,8 @@ pub(crate) mod exchange;
 
 pub(crate) mod routes;
 
+pub(crate) mod jwt;
+
 pub(crate) mod upstream;
 
 pub(crate) mod transport;

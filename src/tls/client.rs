@@ -15,11 +15,14 @@ use super::verifier::PrivateCaVerifier;
 use super::x509::X509;
 
 /// The servers that a client accepts.
+#[derive(Clone)]
 pub(crate) enum Trust {
     /// Servers with a certificate of a public CA.
     Public,
     /// Servers with a certificate of one of these CAs, or with one of these certificates itself.
     Private(Vec<CertificateDer<'static>>),
+    /// Servers that `Public` or `Private` accepts.
+    PublicAndPrivate(Vec<CertificateDer<'static>>),
     /// Members of the cluster, which all use TLS 1.3.
     Cluster(Arc<dyn ServerCertVerifier>),
 }
@@ -58,6 +61,14 @@ impl Trust {
             _ => Ok(Trust::Private(trusted)),
         }
     }
+
+    /// Trusts the public CAs in addition to the private ones.
+    pub(crate) fn with_public(self) -> Trust {
+        match self {
+            Trust::Private(authorities) => Trust::PublicAndPrivate(authorities),
+            other => other,
+        }
+    }
 }
 
 /// A configuration without ALPN that presents `identity` to servers that request a certificate.
@@ -67,15 +78,20 @@ pub(crate) fn config(
 ) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone());
+    let public_roots = || RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
     let builder = match trust {
         Trust::Public => {
-            let roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
-            builder.with_safe_default_protocol_versions()?.with_root_certificates(roots)
+            builder.with_safe_default_protocol_versions()?.with_root_certificates(public_roots())
         }
         Trust::Private(authorities) => {
-            let verifier = Arc::new(PrivateCaVerifier::new(authorities, provider)?);
+            let verifier = PrivateCaVerifier::new(RootCertStore::empty(), authorities, provider)?;
             let builder = builder.with_safe_default_protocol_versions()?;
-            builder.dangerous().with_custom_certificate_verifier(verifier)
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        }
+        Trust::PublicAndPrivate(authorities) => {
+            let verifier = PrivateCaVerifier::new(public_roots(), authorities, provider)?;
+            let builder = builder.with_safe_default_protocol_versions()?;
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         }
         Trust::Cluster(verifier) => {
             let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?;

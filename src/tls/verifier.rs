@@ -22,11 +22,12 @@ pub(super) struct PrivateCaVerifier {
 }
 
 impl PrivateCaVerifier {
+    /// Trusts `authorities` in addition to `roots`.
     pub(super) fn new(
+        mut roots: RootCertStore,
         authorities: Vec<CertificateDer<'static>>,
         provider: Arc<CryptoProvider>,
     ) -> Result<PrivateCaVerifier, Error> {
-        let mut roots = RootCertStore::empty();
         for authority in &authorities {
             roots.add(authority.clone())?;
         }
@@ -130,7 +131,9 @@ mod tests {
         for is_ca in all {
             let (own, other) = (self_signed(is_ca), self_signed(is_ca));
             let provider = Arc::new(ring::default_provider());
-            let verifier = PrivateCaVerifier::new(vec![own.clone()], provider).unwrap();
+            let verifier =
+                PrivateCaVerifier::new(RootCertStore::empty(), vec![own.clone()], provider)
+                    .unwrap();
             let verify = |certificate, name: &'static str, now| {
                 let name = ServerName::try_from(name).unwrap();
                 verifier.verify_server_cert(certificate, &[], &name, &[], now).is_ok()

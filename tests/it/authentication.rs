@@ -2,6 +2,8 @@
 //!
 //! The RSA keys in `tests/data/jwt/` were made for these tests with `openssl genpkey`.
 
+mod sources;
+
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -146,7 +148,7 @@ fn a_removed_user_is_refused_whatever_happens_to_the_users_file() {
     node.remove_auth_file("staff");
     node.wait_for_status(&ben, 503);
     assert_eq!(node.get(&[]).status, 503);
-    node.wait_for_warning_about("cannot read a file for authentication");
+    node.wait_for_warning_about("a file cannot be used");
 }
 
 #[test]
@@ -242,7 +244,7 @@ impl Node {
         http_with(self.traffic, "GET", "/", headers, None).expect("the node responds")
     }
 
-    /// The node loads files and keys in the background.
+    /// The node looks for changed files in the background.
     fn wait_for_status(&self, authorization: &str, status: u16) {
         eventually(TIMEOUT, &format!("the credentials get a {status}"), || {
             (self.get(&[("authorization", authorization)]).status == status).then_some(())

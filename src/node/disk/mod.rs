@@ -230,7 +230,9 @@ fn foreign_entry(directory: &Path) -> std::io::Result<Option<String>> {
         }
         // Hidden files and the `lost+found` of a file system's root don't count, and a node joins
         // and gets its password files before it has a state.
-        if !name.starts_with('.') && !["lost+found", MEMBERSHIP, LOGINS].contains(&&*name) {
+        if !name.starts_with('.')
+            && !["lost+found", MEMBERSHIP, LOGINS, ISSUER_KEYS].contains(&&*name)
+        {
             found = Some(found.map_or(name.clone(), |first: String| first.min(name)));
         }
     }
@@ -242,4 +244,6 @@ const DATABASE: &str = "node.redb";
 pub(super) const MEMBERSHIP: &str = "membership";
 /// The directory of password files and keys for authentication.
 pub(super) const LOGINS: &str = "logins";
+/// The directory in which the node keeps the keys that it has fetched from issuers.
+pub(super) const ISSUER_KEYS: &str = "issuer-keys";
 const KEY: &str = "node.key";

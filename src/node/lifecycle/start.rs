@@ -1,8 +1,8 @@
 //! Assembles a node: opens its sockets, loads its state, starts its tasks.
 //!
 //! Client connections wait in the listening sockets until the rules from the disk and from the
-//! rules file are active, so no request reaches a node without its rules. If those rules have
-//! health checks, traffic also waits for the first results, up to a limit.
+//! rules file are active, so no request reaches a node without its rules. Traffic also waits,
+//! up to a limit, for the password files, keys and first health checks of those rules.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -28,6 +28,7 @@ use crate::model::ids::PeerAddr;
 use crate::model::key::PrivateKey;
 use crate::node::Node;
 use crate::node::activation::{Activator, LocalNode};
+use crate::node::auth_loading::loader::AuthLoader;
 use crate::node::blocking::run_blocking;
 use crate::node::certificates::demanded_names;
 use crate::node::certificates::fleet::{FleetCertificates, KeySources, SealingKeys};
@@ -52,13 +53,13 @@ use crate::node::reports::own_certificates::OwnCertificates;
 use crate::node::reports::problems::Problems;
 use crate::node::reports::traffic_summary::{self, Summarizer};
 use crate::node::rules_file;
-use crate::node::traffic::auth_sources::AuthReader;
 use crate::node::traffic::options;
 use crate::node::view::View;
 use crate::proxy::exchange::shedding::Shedding;
 use crate::proxy::listener::quic::sockets::Http3Sockets;
 use crate::proxy::listener::sockets::{Inherited, Sockets};
 use crate::proxy::listener::threads::{ProxyConfig, ProxyHandle};
+use crate::proxy::routes::auth_sources::AuthSources;
 use crate::proxy::routes::prober::Prober;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::routes::table::RoutesState;
@@ -117,6 +118,8 @@ impl Node {
             view: view.clone(),
             notes: messages.clone(),
             routes: serving.routes,
+            auth_sources: serving.auth_sources,
+            was_loaded: AtomicBool::new(false),
             page: FleetPage::new(&options, view.clone(), serving.published.clone(), clock),
             published: serving.published,
             activator: serving.activator.clone(),
@@ -163,7 +166,7 @@ impl Node {
             summary_interval: Duration::ZERO,
         };
         let driver = background::spawn(driver.run());
-        let rules_active = rules_active(prepared, file_read, &messages, &server.routes);
+        let rules_active = rules_active(prepared, file_read, &messages, &server);
         open(inherited, peers, rules_active, old.zip(Some(&*server.published))).await?;
         let proxy = ProxyHandle::start(proxy).map_err(NodeError::Traffic)?;
         Ok(Node { peer, peer_socket, messages, ended, server, disk, proxy, driver, _served })
@@ -185,25 +188,9 @@ fn read_for_traffic(
 ) {
     options::watch_files(&options.traffic, &proxy.target_tls, over);
     follow_certificates(options, server, proxy, clients, over);
-    read_auth_sources(options, server, proxy, over);
-}
-
-/// Starts the task that reads password files and keys.
-fn read_auth_sources(
-    options: &NodeOptions,
-    server: &peer_server::PeerState,
-    proxy: &ProxyConfig,
-    over: &watch::Receiver<bool>,
-) {
-    let reader = AuthReader {
-        directory: options.data.join(disk::LOGINS),
-        logins: proxy.logins.clone(),
-        routes: server.published.clone(),
-        policy: proxy.policy.clone(),
-        clock: server.clock,
-        told: Mutex::default(),
-    };
-    background::spawn(reader.run(over.clone()));
+    let (policy, tls) = (proxy.policy.clone(), proxy.target_tls.clone());
+    let loader = AuthLoader::new(server.auth_sources.clone(), &options.data, policy, tls);
+    background::spawn(loader.run(over.clone()));
 }
 
 /// Serves the certificates that the fleet has ordered, and answers for its names.
@@ -282,7 +269,9 @@ fn start_tasks(
     let own = options.joined.as_ref().map(|joined| joined.tls.clone());
     let certificates = OwnCertificates::new(options.traffic.certificates.clone(), own);
     let (activator, view) = (server.activator.clone(), server.view.clone());
-    let summarizer = Summarizer::new(counters, limiter, activator, view, (clock, certificates));
+    let sources = server.auth_sources.clone();
+    let summarizer =
+        Summarizer::new(counters, limiter, sources, activator, view, (clock, certificates));
     background::spawn(traffic_summary::run(
         summarizer,
         server.page.clone(),
@@ -319,13 +308,13 @@ async fn open(
     Ok(())
 }
 
-/// Waits until the rules from the rules file and from the disk are active, and for the first
-/// results of their health checks, if there are any.
+/// Waits until the rules from the rules file and from the disk are active, for their password
+/// files and keys, and for the first results of their health checks.
 async fn rules_active(
     prepared: impl Future<Output = ()>,
     file_read: oneshot::Receiver<()>,
     messages: &mpsc::Sender<Message>,
-    routes: &Mutex<RoutesState>,
+    server: &peer_server::PeerState,
 ) {
     prepared.await;
     // Without a rules file the sender is already dropped.
@@ -335,8 +324,8 @@ async fn rules_active(
         // Fails only while the node ends.
         let _ = settled.await;
     }
-    let unseen = routes.lock().unwrap_or_else(PoisonError::into_inner).unseen_checks();
-    unseen.looked_at(FIRST_CHECKS).await;
+    let unseen = server.routes.lock().unwrap_or_else(PoisonError::into_inner).unseen_checks();
+    tokio::join!(unseen.looked_at(FIRST_CHECKS), server.auth_sources.first_loads());
 }
 
 /// Whether requests find rules, waiting for those of the orchestrator or of a peer if there are none.
@@ -353,6 +342,7 @@ async fn has_rules(rules: &ArcSwap<Routes>) -> bool {
 struct Serving {
     routes: Arc<Mutex<RoutesState>>,
     published: Arc<ArcSwap<Routes>>,
+    auth_sources: Arc<AuthSources>,
     activator: Activator,
     active: watch::Receiver<Option<Position>>,
     policy: Arc<AddressPolicy>,
@@ -372,7 +362,7 @@ impl Serving {
         let mut state = RoutesState::new(requests.clone());
         state.limit_expressions(options.traffic.ceilings.expressions());
         state.set_region(&options.region);
-        let published = state.published();
+        let (published, auth_sources) = (state.published(), state.auth_sources());
         let routes = Arc::new(Mutex::new(state));
         let loopback = options.loopback_targets();
         let fleet = Arc::new(ArcSwap::from_pointee(fleet_addresses::configured(options)));
@@ -394,7 +384,16 @@ impl Serving {
         let activator = Activator::start(node, disk, state, fallback, active_at, activated)
             .map_err(NodeError::Thread)?;
         let shedding = options.traffic.ceilings.shedding();
-        Ok(Serving { routes, published, activator, active, policy, requests, shedding })
+        Ok(Serving {
+            routes,
+            published,
+            auth_sources,
+            activator,
+            active,
+            policy,
+            requests,
+            shedding,
+        })
     }
 
     /// The configuration of the traffic threads. Starts the memory watch and the health checks,

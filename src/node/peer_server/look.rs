@@ -152,8 +152,13 @@ pub(super) async fn readyz(
     let waits = !status.rule_set.has_ledger() && !server.orchestrators.is_empty();
     let missing = view.rules_missing.as_deref();
     let loaded = !waits && (status.active.is_some() || status.rule_set.ledger.is_none());
+    let has_rules = loaded && missing.is_none();
+    // The slow issuer of a later rule must not take all nodes out of service.
+    let has_sources = server.was_loaded.load(Relaxed) || !server.auth_sources.is_loading();
+    server.was_loaded.fetch_or(has_rules && has_sources, Relaxed);
     let checks = [
-        ("rules", loaded && missing.is_none(), missing.unwrap_or("a first rule set is active")),
+        ("rules", has_rules, missing.unwrap_or("a first rule set is active")),
+        ("authentication", has_sources, "the first load of password files and keys has ended"),
         ("service", !status.draining && !server.ended.load(Relaxed), "not draining"),
         ("control", !stalled, "the engine processes its inputs"),
     ];
@@ -183,6 +188,11 @@ fn write_warnings(server: &PeerState, view: &View, text: &mut String) {
     }
     for one in status.rejected.iter().take(REJECTED_SHOWN) {
         warn(format!("rule {}: version {} is not active: {}", one.id, one.version.get(), one.why));
+    }
+    for problem in
+        server.auth_sources.problems(&server.published.load()).iter().take(REJECTED_SHOWN)
+    {
+        warn(format!("authentication: {problem}"));
     }
     for (url, why) in server.unresolved.load().iter() {
         warn(format!("name: {url}: {why}"));

@@ -27,6 +27,7 @@ use crate::node::reports::metrics::NodeMetrics;
 use crate::node::traffic::options::TrafficOptions;
 use crate::node::traffic::relays::FleetRelays;
 use crate::node::traffic::shared_limits::SharedLimits;
+use crate::proxy::routes::auth_sources::AuthSources;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::routes::table::RoutesState;
 use crate::telemetry::access_log::AccessLog;
@@ -41,6 +42,9 @@ pub(crate) struct PeerState {
     pub(crate) notes: mpsc::Sender<Message>,
     pub(crate) routes: Arc<Mutex<RoutesState>>,
     pub(crate) published: Arc<ArcSwap<Routes>>,
+    pub(crate) auth_sources: Arc<AuthSources>,
+    /// Whether the first rules have been active with their password files and keys.
+    pub(crate) was_loaded: AtomicBool,
     pub(crate) activator: Activator,
     pub(crate) active: watch::Receiver<Option<Position>>,
     pub(crate) clock: Clock,

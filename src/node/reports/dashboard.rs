@@ -14,6 +14,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use crate::engine::auth_problems::auth_problems;
 use crate::engine::fleet_traffic::FleetTraffic;
 use crate::engine::node_state::{Severity, correct};
 use crate::engine::overview::{Overview, Rules};
@@ -141,6 +142,7 @@ impl FleetPage {
         let overview = Overview::new(&state.traffic, &rules, now);
         let mut problems = traffic_problems(&overview, &state.traffic, &rules, now);
         problems.extend(refused_clients(&state.traffic, now));
+        problems.extend(auth_problems(&state.traffic, now));
         problems.extend(own_problems(&view));
         let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };

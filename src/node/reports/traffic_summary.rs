@@ -26,6 +26,7 @@ use crate::node::message::Message;
 use crate::node::view::View;
 use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule, Upstream};
+use crate::proxy::routes::auth_sources::AuthSources;
 use crate::proxy::routes::sites::Routes;
 use crate::routing::cell::Standing;
 use crate::telemetry::clock::Clock;
@@ -36,6 +37,7 @@ pub(crate) struct Summarizer {
     routes: Arc<ArcSwap<Routes>>,
     requests: Arc<RequestMetrics>,
     limiter: Arc<RateLimiter>,
+    auth_sources: Arc<AuthSources>,
     view: Arc<ArcSwap<View>>,
     clock: Clock,
     certificates: OwnCertificates,
@@ -83,6 +85,7 @@ impl Summarizer {
     pub(crate) fn new(
         (routes, requests): (Arc<ArcSwap<Routes>>, Arc<RequestMetrics>),
         limiter: Arc<RateLimiter>,
+        auth_sources: Arc<AuthSources>,
         activator: Activator,
         view: Arc<ArcSwap<View>>,
         (clock, certificates): (Clock, OwnCertificates),
@@ -92,6 +95,7 @@ impl Summarizer {
             routes,
             requests,
             limiter,
+            auth_sources,
             view,
             clock,
             certificates,
@@ -171,6 +175,7 @@ impl Summarizer {
             made,
             expiring: self.certificates.expiring(now, made),
             refused: self.limiter.refused(),
+            auth_problems: self.auth_sources.problems(&routes),
         }
     }
 

@@ -1,6 +1,5 @@
 //! What the control side provides to the traffic threads besides rules.
 
-pub(super) mod auth_sources;
 pub(super) mod limits;
 mod memory_pressure;
 pub(super) mod options;

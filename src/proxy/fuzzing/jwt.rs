@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::filters::{TokenAuth, TokenSource};
 use crate::model::login::KeySource;
-use crate::proxy::phases::auth::key_set::KeySet;
+use crate::proxy::jwt::key_set::KeySet;
 
 const NOW_SECONDS: u64 = 1_000;
 const ISSUER: &str = "https://id.example";

@@ -1,10 +1,12 @@
 //! The active rules as requests read them, the state from which the next routing table is built,
-//! and active health checks.
+//! active health checks, and the sources that authentication reads.
 
 pub(crate) mod active;
+pub(crate) mod auth_sources;
 pub(in crate::proxy) mod checks;
 pub(in crate::proxy) mod policy;
 pub(crate) mod prober;
 pub(crate) mod protection;
 pub(crate) mod sites;
+pub(crate) mod source;
 pub(crate) mod table;

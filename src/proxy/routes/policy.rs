@@ -4,13 +4,14 @@
 //! processor's cache when requests are distributed over very many rules.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::filters::{self, ActiveFilters};
 use crate::model::given::Given;
 use crate::model::ids::RuleId;
 use crate::model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
 use crate::proxy::routes::active::{ActiveRoute, RuleStats};
+use crate::proxy::routes::auth_sources::{AuthSources, RuleSources};
 
 /// How the requests of a rule are handled.
 #[derive(Debug)]
@@ -22,6 +23,8 @@ pub(crate) struct RulePolicy {
     pub(crate) limits: Limits,
     pub(crate) buffering: Buffering,
     pub(crate) filters: ActiveFilters,
+    /// The password files and keys of the filters.
+    pub(crate) auth_sources: RuleSources,
     /// What the sites of the host allow all of their rules together, with the requests in progress.
     pub(crate) site_limits: Vec<SiteLimit>,
     /// What the rule says itself.
@@ -37,13 +40,15 @@ pub(crate) struct SiteLimit {
     pub(crate) stats: Arc<RuleStats>,
 }
 
-/// The policies that were used last.
+/// The policies that were used last. They are not kept alive here, because their sources would keep
+/// loading.
 #[derive(Debug, Default)]
-pub(crate) struct RecentPolicies(VecDeque<Arc<RulePolicy>>);
+pub(crate) struct RecentPolicies(VecDeque<Weak<RulePolicy>>);
 
 impl RulePolicy {
     /// The policy of a rule.
-    pub(crate) fn of(id: &RuleId, rule: &Rule) -> RulePolicy {
+    fn of(id: &RuleId, rule: &Rule, sources: &AuthSources) -> RulePolicy {
+        let filters = filters::activate(id, &rule.filters);
         RulePolicy {
             balance: rule.balance.clone(),
             timeouts: rule.timeouts.clone(),
@@ -51,7 +56,8 @@ impl RulePolicy {
             outlier: rule.health.outlier.clone(),
             limits: rule.limits.clone(),
             buffering: rule.buffering.clone(),
-            filters: filters::activate(id, &rule.filters),
+            auth_sources: sources.of_filters(&filters),
+            filters,
             site_limits: Vec::new(),
             given: rule.given.clone(),
             filter_settings: rule.filters.clone(),
@@ -89,8 +95,10 @@ impl RulePolicy {
         });
         let filters: Vec<&ActiveFilters> = levels.iter().map(|level| &level.filters).collect();
         let (of_rule, of_sites) = filters.split_at(usize::from(own.is_some()));
-        let protecting: Vec<&ActiveFilters> =
-            protecting.iter().map(|route| &route.payload.policy.filters).collect();
+        let protecting = protecting.iter().map(|route| &*route.payload.policy);
+        let all = levels.iter().copied().chain(protecting.clone());
+        let auth_sources = RuleSources::combined(all.map(|policy| &policy.auth_sources));
+        let protecting: Vec<&ActiveFilters> = protecting.map(|policy| &policy.filters).collect();
         let is_maintenance = rule.is_some_and(ActiveRoute::is_maintenance);
         let site_limits = sites.iter().filter_map(|site| {
             let most = site.payload.policy.limits.max_in_flight?;
@@ -112,6 +120,7 @@ impl RulePolicy {
                 &protecting,
                 is_maintenance,
             ),
+            auth_sources,
             site_limits: site_limits.collect(),
             given: None,
             filter_settings: Vec::new(),
@@ -126,16 +135,21 @@ impl RulePolicy {
 
 impl RecentPolicies {
     /// The policy of a rule; shared if an equal one was used recently.
-    pub(crate) fn of(&mut self, id: &RuleId, rule: &Rule) -> Arc<RulePolicy> {
+    pub(crate) fn of(
+        &mut self,
+        id: &RuleId,
+        rule: &Rule,
+        sources: &AuthSources,
+    ) -> Arc<RulePolicy> {
         if rule.filters.iter().any(Filter::remembers) {
-            return Arc::new(RulePolicy::of(id, rule));
+            return Arc::new(RulePolicy::of(id, rule, sources));
         }
-        if let Some(known) = self.0.iter().find(|known| known.is_of(rule)) {
-            return known.clone();
+        if let Some(known) = self.0.iter().filter_map(Weak::upgrade).find(|it| it.is_of(rule)) {
+            return known;
         }
-        let policy = Arc::new(RulePolicy::of(id, rule));
+        let policy = Arc::new(RulePolicy::of(id, rule, sources));
         self.0.truncate(RECENT_MAX - 1);
-        self.0.push_front(policy.clone());
+        self.0.push_front(Arc::downgrade(&policy));
         policy
     }
 }
@@ -169,14 +183,15 @@ mod tests {
     #[test]
     fn equal_policies_are_shared_and_few_are_kept() {
         let (mut recent, id) = (RecentPolicies::default(), RuleId::parse("a").unwrap());
-        let first = recent.of(&id, &rule(1));
-        let other = recent.of(&id, &rule(2));
+        let sources = AuthSources::default();
+        let first = recent.of(&id, &rule(1), &sources);
+        let other = recent.of(&id, &rule(2), &sources);
         assert!(!Arc::ptr_eq(&first, &other));
-        assert!(Arc::ptr_eq(&first, &recent.of(&id, &rule(1))));
+        assert!(Arc::ptr_eq(&first, &recent.of(&id, &rule(1), &sources)));
         for attempts in 3..1_000 {
-            assert_eq!(recent.of(&id, &rule(attempts)).retry.attempts, attempts);
+            assert_eq!(recent.of(&id, &rule(attempts), &sources).retry.attempts, attempts);
         }
         assert_eq!(recent.0.len(), RECENT_MAX);
-        assert!(!Arc::ptr_eq(&first, &recent.of(&id, &rule(1))), "forgotten");
+        assert!(!Arc::ptr_eq(&first, &recent.of(&id, &rule(1), &sources)), "forgotten");
     }
 }

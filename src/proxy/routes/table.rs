@@ -18,6 +18,7 @@ use crate::model::moment::{Moment, WallTime};
 use crate::model::rule::{Rule, Target, TargetAddress};
 use crate::model::traffic::Figures;
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule, RuleStats, TargetState, Upstream};
+use crate::proxy::routes::auth_sources::AuthSources;
 use crate::proxy::routes::checks::{Check, Checks, Pending};
 use crate::proxy::routes::policy::RecentPolicies;
 use crate::proxy::routes::protection::{Protection, RejectedVersion};
@@ -48,6 +49,7 @@ pub(crate) struct RoutesState {
     targets: BTreeMap<TargetKey, Weak<TargetState>>,
     policies: RecentPolicies,
     checks: Checks,
+    auth_sources: Arc<AuthSources>,
     /// Targets at which unused ones are removed: amortised O(1) per change.
     sweep_at: usize,
     published: Arc<ArcSwap<Routes>>,
@@ -67,6 +69,7 @@ impl RoutesState {
             targets: BTreeMap::new(),
             policies: RecentPolicies::default(),
             checks: Checks::default(),
+            auth_sources: Arc::default(),
             sweep_at: SWEEP_MIN,
             published: Arc::new(ArcSwap::from_pointee(Routes::new(
                 table.clone(),
@@ -92,6 +95,11 @@ impl RoutesState {
     /// The snapshot that the traffic threads read.
     pub(crate) fn published(&self) -> Arc<ArcSwap<Routes>> {
         self.published.clone()
+    }
+
+    /// The password files, keys and auth services of the rules.
+    pub(crate) fn auth_sources(&self) -> Arc<AuthSources> {
+        self.auth_sources.clone()
     }
 
     /// Changes the next snapshot; returns the rules that could not be activated, with the reasons.
@@ -184,7 +192,7 @@ impl RoutesState {
                 Upstream { known, counted_at, check, weight: target.weight, set }
             };
         let upstreams = targets.zip(known).zip(counted_at).map(upstream).collect();
-        let policy = self.policies.of(id, rule);
+        let policy = self.policies.of(id, rule, &self.auth_sources);
         ActiveRule { upstreams, stats, policy, version }
     }
 

@@ -41,6 +41,8 @@ struct Configs {
     any: Arc<ClientConfig>,
     /// Offers only HTTP/1.1, for exchanges that HTTP/2 cannot carry.
     http1: Arc<ClientConfig>,
+    /// Also trusts the public CAs, and has neither ALPN nor a client certificate.
+    issuers: Arc<ClientConfig>,
     /// The digest of the files.
     content: blake3::Hash,
 }
@@ -83,6 +85,11 @@ impl TargetTls {
     /// For other connections that are verified in the same way.
     pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
         self.current.load().any.clone()
+    }
+
+    /// For fetching the keys of issuers. One node may use both a public and a private issuer.
+    pub(crate) fn issuer_config(&self) -> Arc<ClientConfig> {
+        self.current.load().issuers.clone()
     }
 
     /// Performs the handshake with a target whose certificate must cover `name`; also returns
@@ -171,12 +178,19 @@ impl Configs {
             None => None,
         };
         let source = contents.authorities.first().map_or(Path::new("TLS"), |(path, _)| path);
-        let mut any =
-            client::config(trust, identity).map_err(|why| CertificateError::Tls(why).at(source))?;
+        let unusable = |why| CertificateError::Tls(why).at(source);
+        let issuers =
+            Arc::new(client::config(trust.clone().with_public(), None).map_err(unusable)?);
+        let mut any = client::config(trust, identity).map_err(unusable)?;
         any.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let mut http1 = any.clone();
         http1.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Configs { any: Arc::new(any), http1: Arc::new(http1), content: contents.digest() })
+        Ok(Configs {
+            any: Arc::new(any),
+            http1: Arc::new(http1),
+            issuers,
+            content: contents.digest(),
+        })
     }
 }
 

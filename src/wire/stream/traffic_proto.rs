@@ -1,7 +1,8 @@
 //! Traffic summaries as protobuf messages of at most 2 KiB.
 //!
 //! What does not fit is left out from the end: the rules are in the order of their importance. Rules
-//! that are being rolled out come first, in at most three quarters of the room.
+//! that are being rolled out come before them, up to three quarters of the room, and problems of
+//! authentication before those, up to half of it.
 
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use prost::Message;
 use crate::filters::client_name;
 use crate::model::ids::Version;
 use crate::model::latencies::{BUCKETS, Latencies};
+use crate::model::login::{AuthFault, AuthProblem};
 use crate::model::moment::WallTime;
 use crate::model::responses::{PLACES, Responses};
 use crate::model::traffic::{
@@ -38,8 +40,18 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         made_ms: summary.made.0,
         expiring: summary.expiring.iter().take(EXPIRING).map(expiry_message).collect(),
         refused: summary.refused.iter().take(REFUSED).map(refused_message).collect(),
+        auth_problems: Vec::new(),
     };
     let mut left = SUMMARY_BYTES.saturating_sub(message.encoded_len());
+    for problem in &summary.auth_problems {
+        let problem = auth_problem_message(problem);
+        let Some(rest) = left.checked_sub(problem.encoded_len() + ENTRY_BYTES) else { break };
+        if rest < SUMMARY_BYTES / 2 && !message.auth_problems.is_empty() {
+            break;
+        }
+        left = rest;
+        message.auth_problems.push(problem);
+    }
     for figures in &summary.rollouts {
         let figures = rollout_message(figures);
         let Some(rest) = left.checked_sub(figures.encoded_len() + ENTRY_BYTES) else { break };
@@ -88,6 +100,26 @@ pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, Wi
         made: WallTime(message.made_ms),
         expiring: message.expiring.iter().map(read_expiry).collect::<Result<_, _>>()?,
         refused: message.refused.iter().map(read_refused).collect::<Result<_, _>>()?,
+        auth_problems: message.auth_problems.iter().filter_map(read_auth_problem).collect(),
+    })
+}
+
+fn auth_problem_message(problem: &AuthProblem) -> proto::AuthProblem {
+    proto::AuthProblem {
+        fault: problem.fault.as_str().to_owned(),
+        source: beginning(&problem.source),
+        cause: beginning(&problem.cause),
+        rule: problem.rule.as_str().to_owned(),
+    }
+}
+
+/// `None` for a problem that only a later release understands.
+fn read_auth_problem(message: &proto::AuthProblem) -> Option<AuthProblem> {
+    Some(AuthProblem {
+        fault: AuthFault::parse(&message.fault)?,
+        source: message.source.clone(),
+        cause: message.cause.clone(),
+        rule: field::rule_id(&message.rule).ok()?,
     })
 }
 
@@ -299,7 +331,24 @@ mod tests {
             made: WallTime(1_800_000_000_000),
             expiring: vec![("/etc/shop.pem".to_owned(), WallTime(1_800_000_100_000))],
             refused: vec![refused()],
+            auth_problems: vec![auth_problem()],
         }
+    }
+
+    fn auth_problem() -> AuthProblem {
+        let (source, cause) = ("staff".to_owned(), "No such file or directory".to_owned());
+        AuthProblem { fault: AuthFault::UnusableFile, source, cause, rule: samples::id("shop") }
+    }
+
+    #[test]
+    fn problems_of_authentication_leave_room_and_unknown_ones_are_skipped() {
+        let summary = TrafficSummary { auth_problems: vec![auth_problem(); 500], ..summary(3) };
+        let mut message = message(&summary);
+        message.auth_problems[0].fault = "later".to_owned();
+        let received = read(&message).unwrap();
+        assert_eq!(received.rules, summary.rules);
+        assert_eq!(received.auth_problems.len(), message.auth_problems.len() - 1);
+        assert!(received.auth_problems.len() > 5);
     }
 
     fn rollout(number: usize) -> RolloutFigures {

@@ -8,16 +8,18 @@ use super::state::AuthState;
 use crate::filters::BasicAuth;
 use crate::filters::kinds::passwords;
 use crate::proxy::exchange::Exchange;
+use crate::proxy::routes::auth_sources::RuleSources;
 use crate::proxy::transport::failure::Failure;
 use crate::telemetry::auth_failure::AuthFailure;
 
 /// Checks the password, and returns the user's name if the rule has a header for it.
 pub(super) async fn check(
     state: &AuthState,
+    sources: &RuleSources,
     settings: &BasicAuth,
     exchange: &mut Exchange,
 ) -> Result<Identity, Failure> {
-    let name = verify(state, settings, exchange).await;
+    let name = verify(state, sources, settings, exchange).await;
     let name = name.map_err(|reason| refuse(reason, settings, exchange))?;
     let header = settings.user_header.clone().zip(HeaderValue::from_str(&name).ok());
     Ok(header.into_iter().collect())
@@ -27,10 +29,14 @@ pub(super) async fn check(
 /// itself can be checked.
 async fn verify(
     state: &AuthState,
+    sources: &RuleSources,
     settings: &BasicAuth,
     exchange: &Exchange,
 ) -> Result<String, AuthFailure> {
-    let in_file = settings.file.as_ref().and_then(|name| state.file(name));
+    let in_file = match &settings.file {
+        Some(name) => sources.users(name).await,
+        None => None,
+    };
     let lacks_file = settings.file.is_some() && in_file.is_none();
     if lacks_file && settings.users.is_empty() {
         return Err(AuthFailure::UsersUnavailable);

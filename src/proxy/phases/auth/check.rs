@@ -25,6 +25,7 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
     let Some(route) = exchange.route.clone() else { return Ok(()) };
     let input = exchange.input.clone();
     let stage = &route.payload.policy.filters.auth;
+    let sources = &route.payload.policy.auth_sources;
     identity::remove_from_client(stage, &mut exchange.parts.headers);
     let methods: Vec<&AuthMethod> = stage.applying(&input).collect();
     if methods.is_empty() {
@@ -33,8 +34,8 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
     keep_first_authorization(&mut exchange.parts.headers);
     for method in &methods {
         let found = match method {
-            AuthMethod::Basic(settings) => basic::check(state, settings, exchange).await?,
-            AuthMethod::Token(settings) => jwt::check(state, settings, exchange).await?,
+            AuthMethod::Basic(settings) => basic::check(state, sources, settings, exchange).await?,
+            AuthMethod::Token(settings) => jwt::check(sources, settings, exchange).await?,
             AuthMethod::Forward(settings) => forward::check(state, settings, exchange).await?,
         };
         // The most specific filter comes first, so its values take precedence.

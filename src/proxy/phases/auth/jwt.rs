@@ -1,4 +1,4 @@
-//! Authentication with a JWT (RFC 6750). `key_set` verifies the token, and `claims` its content.
+//! Authentication with a JWT (RFC 6750).
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,20 +7,22 @@ use http::header::HeaderValue;
 use serde_json::Value;
 
 use super::identity::Identity;
-use super::state::AuthState;
-use super::{claims, token_source};
+use super::token_source;
 use crate::filters::TokenAuth;
 use crate::proxy::exchange::Exchange;
+use crate::proxy::jwt::claims;
+use crate::proxy::jwt::key_set::key_id;
+use crate::proxy::routes::auth_sources::RuleSources;
 use crate::proxy::transport::failure::Failure;
 use crate::telemetry::auth_failure::AuthFailure;
 
 /// Verifies the token, and returns the claims that the rule copies.
 pub(super) async fn check(
-    state: &AuthState,
+    sources: &RuleSources,
     settings: &TokenAuth,
     exchange: &mut Exchange,
 ) -> Result<Identity, Failure> {
-    let claims = verify(state, settings, exchange).await;
+    let claims = verify(sources, settings, exchange).await;
     let claims = claims.map_err(|reason| refuse(reason, exchange))?;
     let mut identity = Identity::new();
     for (claim, header) in &settings.copied {
@@ -38,13 +40,14 @@ pub(super) async fn check(
 
 /// Returns the claims of the request's token, if the rule accepts it.
 async fn verify(
-    state: &AuthState,
+    sources: &RuleSources,
     settings: &TokenAuth,
     exchange: &Exchange,
 ) -> Result<Value, AuthFailure> {
     let token = token_source::find(&settings.source, &exchange.parts.headers);
     let token = token.map(String::from_utf8_lossy);
-    let keys = state.keys().get(&settings.keys).cloned();
+    let key_id = token.as_deref().and_then(key_id);
+    let keys = sources.keys(&settings.keys, key_id.as_deref()).await;
     let keys = keys.ok_or(AuthFailure::KeysUnavailable)?;
     let token = token.ok_or(AuthFailure::NoCredentials)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

@@ -1,21 +1,17 @@
 //! Authentication: `check` runs the methods of a rule, and `identity` guards the headers that they
-//! set. `state` holds the users, keys and remembered `results` that all traffic threads share.
+//! set. `state` holds the remembered `results` that all traffic threads share.
 //!
 //! - `basic` reads the credentials, and `password` checks them.
-//! - `jwt` finds the token with `token_source`, verifies its signature with `key_set` and
-//!   `public_key`, and checks its `claims`.
+//! - `jwt` finds the token with `token_source`, and verifies it with `proxy/jwt/`.
 //! - `forward` sends a `service_request`, remembers the `approval`, and passes on `service_cookies`.
 
 mod approval;
 mod basic;
 mod check;
-mod claims;
 mod forward;
 mod identity;
 mod jwt;
-pub(crate) mod key_set;
 mod password;
-mod public_key;
 mod results;
 mod service_cookies;
 mod service_request;

@@ -41,9 +41,10 @@ impl KeySet {
         if keys.is_empty() { Err(KeySetError::NoUsableKey) } else { Ok(KeySet(keys)) }
     }
 
-    /// Whether a usable key has this `kid`.
+    /// Whether a usable key has this `kid`. In a set without any ids, each key may be the one.
     pub(crate) fn has_key(&self, id: &str) -> bool {
-        self.0.iter().any(|key| key.id.as_deref() == Some(id))
+        let mut ids = self.0.iter().filter_map(|key| key.id.as_deref()).peekable();
+        ids.peek().is_none() || ids.any(|known| known == id)
     }
 
     /// The claims of a token that is signed with one of the keys and meets the rule. `now` is in

@@ -46,7 +46,7 @@ pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), Au
 
 /// The claim with this name, or else the nested claim with this path, such as `realm_access.roles`.
 /// Names may contain dots at every level, as URLs do; the longest name that fits is tried first.
-pub(super) fn find<'c>(claims: &'c Value, path: &str) -> Option<&'c Value> {
+pub(in crate::proxy) fn find<'c>(claims: &'c Value, path: &str) -> Option<&'c Value> {
     let object = claims.as_object()?;
     object.get(path).or_else(|| {
         let mut dots = path.rmatch_indices('.');

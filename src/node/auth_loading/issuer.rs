@@ -1,0 +1,100 @@
+//! Follows the keys that an issuer publishes at a URL.
+//!
+//! Keys stay in use until the issuer publishes other keys, however long it cannot be reached, and
+//! also across restarts. A key set without a usable key withdraws them.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::key_client::{FetchError, Fetched};
+use super::outcome::Outcome;
+use super::stored_keys::StoredCopy;
+use crate::model::login::AuthFault;
+use crate::proxy::jwt::key_set::{KeySet, KeySetError};
+use crate::proxy::routes::source::Publisher;
+
+/// How long the first fetch may take before the stored keys are used. They are not used at once,
+/// because the issuer may have withdrawn one of them since.
+pub(super) const STORED_KEYS_DELAY: Duration = Duration::from_secs(1);
+/// The time between two fetches where the response has no `Cache-Control`, and the bounds for it.
+const DEFAULT_REFRESH: Duration = Duration::from_secs(300);
+const MIN_REFRESH: Duration = Duration::from_secs(10);
+const MAX_REFRESH: Duration = Duration::from_secs(3_600);
+/// The pause after a failure doubles from the first value up to the second, or up to the third
+/// while former keys are in use.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY: Duration = Duration::from_secs(10);
+const MAX_RETRY_WITH_KEYS: Duration = Duration::from_secs(60);
+
+/// Publishes the keys that `fetch` returns, until no rule uses them.
+pub(super) async fn follow<F: Future<Output = Result<Fetched, FetchError>>>(
+    url: String,
+    fetch: impl Fn() -> F,
+    mut stored: StoredCopy,
+    mut publisher: Publisher<KeySet>,
+) {
+    let mut keys = stored.read().await.and_then(|body| KeySet::read(&body).ok()).map(Arc::new);
+    let mut response = first_response(fetch(), keys.clone(), &publisher).await;
+    let mut retry = FIRST_RETRY;
+    loop {
+        let pause = match read(response) {
+            Ok((fetched, read)) => {
+                let outcome = match read {
+                    Some(keys) => Outcome::loaded(keys),
+                    None => Outcome::failed(AuthFault::NoKeys, KeySetError::NoUsableKey),
+                };
+                keys = outcome.content.clone();
+                // A node that ends right after it has used these keys must find them again.
+                let storing = tokio::time::timeout(STORED_KEYS_DELAY, stored.write(fetched.body));
+                let _ = storing.await;
+                outcome.publish(&url, &publisher);
+                retry = FIRST_RETRY;
+                let lifetime = fetched.lifetime.unwrap_or(DEFAULT_REFRESH);
+                if keys.is_some() { lifetime.clamp(MIN_REFRESH, MAX_REFRESH) } else { MAX_RETRY }
+            }
+            Err(why) => {
+                let (fault, longest) = match keys {
+                    Some(_) => (AuthFault::StaleKeys, MAX_RETRY_WITH_KEYS),
+                    None => (AuthFault::NoKeys, MAX_RETRY),
+                };
+                Outcome { content: keys.clone(), fault: Some((fault, why)) }
+                    .publish(&url, &publisher);
+                let pause = retry;
+                retry = (retry * 2).min(longest);
+                pause
+            }
+        };
+        // Nodes that got a rule at the same moment must not keep asking at the same moment.
+        if !publisher.next_load(pause.mul_f64(rand::random_range(0.9..=1.0))).await {
+            return;
+        }
+        response = fetch().await;
+    }
+}
+
+/// Waits for the first response, and publishes the stored keys meanwhile if it is late.
+async fn first_response<R>(
+    fetching: impl Future<Output = R>,
+    stored: Option<Arc<KeySet>>,
+    publisher: &Publisher<KeySet>,
+) -> R {
+    let mut fetching = pin!(fetching);
+    if let Ok(response) = tokio::time::timeout(STORED_KEYS_DELAY, &mut fetching).await {
+        return response;
+    }
+    if stored.is_some() {
+        publisher.publish(stored, None);
+    }
+    fetching.await
+}
+
+/// A response that is a key set, with its keys if any is usable; or why it is not one.
+fn read(response: Result<Fetched, FetchError>) -> Result<(Fetched, Option<KeySet>), String> {
+    let fetched = response.map_err(|why| why.to_string())?;
+    match KeySet::read(&fetched.body) {
+        Ok(keys) => Ok((fetched, Some(keys))),
+        Err(KeySetError::NoUsableKey) => Ok((fetched, None)),
+        Err(why) => Err(why.to_string()),
+    }
+}

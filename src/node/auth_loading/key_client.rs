@@ -1,0 +1,151 @@
+//! Fetches the key set of an issuer, and reads from the response how long it is fresh.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{ACCEPT, AGE, CACHE_CONTROL, LOCATION, USER_AGENT};
+use http::uri::Authority;
+use http::{HeaderMap, Request, StatusCode, Uri};
+use tokio::sync::Semaphore;
+
+use crate::http_client::client::{HttpClient, HttpError, Options};
+use crate::http_client::dialer::{AddressFilter, Destination, Dialer};
+use crate::proxy::upstream::resolve::AddressPolicy;
+use crate::proxy::upstream::tls::TargetTls;
+
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_KEY_SET_BYTES: usize = 1 << 20;
+/// Simultaneous requests to one server, which may have a key set for each of thousands of tenants.
+const MAX_FETCHES_PER_SERVER: usize = 32;
+/// Web application firewalls refuse requests without a `User-Agent`.
+const AGENT: &str = concat!("tradewind/", env!("CARGO_PKG_VERSION"));
+
+/// Creates the clients of all URLs.
+pub(super) struct KeyClients {
+    policy: Arc<AddressPolicy>,
+    tls: Arc<TargetTls>,
+    servers: HashMap<Option<Authority>, Weak<Semaphore>>,
+}
+
+/// The client of one URL.
+pub(super) struct KeyClient {
+    url: String,
+    policy: Arc<AddressPolicy>,
+    tls: Arc<TargetTls>,
+    /// Shared with the other URLs of the same server.
+    fetches: Arc<Semaphore>,
+}
+
+/// A successful response.
+pub(super) struct Fetched {
+    pub(super) body: Bytes,
+    /// For how long it is fresh, if `Cache-Control` says so.
+    pub(super) lifetime: Option<Duration>,
+}
+
+/// Why there is no successful response.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FetchError {
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    /// The query is left out: that of a sign-in page differs each time, and may hold a secret.
+    #[error("it redirects to another origin: {0}")]
+    Redirect(String),
+    #[error("it responded {0}")]
+    Status(StatusCode),
+}
+
+impl KeyClients {
+    pub(super) fn new(policy: Arc<AddressPolicy>, tls: Arc<TargetTls>) -> KeyClients {
+        KeyClients { policy, tls, servers: HashMap::new() }
+    }
+
+    pub(super) fn for_url(&mut self, url: &str) -> Arc<KeyClient> {
+        if self.servers.len() == self.servers.capacity() {
+            self.servers.retain(|_, fetches| fetches.strong_count() > 0);
+        }
+        let server = url.parse::<Uri>().ok().and_then(|url| url.authority().cloned());
+        let known = self.servers.entry(server).or_default();
+        let fetches =
+            known.upgrade().unwrap_or_else(|| Semaphore::new(MAX_FETCHES_PER_SERVER).into());
+        *known = Arc::downgrade(&fetches);
+        let (policy, tls) = (self.policy.clone(), self.tls.clone());
+        Arc::new(KeyClient { url: url.to_owned(), policy, tls, fetches })
+    }
+}
+
+impl KeyClient {
+    pub(super) async fn fetch(self: Arc<Self>) -> Result<Fetched, FetchError> {
+        let _turn = self.fetches.acquire().await;
+        // The files of --target-ca may have changed since the last fetch.
+        let dialer = Dialer::with_tls(self.tls.issuer_config());
+        let dialer = Dialer { destination: Destination::Filtered(self.policy.clone()), ..dialer };
+        let options = Options { follows_redirects: true, ..Options::new(FETCH_TIMEOUT) };
+        let request = Request::get(&self.url)
+            .header(ACCEPT, "application/json, application/jwk-set+json")
+            .header(USER_AGENT, AGENT)
+            .body(Bytes::new())?;
+        let response = HttpClient::new(dialer, options).fetch(request, MAX_KEY_SET_BYTES).await?;
+        let (head, body) = response.into_parts();
+        if head.status.is_success() {
+            return Ok(Fetched { body, lifetime: lifetime(&head.headers) });
+        }
+        let location = head.headers.get(LOCATION).and_then(|location| location.to_str().ok());
+        match location.and_then(|location| location.split('?').next()) {
+            Some(location) if head.status.is_redirection() => {
+                Err(FetchError::Redirect(location.to_owned()))
+            }
+            _ => Err(FetchError::Status(head.status)),
+        }
+    }
+}
+
+/// Keys are fetched only from addresses that a target may have, also after a redirect.
+impl AddressFilter for AddressPolicy {
+    fn allows(&self, address: SocketAddr) -> bool {
+        AddressPolicy::allows(self, address)
+    }
+}
+
+/// The remaining freshness of a response (RFC 9111, section 4.2). The strictest directive applies.
+fn lifetime(headers: &HeaderMap) -> Option<Duration> {
+    let seconds = |text: &str| text.trim().trim_matches('"').parse::<u64>().ok();
+    let values = headers.get_all(CACHE_CONTROL).iter().filter_map(|value| value.to_str().ok());
+    let limits =
+        values.flat_map(|value| value.split(',')).filter_map(|directive| {
+            match directive.trim().to_ascii_lowercase().as_str() {
+                "no-cache" | "no-store" => Some(0),
+                other => seconds(other.strip_prefix("max-age=")?),
+            }
+        });
+    let age = headers.get(AGE).and_then(|age| seconds(age.to_str().ok()?));
+    Some(Duration::from_secs(limits.min()?.saturating_sub(age.unwrap_or(0))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lifetime_is_the_strictest_directive_less_the_age() {
+        for (directives, age, expected) in [
+            ("public, max-age=19845, must-revalidate, no-transform", "45", Some(19_800)),
+            ("Max-Age=\"60\"", "", Some(60)),
+            ("max-age=60", "100", Some(0)),
+            ("max-age=60, no-cache", "", Some(0)),
+            ("no-store", "", Some(0)),
+            ("no-cache=\"set-cookie\", max-age=60", "", Some(60)),
+            ("private, max-age=soon", "5", None),
+        ] {
+            let fields = [(CACHE_CONTROL, directives), (AGE, age)];
+            let headers =
+                HeaderMap::from_iter(fields.map(|(name, it)| (name, it.parse().unwrap())));
+            assert_eq!(lifetime(&headers), expected.map(Duration::from_secs), "{directives}");
+        }
+    }
+}

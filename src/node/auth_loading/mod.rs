@@ -1,0 +1,14 @@
+//! Loads the password files and keys that active rules authenticate with.
+//!
+//! `loader` starts one task for each source, so that no source delays another. `files` follows a
+//! file in the directory `logins`. `issuer` follows the keys at a URL, which `key_client` fetches and
+//! `stored_keys` keeps for the next start. `outcome` publishes and logs the result of a load.
+
+mod files;
+mod issuer;
+mod key_client;
+pub(super) mod loader;
+mod outcome;
+mod stored_keys;
+#[cfg(test)]
+mod tests;

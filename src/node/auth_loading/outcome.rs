@@ -1,0 +1,35 @@
+//! The result of one load. A fault is logged once, for as long as it stays the same.
+
+use std::sync::Arc;
+
+use crate::model::login::AuthFault;
+use crate::proxy::routes::source::{Fault, Publisher};
+
+/// What requests use after a load, and what was wrong.
+pub(super) struct Outcome<T> {
+    pub(super) content: Option<Arc<T>>,
+    pub(super) fault: Option<Fault>,
+}
+
+impl<T> Outcome<T> {
+    pub(super) fn loaded(content: T) -> Outcome<T> {
+        Outcome { content: Some(Arc::new(content)), fault: None }
+    }
+
+    pub(super) fn failed(fault: AuthFault, cause: impl ToString) -> Outcome<T> {
+        Outcome { content: None, fault: Some((fault, cause.to_string())) }
+    }
+
+    /// Makes it the content of the source, which is the path or URL `source`.
+    pub(super) fn publish(self, source: &str, publisher: &Publisher<T>) {
+        let before = publisher.publish(self.content, self.fault.clone());
+        match self.fault {
+            fault if fault == before => {}
+            None => tracing::info!(source, "a source of authentication data works again"),
+            Some((fault, why)) => {
+                let (what, next) = (fault.consequence(), fault.next_step());
+                tracing::warn!(source, why, "authentication: {what}; {next}");
+            }
+        }
+    }
+}

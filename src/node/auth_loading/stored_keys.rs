@@ -1,0 +1,86 @@
+//! The last key set of each issuer on the disk, for a start while the issuer is down.
+//!
+//! Each file holds the body of a response as it came, and its name is a hash of the URL. The files
+//! are a cache: the node works without them.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use tokio::task::spawn_blocking;
+
+use crate::storage::private_file;
+
+/// The directory of all copies.
+#[derive(Clone)]
+pub(super) struct StoredKeys(PathBuf);
+
+/// The copy of one URL.
+pub(super) struct StoredCopy {
+    path: PathBuf,
+    /// Whether the last write failed. A failure is logged once.
+    is_failing: bool,
+}
+
+impl StoredKeys {
+    pub(super) fn in_directory(directory: PathBuf) -> StoredKeys {
+        StoredKeys(directory)
+    }
+
+    pub(super) fn of_url(&self, url: &str) -> StoredCopy {
+        StoredCopy { path: self.0.join(file_name(url)), is_failing: false }
+    }
+
+    /// Deletes the copies of all other URLs.
+    pub(super) fn keep_only(&self, urls: &[String]) {
+        let kept: HashSet<OsString> = urls.iter().map(|url| file_name(url).into()).collect();
+        for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+            let is_copy = entry.path().extension().is_some_and(|extension| extension == "json");
+            if is_copy && !kept.contains(&entry.file_name()) {
+                // The next cleanup tries again.
+                let _ = fs::remove_file(entry.path());
+            }
+        }
+    }
+}
+
+impl StoredCopy {
+    pub(super) async fn read(&self) -> Option<Vec<u8>> {
+        tokio::fs::read(&self.path).await.ok()
+    }
+
+    /// Stores the body, unless the file has it already.
+    pub(super) async fn write(&mut self, body: Bytes) {
+        let path = self.path.clone();
+        let Ok(written) = spawn_blocking(move || replace(&path, &body)).await else { return };
+        if let Err(why) = &written
+            && !self.is_failing
+        {
+            tracing::warn!(
+                path = %self.path.display(), %why,
+                "cannot store the keys of an issuer; the next start needs the issuer"
+            );
+        }
+        self.is_failing = written.is_err();
+    }
+}
+
+fn replace(path: &Path, body: &[u8]) -> io::Result<()> {
+    if fs::read(path).is_ok_and(|stored| stored == body) {
+        return Ok(());
+    }
+    if let Some(directory) = path.parent() {
+        // If the directory is missing after this, the write says so.
+        let _ = DirBuilder::new().mode(0o700).create(directory);
+    }
+    // On a full disk, the former copy would bring withdrawn keys back.
+    private_file::replace(path, body).inspect_err(|_| _ = fs::remove_file(path))
+}
+
+fn file_name(url: &str) -> String {
+    format!("{}.json", blake3::hash(url.as_bytes()).to_hex())
+}

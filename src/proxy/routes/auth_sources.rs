@@ -1,0 +1,215 @@
+//! The password files, key sets and auth services that the active rules depend on.
+//!
+//! The policy of a rule owns its sources, and rules that name the same source share it. So loading
+//! begins before the rule is published, and ends with the last request of the last such rule. The
+//! cost is O(changed rules). `node/auth_loading/` does the loading.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use tokio::sync::mpsc;
+
+use super::sites::Routes;
+use super::source::{Fault, Publisher, Source};
+use crate::filters::{ActiveFilters, AuthMethod};
+use crate::model::ids::RuleId;
+use crate::model::login::{AuthFault, AuthProblem, KeySource, User};
+use crate::proxy::jwt::key_set::KeySet;
+
+/// The sources of all rules of a node.
+#[derive(Debug, Default)]
+pub(crate) struct AuthSources(Mutex<Registry>);
+
+/// The sources of one rule and of its sites.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RuleSources(Vec<Arc<Dependency>>);
+
+/// A source that no rule had before, and that has to be loaded.
+pub(crate) enum NewSource {
+    Users(String, Publisher<Vec<User>>),
+    Keys(KeySource, Publisher<KeySet>),
+}
+
+#[derive(Debug, Default)]
+struct Registry {
+    dependencies: BTreeMap<Name, Weak<Dependency>>,
+    loader: Option<mpsc::UnboundedSender<NewSource>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Name {
+    Users(String),
+    Keys(KeySource),
+    Service(RuleId),
+}
+
+#[derive(Debug)]
+enum Dependency {
+    Users(String, Source<Vec<User>>),
+    Keys(KeySource, Source<KeySet>),
+    /// The rule of an auth service. Nothing is loaded, but it is a problem if the rule is missing.
+    Service(RuleId),
+}
+
+impl AuthSources {
+    /// Receives the sources of all rules that are activated from now on. The rules bound their number.
+    pub(crate) fn subscribe(&self) -> mpsc::UnboundedReceiver<NewSource> {
+        let (loader, new_sources) = mpsc::unbounded_channel();
+        self.lock().loader = Some(loader);
+        new_sources
+    }
+
+    /// The sources that these filters need. Those that are new begin to load.
+    pub(super) fn of_filters(&self, filters: &ActiveFilters) -> RuleSources {
+        let names = filters.auth.all().filter_map(|method| match method {
+            AuthMethod::Basic(basic) => basic.file.clone().map(Name::Users),
+            AuthMethod::Token(token) => Some(Name::Keys(token.keys.clone())),
+            AuthMethod::Forward(forward) => Some(Name::Service(forward.rule.clone())),
+        });
+        RuleSources(names.map(|name| self.lock().find_or_add(name)).collect())
+    }
+
+    /// Waits until the first load of each source has ended or has taken too long.
+    pub(crate) async fn first_loads(&self) {
+        for dependency in self.in_use() {
+            match &*dependency {
+                Dependency::Users(_, source) => _ = source.content().await,
+                Dependency::Keys(_, source) => _ = source.content().await,
+                Dependency::Service(_) => {}
+            }
+        }
+    }
+
+    /// Whether `first_loads` would wait.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.in_use().iter().any(|dependency| match &**dependency {
+            Dependency::Users(_, source) => source.is_loading(),
+            Dependency::Keys(_, source) => source.is_loading(),
+            Dependency::Service(_) => false,
+        })
+    }
+
+    /// What is wrong with the sources of these rules, the worst first. The rules are searched only
+    /// if something is wrong.
+    pub(crate) fn problems(&self, routes: &Routes) -> Vec<AuthProblem> {
+        let in_use = self.in_use();
+        let faults = in_use.iter().filter_map(|one| Some((Arc::as_ptr(one), one.fault(routes)?)));
+        let mut faults: BTreeMap<*const Dependency, Fault> = faults.collect();
+        let mut problems = Vec::new();
+        for route in routes.routes() {
+            if faults.is_empty() {
+                break;
+            }
+            for dependency in &route.payload.policy.auth_sources.0 {
+                if let Some((fault, cause)) = faults.remove(&Arc::as_ptr(dependency)) {
+                    let (source, rule) = (dependency.name().to_owned(), route.id.clone());
+                    problems.push(AuthProblem { fault, source, cause, rule });
+                }
+            }
+        }
+        problems.sort();
+        problems
+    }
+
+    /// The URLs from which active rules take keys.
+    pub(crate) fn key_urls(&self) -> Vec<String> {
+        let url = |dependency: Arc<Dependency>| match &*dependency {
+            Dependency::Keys(KeySource::Url(url), _) => Some(url.clone()),
+            _ => None,
+        };
+        self.in_use().into_iter().filter_map(url).collect()
+    }
+
+    /// The sources that some rule has. Forgets the names of the others.
+    fn in_use(&self) -> Vec<Arc<Dependency>> {
+        let mut registry = self.lock();
+        registry.dependencies.retain(|_, dependency| dependency.strong_count() > 0);
+        registry.dependencies.values().filter_map(Weak::upgrade).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Registry> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RuleSources {
+    /// The sources of several levels together.
+    pub(super) fn combined<'s>(levels: impl Iterator<Item = &'s RuleSources>) -> RuleSources {
+        RuleSources(levels.flat_map(|level| &level.0).cloned().collect())
+    }
+
+    /// The users in a password file, or `None` while it cannot be read.
+    pub(crate) async fn users(&self, file: &str) -> Option<Arc<Vec<User>>> {
+        let source = self.0.iter().find_map(|dependency| match &**dependency {
+            Dependency::Users(name, source) if name == file => Some(source),
+            _ => None,
+        });
+        source?.content().await
+    }
+
+    /// The keys of an issuer, or `None` while there are none. They are loaded again if they lack
+    /// the key that a token names, because the issuer may have added it (OpenID Connect Core, 10.1.1).
+    pub(crate) async fn keys(&self, of: &KeySource, key_id: Option<&str>) -> Option<Arc<KeySet>> {
+        let source = self.0.iter().find_map(|dependency| match &**dependency {
+            Dependency::Keys(name, source) if name == of => Some(source),
+            _ => None,
+        })?;
+        let keys = source.content().await?;
+        if key_id.is_none_or(|id| keys.has_key(id)) { Some(keys) } else { source.reload().await }
+    }
+}
+
+impl Registry {
+    fn find_or_add(&mut self, name: Name) -> Arc<Dependency> {
+        if let Some(known) = self.dependencies.get(&name).and_then(Weak::upgrade) {
+            return known;
+        }
+        let dependency = Arc::new(match name.clone() {
+            Name::Users(file) => {
+                let (source, publisher) = Source::new();
+                self.load(NewSource::Users(file.clone(), publisher));
+                Dependency::Users(file, source)
+            }
+            Name::Keys(keys) => {
+                let (source, publisher) = Source::new();
+                self.load(NewSource::Keys(keys.clone(), publisher));
+                Dependency::Keys(keys, source)
+            }
+            Name::Service(rule) => Dependency::Service(rule),
+        });
+        self.dependencies.insert(name, Arc::downgrade(&dependency));
+        dependency
+    }
+
+    /// Without a loader, as when the node ends, the source stays empty and its requests get a 503.
+    fn load(&self, source: NewSource) {
+        if let Some(loader) = &self.loader {
+            let _ = loader.send(source);
+        }
+    }
+}
+
+impl Dependency {
+    fn name(&self) -> &str {
+        match self {
+            Dependency::Users(name, _)
+            | Dependency::Keys(KeySource::File(name) | KeySource::Url(name), _) => name,
+            Dependency::Service(rule) => rule.as_str(),
+        }
+    }
+
+    fn fault(&self, routes: &Routes) -> Option<Fault> {
+        match self {
+            Dependency::Users(_, source) => source.fault(),
+            Dependency::Keys(_, source) => source.fault(),
+            Dependency::Service(rule) => {
+                let cause = match routes.route(rule) {
+                    None => "no such rule is active",
+                    Some(route) if route.payload.upstreams.is_empty() => "that rule has no targets",
+                    Some(_) => return None,
+                };
+                Some((AuthFault::NoService, cause.to_owned()))
+            }
+        }
+    }
+}
