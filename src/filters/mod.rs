@@ -14,6 +14,7 @@ mod filter_input;
 pub(crate) mod header_spelling;
 mod kind;
 mod received_request;
+mod vary;
 
 mod auth;
 pub(crate) mod kinds;
@@ -38,6 +39,7 @@ pub(crate) use kinds::header_edits::fixed_headers;
 pub(crate) use kinds::redirect::read_redirect;
 pub(crate) use received_request::{ReceivedRequest, cookie, cookies};
 pub(crate) use template::show as shown;
+pub(crate) use vary::vary_by;
 
 use kind::Kind;
 use kinds::{

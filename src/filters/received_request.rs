@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use http::header::{COOKIE, HOST, HeaderMap, HeaderValue, VARY};
+use http::header::{COOKIE, HOST, HeaderMap, HeaderValue};
 use http::request;
 
 use super::filter_input::FilterInput;
@@ -52,15 +52,4 @@ pub(crate) fn cookies<'h>(headers: &'h HeaderMap, name: &str) -> impl Iterator<I
         let at = crumb.iter().position(|byte| *byte == b'=')?;
         (crumb[..at] == *name.as_bytes()).then(|| &crumb[at + 1..])
     })
-}
-
-/// Tells caches that the response depends on a header of the request, given in lower case.
-pub(super) fn vary_by(head: &mut HeaderMap, header: &'static str) {
-    let says_so = |value: &HeaderValue| {
-        let mut names = value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
-        names.any(|name| name == b"*" || name.eq_ignore_ascii_case(header.as_bytes()))
-    };
-    if !head.get_all(VARY).iter().any(says_so) {
-        head.append(VARY, HeaderValue::from_static(header));
-    }
 }

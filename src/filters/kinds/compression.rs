@@ -14,7 +14,7 @@ use http::header::{
 use crate::filters::active::Activation;
 use crate::filters::coding::{Coding, CompressResponse};
 use crate::filters::kind::{Kind, Reading};
-use crate::filters::received_request::vary_by;
+use crate::filters::vary::vary_by;
 use crate::model::limits::CONDITIONS;
 use crate::model::rule::{Filter, FilterSettings, same};
 use crate::schema::problems::{Findings, Flaw, quoted};
@@ -76,7 +76,7 @@ impl CompressResponse for Compression {
         if !self.is_suitable(status, headers, length) {
             return None;
         }
-        vary_by(headers, "accept-encoding");
+        vary_by(headers, &ACCEPT_ENCODING);
         let coding = wanted?;
         weaken(headers);
         for name in OF_THE_BYTES {

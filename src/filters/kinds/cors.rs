@@ -18,7 +18,8 @@ use http::{Response, StatusCode};
 
 use crate::filters::active::{Activation, Answer, AnswerRequest, EditHead};
 use crate::filters::kind::{Kind, Reading};
-use crate::filters::received_request::{ReceivedRequest, vary_by};
+use crate::filters::received_request::ReceivedRequest;
+use crate::filters::vary::vary_by;
 use crate::model::limits::CONDITIONS;
 use crate::model::rule::{Filter, FilterSettings, same};
 use crate::routing::matcher::MatchInput;
@@ -166,7 +167,7 @@ impl EditHead for ActiveCors {
             head.remove(name);
         }
         if !self.settings.origins.contains(&Origin::Any) {
-            vary_by(head, "origin");
+            vary_by(head, &ORIGIN);
         }
         let allowed = request.parts.headers.get(ORIGIN).and_then(|origin| self.allowed(origin));
         let Some(allowed) = allowed else { return };
@@ -253,8 +254,6 @@ const OF_EVERY_RESPONSE: [HeaderName; 3] =
 
 #[cfg(test)]
 mod tests {
-    use http::header::VARY;
-
     use super::*;
 
     #[test]
@@ -278,15 +277,5 @@ mod tests {
         for bad in ["shop.example", "https://", "https://a/b", "https://a.*.b", "ftp://a", "null"] {
             assert!(origin(bad).is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn responses_vary_by_origin_once() {
-        let mut head = HeaderMap::new();
-        head.insert(VARY, HeaderValue::from_static("Accept-Encoding"));
-        vary_by(&mut head, "origin");
-        vary_by(&mut head, "origin");
-        let all: Vec<&HeaderValue> = head.get_all(VARY).iter().collect();
-        assert_eq!(all, ["Accept-Encoding", "origin"]);
     }
 }

@@ -4,16 +4,17 @@
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{
-    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_LENGTH,
+    ACCEPT, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_LENGTH,
     CONTENT_LOCATION, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED,
 };
 
-use crate::filters::ErrorResponse;
+use crate::filters::{ErrorResponse, vary_by};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::grpc;
 use crate::proxy::exchange::reply;
 use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers::lists;
 
 /// Replaces the body of an error of this node with the rule's page for it, and sets the headers.
 pub(crate) fn replace_own(
@@ -21,7 +22,12 @@ pub(crate) fn replace_own(
     failure: Failure,
     headers: &mut HeaderMap,
 ) -> Option<ProxyBody> {
-    replace(exchange, failure.status(), Some(failure.detail()), headers)
+    let page = replace(exchange, failure.status(), Some(failure.detail()), headers)?;
+    // A lifetime that a site gives to all its responses is not meant for a page about an outage.
+    if !RESTRICTIONS.iter().any(|directive| lists(headers, &CACHE_CONTROL, directive)) {
+        headers.remove(CACHE_CONTROL);
+    }
+    Some(page)
 }
 
 /// Replaces the body of a target's error. An error in JSON stays if the client asked for JSON.
@@ -30,7 +36,8 @@ pub(crate) fn replace_targets(
     status: StatusCode,
     headers: &mut HeaderMap,
 ) -> Option<ProxyBody> {
-    if !status.is_client_error() && !status.is_server_error() {
+    let is_error = status.is_client_error() || status.is_server_error();
+    if !is_error || exchange.filters()?.errors.is_empty() {
         return None;
     }
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
@@ -64,13 +71,16 @@ fn replace(
         headers.remove(name);
     }
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(page.content_type));
+    vary_by(headers, &ACCEPT);
     Some(ProxyBody::full(Bytes::from(page.body)))
 }
 
-/// Fields that describe the body that is replaced.
-const OF_THE_BODY: [HeaderName; 8] = [
+/// The directives of `Cache-Control` that keep a shared cache from reusing a response.
+const RESTRICTIONS: [&str; 4] = ["no-store", "no-cache", "private", "max-age=0"];
+/// Fields that describe the body that is replaced. `Cache-Control` is about the whole response, and
+/// without it caches would store a 404 for as long as they like.
+const OF_THE_BODY: [HeaderName; 7] = [
     ACCEPT_RANGES,
-    CACHE_CONTROL,
     CONTENT_ENCODING,
     CONTENT_LANGUAGE,
     CONTENT_LENGTH,

@@ -142,6 +142,37 @@ fn own_pages_stand_in_place_of_errors() {
     assert!(field(&answer, "proxy-status").is_some(), "{answer}");
 }
 
+/// A 404 whose `Cache-Control` is the path.
+fn missing_with_directive(head: &str, stream: &mut TcpStream) -> bool {
+    let directive = &head.split(' ').nth(1).unwrap()[1..];
+    let fields = format!("content-length: 0\r\ncache-control: {directive}");
+    stream.write_all(format!("HTTP/1.1 404 Not Found\r\n{fields}\r\n\r\n").as_bytes()).is_ok()
+}
+
+#[test]
+fn an_error_page_is_not_cached_longer_than_the_error() {
+    let pages = json!([{ "statuses": ["404", "502"], "html": "<p>sorry", "replaceTargets": true }]);
+    let filters = json!([{ "errors": { "pages": pages } }]);
+    let origin = Origin::start(missing_with_directive);
+    let mut bed = Bed::start(rule(filters.clone(), origin.address));
+    for directive in ["no-store", "private", "max-age=5"] {
+        let answer = request(&bed, &format!("GET /{directive}"), "");
+        assert_eq!(body(&answer), "<p>sorry");
+        assert_eq!(field(&answer, "cache-control"), Some(directive), "{answer}");
+        assert_eq!(field(&answer, "vary"), Some("accept"), "other clients get JSON");
+    }
+
+    assert!(bed.put("one", rule(filters, closed_port())).is_empty());
+    for (directive, is_kept) in [("private, No-Store", true), ("max-age=3600", false)] {
+        let set = json!([{ "name": "cache-control", "value": directive }]);
+        let site = json!({ "site": {}, "filters": [{ "responseHeaders": { "set": set } }] });
+        assert!(bed.put("site", rule_data_from_json("site", &site).unwrap().rule).is_empty());
+        let answer = request(&bed, "GET /", "");
+        assert_eq!((status(&answer), body(&answer)), (502, "<p>sorry"));
+        assert_eq!(field(&answer, "cache-control"), is_kept.then_some(directive), "{answer}");
+    }
+}
+
 #[test]
 fn a_filter_with_conditions_applies_to_the_requests_that_meet_one() {
     let origin = Origin::start(ok);

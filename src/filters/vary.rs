@@ -1,0 +1,32 @@
+//! `Vary`: tells caches on which headers of the request a response depends (RFC 9110, section 12.5.5).
+
+use http::header::{HeaderMap, HeaderName, HeaderValue, VARY};
+
+/// Adds a header to `Vary`, unless that covers it already.
+pub(crate) fn vary_by(head: &mut HeaderMap, header: &HeaderName) {
+    let covers = |value: &HeaderValue| {
+        let mut names = value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
+        names.any(|name| name == b"*" || name.eq_ignore_ascii_case(header.as_str().as_bytes()))
+    };
+    if !head.get_all(VARY).iter().any(covers) {
+        head.append(VARY, HeaderValue::from(header.clone()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::header::{ACCEPT_ENCODING, ORIGIN};
+
+    use super::*;
+
+    #[test]
+    fn a_header_is_listed_once() {
+        let mut head = HeaderMap::new();
+        head.insert(VARY, HeaderValue::from_static("Accept-Encoding"));
+        for header in [ORIGIN, ACCEPT_ENCODING, ORIGIN] {
+            vary_by(&mut head, &header);
+        }
+        let all: Vec<&HeaderValue> = head.get_all(VARY).iter().collect();
+        assert_eq!(all, ["Accept-Encoding", "origin"]);
+    }
+}
