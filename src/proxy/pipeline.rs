@@ -23,7 +23,7 @@ use crate::proxy::phases::auth::{self, state::AuthState};
 use crate::proxy::phases::rate_limit::{self, limiter::RateLimiter};
 use crate::proxy::phases::{
     access, admission, affinity, compress, edit_response, error_page, keep_alive, local, observe,
-    redirect, relayed, rewrite, route,
+    preconditions, redirect, relayed, rewrite, route,
 };
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::failure::Failure;
@@ -88,6 +88,7 @@ impl Pipeline {
         auth::authenticate(&self.auth, exchange).await?;
         local::answer_without_targets(exchange)?;
         affinity::set_hash_key(exchange);
+        preconditions::restore_tags(exchange);
         Ok(())
     }
 

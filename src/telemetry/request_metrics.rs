@@ -37,6 +37,8 @@ pub(crate) struct RequestMetrics {
     pub(crate) unsecured: AtomicU64,
     /// Requests of other nodes, which count them.
     pub(crate) relayed: AtomicU64,
+    /// Responses for which there was no memory for the best encoder.
+    pub(crate) compression_shortages: AtomicU64,
     tallies: Mutex<Vec<Arc<Tally>>>,
     /// Requests that no rule matched, and those refused before routing.
     pub(crate) unrouted: RuleCounters,
@@ -232,6 +234,11 @@ impl RequestMetrics {
                 "tradewind_relayed_requests_total",
                 &self.relayed,
                 "Requests that other nodes have sent here for targets of this region.",
+            ),
+            (
+                "tradewind_compression_memory_shortages_total",
+                &self.compression_shortages,
+                "Responses that were compressed less well, or not at all, for lack of memory.",
             ),
             (
                 "tradewind_trace_spans_dropped_total",

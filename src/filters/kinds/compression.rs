@@ -7,14 +7,12 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use http::header::{
-    ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE,
-    CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
+    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, HeaderName,
 };
 
 use crate::filters::active::Activation;
 use crate::filters::coding::{Coding, CompressResponse};
 use crate::filters::kind::{Kind, Reading};
-use crate::filters::vary::vary_by;
 use crate::model::limits::CONDITIONS;
 use crate::model::rule::{Filter, FilterSettings, same};
 use crate::schema::problems::{Findings, Flaw, quoted};
@@ -41,8 +39,8 @@ fn read(
 ) -> Option<Filter> {
     let types = settings.read_list("types", CONDITIONS, media_type, findings);
     let least = settings.read("minSize", Size::parse, findings).map_or(LEAST, |size| size.0);
-    let codings = settings.read_words("codings", ALL.len(), coding, findings);
-    let codings = if codings.is_empty() { ALL.to_vec() } else { codings };
+    let codings = settings.read_words("codings", Coding::ALL.len(), coding, findings);
+    let codings = if codings.is_empty() { Coding::ALL.to_vec() } else { codings };
     Some(Filter::Other(Arc::new(Compression { types, least, codings })))
 }
 
@@ -59,36 +57,6 @@ impl FilterSettings for Compression {
 }
 
 impl CompressResponse for Compression {
-    fn choose(
-        &self,
-        request: &HeaderMap,
-        (status, headers): (StatusCode, &mut HeaderMap),
-        length: Option<u64>,
-    ) -> Option<Coding> {
-        let wanted = self.preferred(request);
-        if status == StatusCode::NOT_MODIFIED {
-            // What it was compared with is the compressed one.
-            if wanted.is_some() {
-                weaken(headers);
-            }
-            return None;
-        }
-        if !self.is_suitable(status, headers, length) {
-            return None;
-        }
-        vary_by(headers, &ACCEPT_ENCODING);
-        let coding = wanted?;
-        weaken(headers);
-        for name in OF_THE_BYTES {
-            headers.remove(name);
-        }
-        headers.insert(CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
-        Some(coding)
-    }
-}
-
-impl Compression {
-    /// Whether the response can be compressed for anybody.
     fn is_suitable(&self, status: StatusCode, headers: &HeaderMap, length: Option<u64>) -> bool {
         let is_whole = !matches!(
             status,
@@ -98,9 +66,16 @@ impl Compression {
         let may_change = !headers.contains_key(CONTENT_ENCODING)
             && !has_word(headers, &CACHE_CONTROL, "no-transform");
         let is_large = length.is_none_or(|length| length >= self.least);
-        is_whole && may_change && is_large && self.has_type(headers)
+        let omits_type = status == StatusCode::NOT_MODIFIED && !headers.contains_key(CONTENT_TYPE);
+        is_whole && may_change && is_large && (omits_type || self.has_type(headers))
     }
 
+    fn codings(&self) -> &[Coding] {
+        &self.codings
+    }
+}
+
+impl Compression {
     fn has_type(&self, headers: &HeaderMap) -> bool {
         let Some(kind) = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()) else {
             return false;
@@ -118,48 +93,6 @@ impl Compression {
             None => *known == kind,
         })
     }
-
-    /// The coding that the client likes best, and of those the first one here. None if it prefers none.
-    fn preferred(&self, request: &HeaderMap) -> Option<Coding> {
-        let mut weights: Vec<(&str, f32)> = Vec::new();
-        for value in request.get_all(ACCEPT_ENCODING) {
-            for entry in value.to_str().unwrap_or_default().split(',') {
-                let mut parts = entry.split(';').map(str::trim);
-                let name = parts.next().unwrap_or_default();
-                let weight = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok());
-                weights.push((name, weight.unwrap_or(1.0)));
-            }
-        }
-        let weight = |name: &str| {
-            let of = |name: &str| {
-                weights.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|it| it.1)
-            };
-            of(name).or_else(|| of("*"))
-        };
-        let mut best: Option<(Coding, f32)> = None;
-        for coding in &self.codings {
-            let Some(weight) = weight(coding.name()).filter(|weight| *weight > 0.0) else {
-                continue;
-            };
-            if best.is_none_or(|(_, known)| weight > known) {
-                best = Some((*coding, weight));
-            }
-        }
-        let (coding, liked) = best?;
-        let plain = weights.iter().find(|(name, _)| name.eq_ignore_ascii_case("identity"));
-        plain.is_none_or(|(_, weight)| *weight <= liked).then_some(coding)
-    }
-}
-
-/// The compressed bytes are others: they only mean the same (RFC 9110, section 8.8.1).
-fn weaken(headers: &mut HeaderMap) {
-    let weak = headers.get(ETAG).and_then(|tag| {
-        let is_strong = tag.as_bytes().starts_with(b"\"");
-        is_strong.then(|| HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat()).ok())?
-    });
-    if let Some(weak) = weak {
-        headers.insert(ETAG, weak);
-    }
 }
 
 fn has_word(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
@@ -168,8 +101,8 @@ fn has_word(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
 }
 
 fn coding(text: &str) -> Result<Coding, Flaw> {
-    let names = ALL.map(Coding::name);
-    ALL.into_iter().find(|coding| coding.name() == text).ok_or_else(|| {
+    let names = Coding::ALL.map(Coding::name);
+    Coding::ALL.into_iter().find(|coding| coding.name() == text).ok_or_else(|| {
         let flaw = Flaw::new(format!("{} is not one of {}", quoted(text), names.join(", ")));
         flaw.suggest(text, &names, &[("brotli", "br"), ("zstandard", "zstd")])
     })
@@ -195,8 +128,6 @@ fn media_type(text: &str) -> Result<String, Flaw> {
     }
 }
 
-/// The best first: zstd takes the least time for its size.
-const ALL: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
 /// Smaller bodies hardly need fewer packets.
 const LEAST: u64 = 1_024;
 /// What is compressed besides text and what ends in +json and +xml.
@@ -211,86 +142,39 @@ const USUAL: [&str; 9] = [
     "font/ttf",
     "image/x-icon",
 ];
-/// Fields that are about the bytes as they were.
-const OF_THE_BYTES: [HeaderName; 6] = [
-    ACCEPT_RANGES,
-    CONTENT_LENGTH,
-    HeaderName::from_static("content-digest"),
-    HeaderName::from_static("content-md5"),
-    HeaderName::from_static("digest"),
-    HeaderName::from_static("repr-digest"),
-];
 
 #[cfg(test)]
 mod tests {
     use http::Response;
-    use http::header::VARY;
 
     use super::*;
 
-    fn usual() -> Compression {
-        Compression { types: Vec::new(), least: LEAST, codings: ALL.to_vec() }
-    }
-
-    #[test]
-    fn the_client_has_the_choice_and_then_the_node() {
-        let chosen = |accepted: &'static str| {
-            let value = HeaderValue::from_static(accepted);
-            usual().preferred(&HeaderMap::from_iter([(ACCEPT_ENCODING, value)]))
-        };
-        for (accepted, coding) in [
-            ("gzip, deflate, br, zstd", Some(Coding::Zstd)),
-            ("gzip, deflate, br", Some(Coding::Brotli)),
-            ("gzip;q=1.0, br;q=0.5", Some(Coding::Gzip)),
-            ("GZIP", Some(Coding::Gzip)),
-            ("*", Some(Coding::Zstd)),
-            ("*;q=0.1, zstd;q=0", Some(Coding::Brotli)),
-            ("gzip;q=0", None),
-            ("identity, gzip;q=0.5", None),
-            ("deflate", None),
-            ("", None),
-        ] {
-            assert_eq!(chosen(accepted), coding, "{accepted}");
-        }
-        assert_eq!(usual().preferred(&HeaderMap::new()), None);
-    }
-
     #[test]
     fn only_suitable_responses_are_compressed() {
-        let asked = HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("gzip"))]);
-        let of = |status: u16, fields: &[(&str, &str)], length| {
+        let usual = Compression { types: Vec::new(), least: LEAST, codings: Coding::ALL.to_vec() };
+        let html = ("content-type", "text/html; charset=utf-8");
+        for (status, fields, length, expected) in [
+            (200, vec![html], Some(5_000), true),
+            (404, vec![html], None, true),
+            (304, vec![], None, true),
+            (304, vec![("content-type", "image/png")], None, false),
+            (200, vec![html], Some(100), false),
+            (206, vec![html], None, false),
+            (204, vec![html], None, false),
+            (200, vec![html, ("content-encoding", "br")], None, false),
+            (200, vec![html, ("cache-control", "public, No-Transform")], None, false),
+            (200, vec![("content-type", "text/event-stream")], None, false),
+            (200, vec![("content-type", "application/grpc+json")], None, false),
+            (200, vec![("content-type", "image/png")], None, false),
+            (200, vec![], None, false),
+        ] {
             let mut response = Response::builder().status(status);
-            for (name, value) in fields {
+            for (name, value) in &fields {
                 response = response.header(*name, *value);
             }
-            let mut response = response.body(()).unwrap();
-            let status = response.status();
-            let coding = usual().choose(&asked, (status, response.headers_mut()), length);
-            (coding.is_some(), response.headers().contains_key(VARY), response)
-        };
-        let html = ("content-type", "text/html; charset=utf-8");
-        let (is_compressed, varies, response) =
-            of(200, &[html, ("etag", "\"x\""), ("content-length", "5000")], Some(5_000));
-        assert!(is_compressed && varies);
-        assert_eq!(response.headers()[ETAG], "W/\"x\"");
-        assert_eq!(response.headers()[CONTENT_ENCODING], "gzip");
-        assert!(!response.headers().contains_key(CONTENT_LENGTH));
-        assert!(of(404, &[html], None).0);
-        for (status, fields, length) in [
-            (200, vec![html], Some(100)),
-            (206, vec![html], None),
-            (204, vec![html], None),
-            (200, vec![html, ("content-encoding", "br")], None),
-            (200, vec![html, ("cache-control", "public, No-Transform")], None),
-            (200, vec![("content-type", "text/event-stream")], None),
-            (200, vec![("content-type", "application/grpc+json")], None),
-            (200, vec![("content-type", "image/png")], None),
-            (200, vec![], None),
-        ] {
-            let (is_compressed, varies, _) = of(status, &fields, length);
-            assert!(!is_compressed && !varies, "{status} {fields:?}");
+            let response = response.body(()).unwrap();
+            let is_suitable = usual.is_suitable(response.status(), response.headers(), length);
+            assert_eq!(is_suitable, expected, "{status} {fields:?}");
         }
-        let (_, _, unchanged) = of(304, &[("etag", "\"x\"")], None);
-        assert_eq!(unchanged.headers()[ETAG], "W/\"x\"");
     }
 }

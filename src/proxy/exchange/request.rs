@@ -20,6 +20,7 @@ use super::trace::RequestTrace;
 use super::upgrade::UpgradeRequest;
 use super::url::{RequestUrl, StoredUrl};
 use super::worker::Worker;
+use crate::filters::entity_tag::CompressedTag;
 use crate::filters::{ActiveFilters, EditHead, FilterInput, ReceivedRequest, Stage};
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::transport::activity::Activity;
@@ -60,6 +61,8 @@ pub(crate) struct Exchange {
     /// Which conditional filters of the rule apply, and what its conditions captured.
     pub(crate) input: FilterInput,
     pub(crate) outgoing: OutgoingUrl,
+    /// The tags of compressed responses that `If-None-Match` had before they were restored.
+    pub(crate) restored_tags: Vec<CompressedTag>,
     /// Header fields for the target that do not come from the client, such as the user's name.
     pub(crate) added_headers: Vec<(HeaderName, HeaderValue)>,
     /// The value of `WWW-Authenticate` for a client that has to authenticate.
@@ -132,6 +135,7 @@ impl Exchange {
             prefix: None,
             input: FilterInput::default(),
             outgoing: OutgoingUrl::default(),
+            restored_tags: Vec::new(),
             added_headers: Vec::new(),
             challenge: None,
             auth_cookies: Vec::new(),

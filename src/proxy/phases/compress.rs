@@ -1,18 +1,39 @@
-//! Decides whether a response is compressed.
+//! Decides whether a response is compressed, and with which encoder.
+//!
+//! The encoder of a streamed response takes its memory from the node's buffers. Where they are used up,
+//! the response gets gzip from an encoder that needs none, so open streams cannot turn compression off.
 
-use http::{Method, Response};
+use std::sync::atomic::Ordering::Relaxed;
+
+use http::header::ACCEPT_ENCODING;
+use http::{Method, Response, StatusCode};
 use http_body::Body;
 
+use crate::filters::{AcceptEncoding, Coding, CompressResponse, compressed_head, vary_by};
 use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::compressed::{ENCODER_BYTES, compress};
+use crate::proxy::exchange::body::compressed::compress;
+use crate::proxy::exchange::body::encoder::{self, Encoder};
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::transport::headers;
+
+/// A response up to this length fits into the buffers of its sockets, so it ends soon.
+const SHORT_RESPONSE_BYTES: u64 = 1 << 20;
 
 /// Compresses a response if its rule says so and the client accepts it.
 pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
     let Some(filters) = exchange.filters() else { return };
     let request = &exchange.parts;
-    let Some(filter) = filters.compression.applying(&exchange.input).next() else { return };
+    let filter = filters.compression.applying(&exchange.input).next();
+    if response.status() == StatusCode::NOT_MODIFIED {
+        let restored = &exchange.restored_tags;
+        return compressed_head::confirm(
+            response.headers_mut(),
+            &request.headers,
+            restored,
+            filter,
+        );
+    }
+    let Some(filter) = filter else { return };
     // A response to HEAD has the head of the whole one.
     let has_body = request.method != Method::HEAD && !response.body().is_end_stream();
     let length = match response.body() {
@@ -23,13 +44,41 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
         ProxyBody::Streamed(body) => body.size(),
         _ => return,
     };
-    let is_streamed = has_body && matches!(response.body(), ProxyBody::Streamed(_));
-    // Without memory for it, the response stays as it is.
-    let held = exchange.worker.shedding.buffers.hold(if is_streamed { ENCODER_BYTES } else { 0 });
-    let Some(held) = held else { return };
-    let head = (response.status(), response.headers_mut());
-    let Some(coding) = filter.choose(&request.headers, head, length) else { return };
-    if has_body {
-        compress(response, coding, held, &exchange.recorder);
+    if !filter.is_suitable(response.status(), response.headers(), length) {
+        return;
     }
+    vary_by(response.headers_mut(), &ACCEPT_ENCODING);
+    let Some(coding) = AcceptEncoding::of(&request.headers).best(filter.codings()) else { return };
+    if !has_body {
+        return compressed_head::set_coding(response.headers_mut(), coding);
+    }
+    let encoder = match response.body() {
+        ProxyBody::Streamed(_) => encoder_for_stream(exchange, filter, coding, length),
+        _ => Encoder::new(coding, None).ok(),
+    };
+    if let Some(encoder) = encoder {
+        compressed_head::set_coding(response.headers_mut(), encoder.coding());
+        compress(response, encoder, &exchange.recorder);
+    }
+}
+
+/// The encoder for a body that a target is still sending. `None` if memory is short and the client or
+/// the rule excludes gzip.
+fn encoder_for_stream(
+    exchange: &Exchange,
+    filter: &dyn CompressResponse,
+    coding: Coding,
+    length: Option<u64>,
+) -> Option<Encoder> {
+    let buffers = &exchange.worker.shedding.buffers;
+    let bytes = encoder::memory_bytes(coding);
+    let is_short = length.is_some_and(|length| length <= SHORT_RESPONSE_BYTES);
+    let held = if is_short { buffers.hold(bytes) } else { buffers.hold_for_long(bytes) };
+    if held.is_some() {
+        return Encoder::new(coding, held).ok();
+    }
+    exchange.worker.metrics.compression_shortages.fetch_add(1, Relaxed);
+    let may_use_gzip = filter.codings().contains(&Coding::Gzip)
+        && AcceptEncoding::of(&exchange.parts.headers).accepts(Coding::Gzip);
+    may_use_gzip.then(Encoder::gzip_in_parts)
 }

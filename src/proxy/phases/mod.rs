@@ -13,6 +13,7 @@ pub(crate) mod explain;
 pub(super) mod keep_alive;
 pub(super) mod local;
 pub(super) mod observe;
+pub(super) mod preconditions;
 pub(crate) mod rate_limit;
 pub(super) mod redirect;
 pub(super) mod relayed;

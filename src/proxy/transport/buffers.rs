@@ -1,4 +1,4 @@
-//! The memory for bodies that are received ahead, which all traffic threads share.
+//! The memory for bodies that are received ahead and for compression, which all traffic threads share.
 //!
 //! Where it is used up, bodies flow as they would without buffering.
 
@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// What is left of the memory for buffered bodies.
 #[derive(Debug)]
-pub(crate) struct Buffers(AtomicUsize);
+pub(crate) struct Buffers {
+    left: AtomicUsize,
+    total: usize,
+}
 
 /// A part of it, until it is dropped.
 #[derive(Debug)]
@@ -19,12 +22,22 @@ pub(crate) struct Held {
 impl Buffers {
     /// So many bytes for all bodies together.
     pub(crate) fn of(bytes: usize) -> Buffers {
-        Buffers(AtomicUsize::new(bytes))
+        Buffers { left: AtomicUsize::new(bytes), total: bytes }
     }
 
     /// Takes so many bytes, if they are left.
     pub(crate) fn hold(self: &Arc<Self>, bytes: usize) -> Option<Held> {
-        self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).ok()?;
+        self.hold_leaving(bytes, 0)
+    }
+
+    /// The same for a user that may keep them for hours, which leaves half of the memory to others.
+    pub(crate) fn hold_for_long(self: &Arc<Self>, bytes: usize) -> Option<Held> {
+        self.hold_leaving(bytes, self.total / 2)
+    }
+
+    fn hold_leaving(self: &Arc<Self>, bytes: usize, reserve: usize) -> Option<Held> {
+        let take = |left: usize| left.checked_sub(bytes).filter(|left| *left >= reserve);
+        self.left.fetch_update(Relaxed, Relaxed, take).ok()?;
         Some(Held { buffers: self.clone(), bytes })
     }
 }
@@ -37,7 +50,7 @@ impl Default for Buffers {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.buffers.0.fetch_add(self.bytes, Relaxed);
+        self.buffers.left.fetch_add(self.bytes, Relaxed);
     }
 }
 

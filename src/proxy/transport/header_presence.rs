@@ -3,7 +3,8 @@
 
 use http::header::{
     ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_LOCATION, COOKIE, HeaderMap,
-    LOCATION, SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE, VIA, WWW_AUTHENTICATE,
+    IF_MATCH, IF_NONE_MATCH, LOCATION, SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE, VIA,
+    WWW_AUTHENTICATE,
 };
 use http::{Version, request};
 
@@ -18,6 +19,8 @@ pub(crate) struct HeaderPresence {
     pub(crate) connection: bool,
     pub(crate) content_length: bool,
     pub(crate) cookie: bool,
+    /// If-Match, If-None-Match, or the If of WebDAV.
+    pub(crate) entity_tags: bool,
     /// Location or Content-Location.
     pub(crate) location: bool,
     pub(crate) request_id: bool,
@@ -52,6 +55,7 @@ impl HeaderPresence {
                 AUTHORIZATION => presence.authorization = true,
                 CONTENT_LENGTH => presence.content_length = true,
                 COOKIE => presence.cookie = true,
+                IF_MATCH | IF_NONE_MATCH => presence.entity_tags = true,
                 LOCATION | CONTENT_LOCATION => presence.location = true,
                 SET_COOKIE => presence.set_cookie = true,
                 VIA => presence.via = true,
@@ -64,6 +68,7 @@ impl HeaderPresence {
                 UPGRADE => (presence.upgrade, presence.hop_by_hop) = (true, true),
                 _ if *name == CDN_LOOP => presence.cdn_loop = true,
                 _ if *name == REQUEST_ID => presence.request_id = true,
+                _ if name.as_str() == "if" => presence.entity_tags = true,
                 _ => presence.hop_by_hop |= headers::is_hop_by_hop(name),
             }
         }
@@ -93,6 +98,7 @@ mod tests {
             ("Connection", HeaderPresence { connection: true, ..hop }),
             ("content-length", HeaderPresence { content_length: true, ..none }),
             ("cookie", HeaderPresence { cookie: true, ..none }),
+            ("if-match", HeaderPresence { entity_tags: true, ..none }),
             ("location", HeaderPresence { location: true, ..none }),
             ("content-location", HeaderPresence { location: true, ..none }),
             ("set-cookie", HeaderPresence { set_cookie: true, ..none }),

@@ -2,5 +2,6 @@
 
 mod ahead;
 pub(in crate::proxy) mod compressed;
+pub(in crate::proxy) mod encoder;
 pub(in crate::proxy) mod response;
 pub(in crate::proxy) mod tunnel;
