@@ -19,6 +19,7 @@ use crate::model::rule::{Alternative, Filter, Redirect, Rewrite};
 use crate::routing::captures::Captured;
 use crate::routing::condition::Conditions;
 use crate::routing::matcher::MatchInput;
+use crate::routing::preflight::Preflight;
 use crate::routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
 
 /// What the filters of an active rule do, by stage.
@@ -40,8 +41,8 @@ pub(crate) struct ActiveFilters {
     pub(crate) response: Stage<dyn EditHead>,
     /// Edit the head of the proxy's own errors: filters of sites.
     pub(crate) own_errors: Stage<dyn EditHead>,
-    /// Edit the head of every response, the proxy's own errors included.
-    pub(crate) every_response: Stage<dyn EditHead>,
+    /// Edit the head of every response, the proxy's own errors included: the first that applies.
+    pub(crate) cors: Stage<dyn CrossOrigin>,
     /// Replace errors: the first that applies and has a page.
     pub(crate) errors: Stage<dyn ReplaceError>,
     /// Compress responses: the first that applies.
@@ -90,16 +91,19 @@ pub(crate) trait AnswerRequest: Debug + Send + Sync {
     /// Responds, or lets the request pass.
     fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>>;
 
-    /// Whether it responds to preflights (Fetch standard): these are sent to the rule that takes the
-    /// request that follows.
-    fn is_for_preflights(&self) -> bool {
-        false
-    }
-
     /// Whether it keeps requests out, as `FilterSettings::protects` says of its settings.
     fn protects(&self) -> bool {
         false
     }
+}
+
+/// Decides which pages of other origins may use responses.
+pub(crate) trait CrossOrigin: Debug + Send + Sync {
+    /// Whether a browser goes on with its request after the response to this preflight.
+    fn allows(&self, preflight: &Preflight<'_>) -> bool;
+
+    /// Edits the head of the response to a request with these headers.
+    fn edit(&self, head: &mut HeaderMap, request: &HeaderMap);
 }
 
 /// A response of a filter.
@@ -166,9 +170,11 @@ impl ActiveFilters {
         input
     }
 
-    /// Whether preflights get a response here.
-    pub(crate) fn answer_preflights(&self) -> bool {
-        self.answer.0.iter().any(|step| step.does.is_for_preflights())
+    /// The `cors` filter that responds to this preflight, if there is one.
+    pub(crate) fn cors_for(&self, preflight: &MatchInput<'_>) -> Option<&dyn CrossOrigin> {
+        let applies =
+            |when: Option<usize>| when.is_none_or(|it| self.conditions[it].hold(preflight));
+        self.cors.0.iter().find(|step| applies(step.when)).map(|step| &*step.does)
     }
 }
 
@@ -225,9 +231,9 @@ impl Activation<'_> {
         self.filters.response.0.push(Step { when: self.when, order: self.order, does });
     }
 
-    /// It edits heads of all responses.
-    pub(super) fn edit_every_response(&mut self, does: Arc<impl EditHead + 'static>) {
-        self.filters.every_response.0.push(Step { when: self.when, order: self.order, does });
+    /// It sets the CORS headers of all responses.
+    pub(super) fn cors(&mut self, does: Arc<impl CrossOrigin + 'static>) {
+        self.filters.cors.0.push(Step { when: self.when, order: self.order, does });
     }
 
     /// It compresses responses.

@@ -42,7 +42,7 @@ impl ActiveFilters {
             rewrite: most_specific_first(&levels, |filters| &filters.rewrite),
             request: edits(&levels, |filters| &filters.request),
             response: edits(&levels, |filters| &filters.response),
-            every_response: most_specific_last(&levels, |filters| &filters.every_response),
+            cors: most_specific_first(&levels, |filters| &filters.cors),
             own_errors: edits(of_sites, |filters| &filters.response),
             errors: most_specific_first(&levels, |filters| &filters.errors),
             compression: most_specific_first(&levels, |filters| &filters.compression),
@@ -75,18 +75,8 @@ fn most_specific_first<T: ?Sized>(
     Stage(levels.iter().flat_map(steps).collect())
 }
 
-/// For edits, of which the last one counts.
-fn most_specific_last<T: ?Sized>(
-    levels: &[Level<'_>],
-    stage: fn(&ActiveFilters) -> &Stage<T>,
-) -> Stage<T> {
-    let steps = |level: &Level<'_>| -> Vec<Step<T>> {
-        stage(level.filters).0.iter().map(|step| step.moved(level.moved)).collect()
-    };
-    Stage(levels.iter().rev().flat_map(steps).collect())
-}
-
-/// The same without what a more specific level says of a header in any case.
+/// The edits of all levels, the most specific one last, without those of a header that a more specific
+/// level edits in any case.
 fn edits(
     levels: &[Level<'_>],
     stage: fn(&ActiveFilters) -> &Stage<dyn EditHead>,

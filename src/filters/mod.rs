@@ -15,6 +15,7 @@ mod error_response;
 mod filter_input;
 pub(crate) mod header_spelling;
 mod kind;
+mod origin;
 mod received_request;
 mod vary;
 
@@ -39,6 +40,7 @@ pub(crate) use filter_input::FilterInput;
 pub(crate) use kind::{Reading, RuleMatch};
 pub(crate) use kinds::header_edits::fixed_headers;
 pub(crate) use kinds::redirect::read_redirect;
+pub(crate) use origin::is_app_origin;
 pub(crate) use received_request::{ReceivedRequest, cookie, cookies};
 pub(crate) use template::show as shown;
 pub(crate) use vary::vary_by;

@@ -24,10 +24,10 @@ pub struct Conditions(Vec<Condition>);
 /// One alternative: everything in it has to hold.
 #[derive(Debug)]
 pub struct Condition {
-    alternative: Alternative,
+    pub(super) alternative: Alternative,
     /// Compiled where the path is an expression.
     path: Option<Regex>,
-    further: Option<Box<FurtherMatcher>>,
+    pub(super) further: Option<Box<FurtherMatcher>>,
 }
 
 /// The further conditions of an alternative.
@@ -93,17 +93,22 @@ impl Condition {
     }
 
     fn holds(&self, request: &MatchInput<'_>) -> bool {
-        let path = match &self.alternative.path {
+        let header = |name: &str| request.headers?.get(name)?.to_str().ok();
+        self.has_path(request)
+            && matcher::allows(&self.alternative, request, &header)
+            && self.further.as_ref().is_none_or(|further| further.unmet(request).is_none())
+    }
+
+    /// Whether the request meets the condition on its path.
+    pub(super) fn has_path(&self, request: &MatchInput<'_>) -> bool {
+        match &self.alternative.path {
             None => true,
             Some(PathMatch::Exact(exact)) => exact == request.path,
             Some(PathMatch::Prefix(prefix)) => matcher::covers(prefix, request.path),
             Some(PathMatch::Regex(_)) => {
                 self.path.as_ref().is_some_and(|regex| regex.is_match(request.path))
             }
-        };
-        let header = |name: &str| request.headers?.get(name)?.to_str().ok();
-        path && matcher::allows(&self.alternative, request, &header)
-            && self.further.as_ref().is_none_or(|further| further.unmet(request).is_none())
+        }
     }
 }
 
@@ -134,6 +139,17 @@ impl FurtherMatcher {
 
     /// The first condition that is not met, in the order in which people look at a request.
     pub fn unmet(&self, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
+        self.unmet_with(request, |_| None, |condition| condition.holds(request))
+    }
+
+    /// The same where `assumed` may decide a condition on a header in place of the request's value, and
+    /// `holds` decides the conditions in `not`.
+    pub(super) fn unmet_with(
+        &self,
+        request: &MatchInput<'_>,
+        assumed: impl Fn(&TextMatch) -> Option<bool>,
+        holds: impl Fn(&Condition) -> bool,
+    ) -> Option<Unmet<'_>> {
         let is_in = |address: IpAddr| self.client_addresses.iter().any(|it| it.contains(address));
         if !self.client_addresses.is_empty() && !request.client.is_some_and(is_in) {
             return Some(Unmet::ClientAddress);
@@ -141,7 +157,9 @@ impl FurtherMatcher {
         if self.host.as_ref().is_some_and(|regex| !regex.is_match(request.host)) {
             return Some(Unmet::Host);
         }
-        let header = self.headers.iter().find(|text| !text.holds_for_header(request.headers));
+        let header = self.headers.iter().find(|text| {
+            !assumed(&text.condition).unwrap_or_else(|| text.holds_for_header(request.headers))
+        });
         if let Some(text) = header {
             return Some(Unmet::Header(&text.condition.name));
         }
@@ -149,7 +167,7 @@ impl FurtherMatcher {
         if let Some(text) = parameter {
             return Some(Unmet::Query(&text.condition.name));
         }
-        self.not.iter().any(|condition| condition.holds(request)).then_some(Unmet::Not)
+        self.not.iter().any(holds).then_some(Unmet::Not)
     }
 }
 

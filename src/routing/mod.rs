@@ -4,6 +4,7 @@ pub mod captures;
 pub mod condition;
 pub mod expression;
 pub mod matcher;
+pub(crate) mod preflight;
 pub(crate) mod protection;
 pub mod table;
 

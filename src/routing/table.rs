@@ -45,7 +45,7 @@ use self::trie::Seed;
 use super::captures::{Captured, Capturing};
 use super::condition::{FurtherMatcher, Unmet};
 use super::expression::{self, RegexRefused};
-use super::matcher::MatchInput;
+use super::matcher::{self, MatchInput};
 use super::regex_sizes::{self, RegexSizes};
 use crate::model::ids::RuleId;
 use crate::model::limits::REGEX_NODE_BYTES;
@@ -161,7 +161,8 @@ impl<T> Route<T> {
         self.further(alternative)?.unmet(request)
     }
 
-    fn further(&self, alternative: usize) -> Option<&FurtherMatcher> {
+    /// The further conditions of this alternative, if it has any.
+    pub(super) fn further(&self, alternative: usize) -> Option<&FurtherMatcher> {
         let further = &self.regexes.as_ref()?.further;
         let at = further.binary_search_by_key(&alternative, |it| it.0).ok()?;
         Some(&further[at].1)
@@ -288,13 +289,27 @@ impl<T> Table<T> {
         header: &impl Fn(&str) -> Option<&'h str>,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
     ) -> Option<Matched<'t, T>> {
+        let meets = |route: &Route<T>, alternative: usize| {
+            matcher::allows(&route.rule.alternatives[alternative], request, header)
+                && route.unmet(alternative, request).is_none()
+        };
+        self.find_meeting(request, &meets, wanted)
+    }
+
+    /// The same where `meets` checks the conditions of an alternative other than host and path.
+    pub(super) fn find_meeting<'t>(
+        &'t self,
+        request: &MatchInput<'_>,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
+        wanted: &impl Fn(&Matched<'t, T>) -> bool,
+    ) -> Option<Matched<'t, T>> {
         if self.maintained > 0 {
-            let found = self.maintenance.find(self.seed, request, header, wanted);
+            let found = self.maintenance.find(self.seed, request, meets, wanted);
             if found.is_some() {
                 return found;
             }
         }
-        self.hosts.find(self.seed, request, header, wanted)
+        self.hosts.find(self.seed, request, meets, wanted)
     }
 
     /// The sites of a host, the most specific one first. Of several for one pattern it returns the

@@ -16,5 +16,7 @@ pub(crate) fn apply(
     if failure.is_none() {
         exchange.edit(&filters.response, response.headers_mut());
     }
-    exchange.edit(&filters.every_response, response.headers_mut());
+    if let Some(cors) = filters.cors.applying(&exchange.input).next() {
+        cors.edit(response.headers_mut(), &exchange.parts.headers);
+    }
 }

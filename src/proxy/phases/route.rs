@@ -2,16 +2,16 @@
 //! protection that applies to it.
 
 use http::Method;
-use http::header::{ACCESS_CONTROL_REQUEST_METHOD, ORIGIN};
 
 use crate::model::rule::Action;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::url::RequestUrl;
 use crate::proxy::phases::redirect;
-use crate::proxy::routes::active::ActiveRule;
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::transport::failure::Failure;
 use crate::routing::matcher::MatchInput;
+use crate::routing::preflight::Preflight;
 use crate::routing::table::Matched;
 
 /// Finds the rule, and which of its conditional filters apply. A request that only a site matches
@@ -49,36 +49,65 @@ pub(crate) fn require_rule(exchange: &Exchange) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first rule that matches. A redirect to the URL that was asked for is skipped where there is
-/// another rule. A preflight belongs to the rule for the request that follows, if that responds to it.
+/// The rule that takes a request. A preflight belongs to a rule for the request that follows, if that
+/// rule responds to it.
 pub(crate) fn rule_for<'t>(
     routes: &'t Routes,
     url: &RequestUrl<'_>,
     method: &Method,
     asked: &MatchInput<'_>,
 ) -> Option<Matched<'t, ActiveRule>> {
-    let find = |asked: &MatchInput<'_>, method: &Method| {
-        let header = |name: &str| asked.headers?.get(name)?.to_str().ok();
-        let matched = routes.find_matched(asked, &header, &|matched| {
-            redirect::may_match(matched, url, method, asked)
-        });
-        matched.or_else(|| routes.find_where(asked, &header, &|_, _| true))
-    };
-    if let Some(next) = preflight_for(method, asked) {
-        let found = find(&MatchInput { method: next.as_str(), ..*asked }, &next);
-        let responds = |matched: &Matched<'_, ActiveRule>| {
-            matched.route.payload.policy.filters.answer_preflights()
-        };
-        if let Some(matched) = found.filter(responds) {
-            return Some(matched);
-        }
-    }
-    find(asked, method)
+    Preflight::of(asked)
+        .and_then(|preflight| rule_for_preflight(routes, url, asked, preflight))
+        .or_else(|| first_match(routes, url, method, asked))
 }
 
-/// The method of the request that a preflight announces (Fetch standard, section 3.2.2).
-fn preflight_for(method: &Method, asked: &MatchInput<'_>) -> Option<Method> {
-    let headers = asked.headers.filter(|_| *method == Method::OPTIONS)?;
-    let next = headers.get(ACCESS_CONTROL_REQUEST_METHOD).filter(|_| headers.contains_key(ORIGIN));
-    Method::from_bytes(next?.as_bytes()).ok()
+/// The first rule that matches. A redirect to the URL that was asked for is skipped where there is
+/// another rule.
+fn first_match<'t>(
+    routes: &'t Routes,
+    url: &RequestUrl<'_>,
+    method: &Method,
+    asked: &MatchInput<'_>,
+) -> Option<Matched<'t, ActiveRule>> {
+    let header = |name: &str| asked.headers?.get(name)?.to_str().ok();
+    let matched = routes
+        .find_matched(asked, &header, &|matched| redirect::may_match(matched, url, method, asked));
+    matched.or_else(|| routes.find_where(asked, &header, &|_, _| true))
+}
+
+/// The rule whose `cors` responds to a preflight. The preflight does not meet the conditions of that
+/// rule, so it must end at this node: a rule is returned only if one of its `cors` filters applies.
+fn rule_for_preflight<'t>(
+    routes: &'t Routes,
+    url: &RequestUrl<'_>,
+    asked: &MatchInput<'_>,
+    preflight: Preflight<'_>,
+) -> Option<Matched<'t, ActiveRule>> {
+    let cors = |matched: &Matched<'t, ActiveRule>| {
+        let route: &'t ActiveRoute = matched.route;
+        route.payload.policy.filters.cors_for(asked)
+    };
+    let responds = |matched: &Matched<'t, ActiveRule>| cors(matched).is_some();
+    // Of the rules that differ in the value of a header, the first one that allows the request. No
+    // rule behind one that certainly matches can take it.
+    let allowing = |preflight: &Preflight<'_>| {
+        let next = preflight.next_request();
+        let allows =
+            |matched: &Matched<'t, _>| cors(matched).is_some_and(|it| it.allows(preflight));
+        let found = preflight.find(routes, &|matched| {
+            (preflight.is_certain(matched) || allows(matched))
+                && redirect::may_match(matched, url, &preflight.method, &next)
+        });
+        found.filter(allows)
+    };
+    if let Some(matched) = allowing(&preflight) {
+        return Some(matched);
+    }
+    if let Some(matched) = first_match(routes, url, &preflight.method, &preflight.next_request()) {
+        return Some(matched).filter(responds);
+    }
+    // No rule would take the request, unless it has a header that browsers do not announce.
+    let preflight = preflight.with_unannounced_headers();
+    allowing(&preflight).or_else(|| preflight.find(routes, &responds))
 }

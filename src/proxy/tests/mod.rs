@@ -14,6 +14,7 @@ mod clients;
 mod compression;
 mod connection_auth;
 mod connections;
+mod cors;
 mod dialling;
 mod draining;
 mod filters;

@@ -84,18 +84,18 @@ impl<T> Branch<T> {
     }
 
     /// The first rule by path that takes the request and is wanted.
-    pub(super) fn find<'t, 'h>(
+    pub(super) fn find<'t>(
         &'t self,
         seed: Seed,
         request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
     ) -> Option<Matched<'t, T>> {
         if self.any.is_alone() {
-            return self.any.find(request, header, wanted, None);
+            return self.any.find(meets, wanted, None);
         }
         let exact = self.exact.find(seed, request.path);
-        if let Some(found) = exact.and_then(|bucket| bucket.find(request, header, wanted, None)) {
+        if let Some(found) = exact.and_then(|bucket| bucket.find(meets, wanted, None)) {
             return Some(found);
         }
         if let Some(longest) = self.longest() {
@@ -104,7 +104,7 @@ impl<T> Branch<T> {
                 if self.has(prefix.len())
                     && let Some(bucket) = self.prefix.find(seed, prefix)
                 {
-                    let found = bucket.find(request, header, wanted, Some(prefix.len()));
+                    let found = bucket.find(meets, wanted, Some(prefix.len()));
                     if found.is_some() {
                         return found;
                     }
@@ -115,8 +115,8 @@ impl<T> Branch<T> {
             matched.route.matches(matched.alternative, request.path) && wanted(matched)
         };
         let regex = self.rest.as_ref().map(|rest| &rest.regex);
-        let by_regex = regex.and_then(|bucket| bucket.find(request, header, &matches, None));
-        by_regex.or_else(|| self.any.find(request, header, wanted, None))
+        let by_regex = regex.and_then(|bucket| bucket.find(meets, &matches, None));
+        by_regex.or_else(|| self.any.find(meets, wanted, None))
     }
 
     /// The first rule that asks for no path.

@@ -11,7 +11,7 @@ use super::trie::IsEmpty;
 use super::{Matched, Route};
 use crate::model::ids::RuleId;
 use crate::model::rule::{Alternative, PathMatch};
-use crate::routing::matcher::{self, MatchInput, Rank};
+use crate::routing::matcher::Rank;
 
 /// Alternatives with the same path condition, in order.
 #[derive(Debug, Default)]
@@ -53,16 +53,8 @@ impl<T> Entry<T> {
         Rank::of(conditions, index, self.route.created, &self.route.id)
     }
 
-    fn takes<'h>(
-        &self,
-        request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
-    ) -> bool {
-        let alternative = self.alternative as usize;
-        let conditions = || &self.route.rule.alternatives[alternative];
-        self.open
-            || matcher::allows(conditions(), request, header)
-                && self.route.unmet(alternative, request).is_none()
+    fn takes(&self, meets: &impl Fn(&Route<T>, usize) -> bool) -> bool {
+        self.open || meets(&self.route, self.alternative as usize)
     }
 }
 
@@ -114,18 +106,17 @@ impl<T> Bucket<T> {
         matches!(self, Bucket::One(entry) if entry.alone)
     }
 
-    /// The first alternative that allows the request, where `also` does too.
-    pub(super) fn find<'t, 'h>(
+    /// The first alternative whose conditions the request `meets`, and for which `also` holds.
+    pub(super) fn find<'t>(
         &'t self,
-        request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
         also: &impl Fn(&Matched<'t, T>) -> bool,
         prefix: Option<usize>,
     ) -> Option<Matched<'t, T>> {
         let matched = |entry: &'t Entry<T>| {
             let alternative = entry.alternative as usize;
             let matched = Matched { route: &entry.route, alternative, prefix };
-            (entry.takes(request, header) && also(&matched)).then_some(matched)
+            (entry.takes(meets) && also(&matched)).then_some(matched)
         };
         match self {
             Bucket::None => None,

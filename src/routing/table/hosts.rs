@@ -19,14 +19,14 @@ pub(super) struct Hosts<T> {
 
 impl<T> Hosts<T> {
     /// The first rule for the host that matches and is `wanted`.
-    pub(super) fn find<'t, 'h>(
+    pub(super) fn find<'t>(
         &'t self,
         seed: Seed,
         request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
     ) -> Option<Matched<'t, T>> {
-        let find = |branch: &'t Branch<T>| branch.find(seed, request, header, wanted);
+        let find = |branch: &'t Branch<T>| branch.find(seed, request, meets, wanted);
         if let Some(found) = self.exact.find(seed, request.host).and_then(find) {
             return Some(found);
         }

@@ -1,8 +1,10 @@
 //! The rule format that a node needs in order to know all fields of a rule.
 //!
 //! Nodes report the format of their release (`RULE_FORMAT`). A new field of `rule.proto` gets a line
-//! in `FIELDS` with a format that no release has yet; a test fails without it.
+//! in `FIELDS` with a format that no release has yet; a test fails without it. A new kind of value
+//! in a known field gets a line in `of_value`: earlier releases reject a rule with it, too.
 
+use crate::filters;
 use crate::model::limits::DOCUMENT_DEPTH;
 use crate::model::rule::RULE_FORMAT;
 use crate::schema::descriptor::{Content, MessageType, rule_data};
@@ -75,10 +77,22 @@ fn of_message(message: &MessageType, bytes: &[u8], levels: usize) -> u32 {
             (Some(inner), Content::Bytes(bytes)) if levels > 0 => {
                 own.max(of_message(inner, bytes, levels - 1))
             }
+            (None, Content::Bytes(bytes)) => {
+                let text = str::from_utf8(bytes).unwrap_or_default();
+                own.max(of_value(&message.name, &field.name, text))
+            }
             _ => own,
         }
     });
     formats.max().unwrap_or(0)
+}
+
+/// The format that introduced this kind of value of a field.
+fn of_value(message: &str, field: &str, text: &str) -> u32 {
+    match (message, field) {
+        ("Cors", "origins") if filters::is_app_origin(text) => 3,
+        _ => 0,
+    }
 }
 
 fn of_field(message: &str, field: &str) -> Option<u32> {
@@ -132,6 +146,8 @@ mod tests {
             ("{ site: {} }", 1),
             ("{ respond: {}, match: { any: [{ clientAddress: [10.0.0.0/8] }] } }", 1),
             ("{ respond: {}, filters: [{ basicAuth: { usersFile: staff } }] }", 1),
+            ("{ site: {}, filters: [{ cors: { origins: ['*', 'https://a'] } }] }", 1),
+            ("{ site: {}, filters: [{ cors: { origins: ['https://a', 'tauri://a'] } }] }", 3),
         ];
         for (text, format) in cases {
             assert_eq!(needed_format(&data(text)), format, "{text}");

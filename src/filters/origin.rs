@@ -1,0 +1,159 @@
+//! The origins that `cors` allows: of web pages, and of apps and browser extensions, which have schemes
+//! of their own (`capacitor://localhost`).
+
+use std::borrow::Cow;
+
+use crate::schema::problems::{Flaw, quoted};
+use crate::schema::section::Normal;
+use crate::schema::text;
+
+/// Schemes that are in no `Origin` header: pages from files send `null`, and a WebSocket has the origin
+/// of its page.
+const SCHEMES_WITHOUT_PAGES: [&str; 4] = ["file", "ftp", "ws", "wss"];
+
+/// An origin, or a pattern for some.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Origin {
+    Any,
+    /// As browsers send it: in lower case, without the port of the scheme.
+    Exact(String),
+    /// One or more labels between scheme and suffix, which begins with a dot.
+    Below {
+        scheme: String,
+        suffix: String,
+    },
+}
+
+/// Whether an origin in a rule has another scheme than HTTP and HTTPS.
+pub(crate) fn is_app_origin(text: &str) -> bool {
+    text.split_once("://").is_some_and(|(scheme, _)| text::client_scheme(scheme).is_err())
+}
+
+impl Origin {
+    /// Reads an origin as browsers send it: `https://shop.example`, with the port if it is another one.
+    pub(super) fn parse(text: &str) -> Result<Origin, Flaw> {
+        if text == "*" {
+            return Ok(Origin::Any);
+        }
+        let wrong = |why: &str| Flaw::new(format!("{} is not an origin: {why}", quoted(text)));
+        let Some((scheme, authority)) = text.split_once("://") else {
+            let flaw = wrong("it has no scheme");
+            let meant = format!("https://{text}");
+            let is_valid = Origin::parse(&meant).is_ok();
+            return Err(if is_valid { flaw.did_you_mean(&meant) } else { flaw });
+        };
+        let scheme = read_scheme(scheme)?;
+        let authority = authority.strip_suffix('/').unwrap_or(authority);
+        if authority.contains('/') {
+            return Err(wrong("it has a path"));
+        }
+        let (is_pattern, host) = match authority.strip_prefix("*.") {
+            Some(host) => (true, host),
+            None => (false, authority),
+        };
+        if host.contains('*') {
+            return Err(wrong("a wildcard stands for whole labels at the beginning of the host"));
+        }
+        let host = match scheme.as_str() {
+            "http" => without_port(text::authority(host)?, ":80"),
+            "https" => without_port(text::authority(host)?, ":443"),
+            // Apps need no valid host name: those of Electron are often at `app://.` or `app://-`.
+            _ if is_name(host) => host.to_ascii_lowercase(),
+            _ => text::authority(host)?,
+        };
+        if is_pattern {
+            return Ok(Origin::Below { scheme, suffix: format!(".{host}") });
+        }
+        Ok(Origin::Exact(format!("{scheme}://{host}")))
+    }
+
+    /// Whether it includes the value of an `Origin` header.
+    pub(super) fn includes(&self, origin: &str) -> bool {
+        match self {
+            Origin::Any => true,
+            // Browsers need not change the case of an app's host.
+            Origin::Exact(allowed) => allowed.eq_ignore_ascii_case(origin),
+            Origin::Below { scheme, suffix } => {
+                let rest = origin.strip_prefix(scheme.as_str());
+                let host = rest.and_then(|rest| rest.strip_prefix("://"));
+                let labels = host.and_then(|host| host.strip_suffix(suffix.as_str()));
+                labels.is_some_and(|labels| is_name(labels) && !labels.starts_with('.'))
+            }
+        }
+    }
+}
+
+impl Normal for Origin {
+    fn normal(&self) -> Cow<'_, str> {
+        match self {
+            Origin::Any => Cow::Borrowed("*"),
+            Origin::Exact(origin) => Cow::Borrowed(origin),
+            Origin::Below { scheme, suffix } => Cow::Owned(format!("{scheme}://*{suffix}")),
+        }
+    }
+}
+
+/// Reads a scheme (RFC 3986, section 3.1) into lower case.
+fn read_scheme(text: &str) -> Result<String, Flaw> {
+    let scheme = text.to_ascii_lowercase();
+    let is_valid = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
+        && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
+    let is_misspelt_http = scheme.starts_with("ht")
+        && scheme.bytes().all(|byte| b"https".contains(&byte))
+        && text::client_scheme(&scheme).is_err();
+    if !is_valid || is_misspelt_http || SCHEMES_WITHOUT_PAGES.contains(&scheme.as_str()) {
+        let flaw = Flaw::new(format!("{} is not the scheme of a page or an app", quoted(text)));
+        return Err(flaw.hint("write http, https, or the app's own scheme, such as capacitor"));
+    }
+    Ok(scheme)
+}
+
+fn is_name(text: &str) -> bool {
+    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    !text.is_empty() && text.bytes().all(is_part)
+}
+
+fn without_port(authority: String, port: &str) -> String {
+    authority.strip_suffix(port).map(str::to_owned).unwrap_or(authority)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origins_are_compared_as_browsers_send_them() {
+        for (pattern, sent, expected) in [
+            ("https://Shop.example:443/", "https://shop.example", true),
+            ("https://shop.example", "http://shop.example", false),
+            ("https://shop.example", "https://shop.example:8443", false),
+            ("https://*.shop.example", "https://a.b.shop.example", true),
+            ("https://*.shop.example", "https://shop.example", false),
+            ("https://*.shop.example", "https://evil.example/.shop.example", false),
+            ("https://*.shop.example", "https://evilshop.example", false),
+            ("http://*.localhost:3000", "http://app.localhost:3000", true),
+            ("*", "null", true),
+            ("Capacitor://localhost/", "capacitor://localhost", true),
+            ("capacitor://localhost", "ionic://localhost", false),
+            ("capacitor://localhost", "http://localhost", false),
+            ("capacitor://localhost:80", "capacitor://localhost", false),
+            ("capacitor://localhost:80", "capacitor://localhost:80", true),
+            ("safari-web-extension://3F2A-B1", "safari-web-extension://3F2A-B1", true),
+            ("app://.", "app://.", true),
+            ("app://*.shop", "app://a.shop", true),
+        ] {
+            let origin = Origin::parse(pattern).unwrap();
+            assert_eq!(origin.includes(sent), expected, "{pattern} {sent}");
+            assert_eq!(Origin::parse(&origin.normal()).unwrap(), origin);
+        }
+    }
+
+    #[test]
+    fn what_no_browser_sends_is_refused() {
+        let hosts = ["shop.example", "https://", "https://a/b", "https://a.*.b", "app://", "null"];
+        let schemes = ["ftp://a", "file://a", "wss://a", "htps://a", "://a", "a b://c", "*://a"];
+        for bad in hosts.into_iter().chain(schemes).chain(["app://*", "app://a@b"]) {
+            assert!(Origin::parse(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Which rules may take the request that a CORS preflight announces (Fetch standard, section 3.2.2).
+//!
+//! A preflight has the method of that request and the names of its headers, but not their values. So a
+//! condition on a header may hold possibly without holding certainly. Nothing here is used for a request
+//! that reaches a target.
+
+use std::collections::BTreeSet;
+
+use http::header::{ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN};
+use http::{HeaderMap, Method};
+
+use super::condition::{Condition, FurtherMatcher};
+use super::matcher::{self, MatchInput};
+use super::protection::conditions::Sense;
+use super::table::{Matched, Route, Table};
+use crate::model::condition::{TextCondition, TextMatch};
+use crate::model::rule::Alternative;
+
+/// Headers that a browser may send although the preflight has not announced them.
+const UNANNOUNCED: [&str; 6] =
+    ["accept", "accept-language", "content-language", "content-type", "cookie", "range"];
+
+/// A preflight, and what it says about the request that follows.
+pub(crate) struct Preflight<'r> {
+    /// The method of the request that follows.
+    pub(crate) method: Method,
+    /// The names of its headers, in lower case.
+    pub(crate) announced: BTreeSet<String>,
+    /// The headers of the preflight itself.
+    pub(crate) headers: &'r HeaderMap,
+    input: MatchInput<'r>,
+    /// Further headers that the request is assumed to have with any value, or not at all.
+    unannounced: &'static [&'static str],
+}
+
+impl<'r> Preflight<'r> {
+    /// The headers of a request, if it is a preflight.
+    #[inline]
+    pub(crate) fn headers_of(request: &MatchInput<'r>) -> Option<&'r HeaderMap> {
+        if request.method != "OPTIONS" {
+            return None;
+        }
+        request.headers.filter(|headers| {
+            headers.contains_key(ORIGIN) && headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+        })
+    }
+
+    /// Reads a request; `None` if it is no preflight.
+    #[inline]
+    pub(crate) fn of(request: &MatchInput<'r>) -> Option<Preflight<'r>> {
+        let headers = Preflight::headers_of(request)?;
+        let method = headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
+        let method = Method::from_bytes(method.as_bytes()).ok()?;
+        let lists = headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS).iter();
+        let names = lists.filter_map(|list| list.to_str().ok()).flat_map(|list| list.split(','));
+        let names = names.map(str::trim).filter(|name| !name.is_empty());
+        let announced = names.map(str::to_ascii_lowercase).collect();
+        Some(Preflight { method, announced, headers, input: *request, unannounced: &[] })
+    }
+
+    /// The same preflight for a request that may also have cookies and the other headers that browsers
+    /// do not announce.
+    pub(crate) fn with_unannounced_headers(self) -> Preflight<'r> {
+        Preflight { unannounced: &UNANNOUNCED, ..self }
+    }
+
+    /// The request that follows, with the headers of the preflight.
+    pub(crate) fn next_request(&self) -> MatchInput<'_> {
+        MatchInput { method: self.method.as_str(), ..self.input }
+    }
+
+    /// The first `wanted` rule, in the order of precedence, that may match the request that follows.
+    pub(crate) fn find<'t, T>(
+        &self,
+        table: &'t Table<T>,
+        wanted: &impl Fn(&Matched<'t, T>) -> bool,
+    ) -> Option<Matched<'t, T>> {
+        let meets = |route: &Route<T>, index: usize| {
+            self.meets(&route.rule.alternatives[index], route.further(index), Sense::Possibly)
+        };
+        table.find_meeting(&self.next_request(), &meets, wanted)
+    }
+
+    /// Whether a rule that `find` has found matches whichever values the headers have.
+    pub(crate) fn is_certain<T>(&self, matched: &Matched<'_, T>) -> bool {
+        let Matched { route, alternative: index, .. } = *matched;
+        self.meets(&route.rule.alternatives[index], route.further(index), Sense::Certainly)
+    }
+
+    /// Whether the request that follows meets the conditions of an alternative besides its path.
+    fn meets(
+        &self,
+        alternative: &Alternative,
+        further: Option<&FurtherMatcher>,
+        sense: Sense,
+    ) -> bool {
+        let request = self.next_request();
+        let is_possible = sense == Sense::Possibly;
+        let header = |name: &str| {
+            if !self.is_unknown(name) {
+                return self.headers.get(name)?.to_str().ok();
+            }
+            let (_, expected) = alternative.headers.iter().find(|(known, _)| known == name)?;
+            is_possible.then_some(expected.as_str())
+        };
+        let assumed = |condition: &TextMatch| match condition.text {
+            TextCondition::Present if self.announced.contains(&condition.name) => Some(true),
+            TextCondition::Absent if self.announced.contains(&condition.name) => Some(false),
+            _ => self.is_unknown(&condition.name).then_some(is_possible),
+        };
+        let opposite = if is_possible { Sense::Certainly } else { Sense::Possibly };
+        let excludes = |not: &Condition| {
+            not.has_path(&request) && self.meets(&not.alternative, not.further.as_deref(), opposite)
+        };
+        matcher::allows(alternative, &request, &header)
+            && further.is_none_or(|it| it.unmet_with(&request, assumed, excludes).is_none())
+    }
+
+    fn is_unknown(&self, header: &str) -> bool {
+        self.announced.contains(header) || self.unannounced.contains(&header)
+    }
+}
