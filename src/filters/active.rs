@@ -14,6 +14,7 @@ use super::coding::CompressResponse;
 use super::error_response::ReplaceError;
 use super::filter_input::FilterInput;
 use super::received_request::ReceivedRequest;
+use super::vary::{headers_in, vary_by};
 use crate::model::ids::RuleId;
 use crate::model::rule::{Alternative, Filter, Redirect, Rewrite};
 use crate::routing::captures::Captured;
@@ -97,6 +98,10 @@ pub(crate) trait AnswerRequest: Debug + Send + Sync {
     }
 }
 
+/// Adds request headers to the `Vary` of a response.
+#[derive(Debug)]
+struct VaryBy(Vec<HeaderName>);
+
 /// Decides which pages of other origins may use responses.
 pub(crate) trait CrossOrigin: Debug + Send + Sync {
     /// Whether a browser goes on with its request after the response to this preflight.
@@ -178,6 +183,12 @@ impl ActiveFilters {
     }
 }
 
+impl EditHead for VaryBy {
+    fn edit(&self, head: &mut HeaderMap, _: &ReceivedRequest<'_>) {
+        self.0.iter().for_each(|header| vary_by(head, header));
+    }
+}
+
 impl When {
     fn of(filter: &Filter, when: &[Alternative]) -> When {
         if filter.protects() {
@@ -229,6 +240,14 @@ impl Activation<'_> {
     /// It edits heads of responses, but for the proxy's own errors.
     pub(super) fn edit_response(&mut self, does: Arc<impl EditHead + 'static>) {
         self.filters.response.0.push(Step { when: self.when, order: self.order, does });
+    }
+
+    /// The response depends on the request headers that the templates of this filter read.
+    pub(super) fn vary_by_templates(&mut self, filter: &Filter) {
+        let headers: Vec<HeaderName> = headers_in(filter.template_parts()).collect();
+        if !headers.is_empty() {
+            self.edit_response(Arc::new(VaryBy(headers)));
+        }
     }
 
     /// It sets the CORS headers of all responses.

@@ -30,6 +30,7 @@ impl ClientKey {
                 TemplatePart::Text(_) => false,
                 TemplatePart::Value(ClientAddress | Host | Scheme | Method) => false,
                 TemplatePart::Value(Path | Query) | TemplatePart::Captured(_) => true,
+                TemplatePart::Header(_) | TemplatePart::Parameter(_) => true,
             }),
         }
     }
@@ -71,7 +72,7 @@ impl ActiveLimit {
             ClientKey::Address => None,
             ClientKey::Header(name) => headers.get(name).map(|value| text(value.as_bytes())),
             ClientKey::Cookie(name) => cookie(headers, name).map(text),
-            ClientKey::Template(parts) => Some(template::filled(parts, request)),
+            ClientKey::Template(parts) => Some(text(&template::filled(parts, request))),
         };
         named.filter(|named| !named.is_empty()).unwrap_or_else(|| network(request.client))
     }
@@ -125,6 +126,8 @@ mod tests {
             template(TemplatePart::Value(RequestValue::Query)),
             template(TemplatePart::Value(RequestValue::Path)),
             template(TemplatePart::Captured("key".to_owned())),
+            template(TemplatePart::Header("x-api-key".to_owned())),
+            template(TemplatePart::Parameter("key".to_owned())),
         ] {
             let limit = limit(key);
             assert_eq!(limit.reported("secret"), "sha256:2bb80d53");

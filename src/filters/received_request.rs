@@ -7,6 +7,7 @@ use http::request;
 
 use super::filter_input::FilterInput;
 use crate::model::rule::RequestValue;
+use crate::routing::matcher::MatchInput;
 
 /// A request as its client sent it.
 pub(crate) struct ReceivedRequest<'r> {
@@ -16,6 +17,20 @@ pub(crate) struct ReceivedRequest<'r> {
     /// How the client reached the fleet: `http` or `https`.
     pub(crate) scheme: &'static str,
     pub(crate) input: &'r FilterInput,
+    pub(crate) template_headers: &'r dyn TemplateHeaders,
+}
+
+/// The request headers that templates may use.
+pub(crate) trait TemplateHeaders {
+    /// The first value of the header with this lower-case name; empty if there is none.
+    fn first(&self, name: &str) -> &[u8];
+}
+
+/// For a request that is only being matched or explained, whose rule has not removed any header yet.
+impl TemplateHeaders for MatchInput<'_> {
+    fn first(&self, name: &str) -> &[u8] {
+        self.headers.and_then(|headers| headers.get(name)).map_or(&[], HeaderValue::as_bytes)
+    }
 }
 
 impl ReceivedRequest<'_> {

@@ -2,6 +2,8 @@
 
 use http::header::{HeaderMap, HeaderName, HeaderValue, VARY};
 
+use crate::model::rule::TemplatePart;
+
 /// Adds a header to `Vary`, unless that covers it already.
 pub(crate) fn vary_by(head: &mut HeaderMap, header: &HeaderName) {
     let covers = |value: &HeaderValue| {
@@ -11,6 +13,24 @@ pub(crate) fn vary_by(head: &mut HeaderMap, header: &HeaderName) {
     if !head.get_all(VARY).iter().any(covers) {
         head.append(VARY, HeaderValue::from(header.clone()));
     }
+}
+
+/// Adds the headers that templates read.
+pub(crate) fn vary_by_templates<'p>(
+    head: &mut HeaderMap,
+    parts: impl Iterator<Item = &'p TemplatePart>,
+) {
+    headers_in(parts).for_each(|header| vary_by(head, &header));
+}
+
+/// The headers that templates read.
+pub(super) fn headers_in<'p>(
+    parts: impl Iterator<Item = &'p TemplatePart>,
+) -> impl Iterator<Item = HeaderName> {
+    parts.filter_map(|part| match part {
+        TemplatePart::Header(name) => name.parse().ok(),
+        _ => None,
+    })
 }
 
 #[cfg(test)]

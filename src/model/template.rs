@@ -11,6 +11,10 @@ pub enum TemplatePart {
     Value(RequestValue),
     /// What the conditions of the rule have captured under this name.
     Captured(String),
+    /// The first value of the request header with this name, which is in lower case.
+    Header(String),
+    /// The first value of the query parameter with this name, decoded.
+    Parameter(String),
 }
 
 /// A value of the request as the client sent it.
@@ -40,7 +44,8 @@ pub struct UrlTemplates {
 }
 
 impl UrlTemplates {
-    fn parts(&self) -> impl Iterator<Item = &TemplatePart> {
+    /// The parts of both templates.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &TemplatePart> {
         self.host.iter().chain(&self.path).flatten()
     }
 }
@@ -59,7 +64,8 @@ impl Rule {
 }
 
 impl Filter {
-    fn template_parts(&self) -> Box<dyn Iterator<Item = &TemplatePart> + '_> {
+    /// The parts of its templates for headers and URLs.
+    pub(crate) fn template_parts(&self) -> Box<dyn Iterator<Item = &TemplatePart> + '_> {
         use super::rule::HeaderText;
         match self.parts().0 {
             Filter::RequestHeaders(edits) | Filter::ResponseHeaders(edits) => {

@@ -84,8 +84,9 @@ impl Pipeline {
         access::check(exchange)?;
         rate_limit::count(&self.limiter, exchange)?;
         route::require_rule(exchange)?;
-        rewrite::apply(exchange)?;
         auth::authenticate(&self.auth, exchange).await?;
+        // After authentication, because a template may use the name of the user.
+        rewrite::apply(exchange)?;
         local::answer_without_targets(exchange)?;
         affinity::set_hash_key(exchange);
         preconditions::restore_tags(exchange);

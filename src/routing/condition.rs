@@ -228,6 +228,11 @@ pub(super) fn parameters<'q>(
     pairs.filter(move |(sent, _)| *decoded(sent) == *name).map(|(_, value)| decoded(value))
 }
 
+/// The first of these values; empty if there is none.
+pub(crate) fn first_parameter<'q>(query: Option<&'q str>, name: &str) -> Cow<'q, [u8]> {
+    parameters(query, name.as_bytes()).next().unwrap_or_default()
+}
+
 /// A part of a query as it is meant: without percent-encoding, `+` as a space.
 pub(super) fn decoded(part: &str) -> Cow<'_, [u8]> {
     if !part.bytes().any(|byte| matches!(byte, b'%' | b'+')) {

@@ -40,14 +40,34 @@ pub(crate) fn translate(text: &str, braces: Braces) -> Option<String> {
     };
     let (mut template, mut rest) = (String::new(), text);
     while let Some((at, variable)) = next(rest, braces) {
-        template.push_str(&format!("{}{{{}}}", fixed(&rest[..at]), variable.same?));
+        let value = in_template(name_of(variable.written))?;
+        template.push_str(&format!("{}{{{value}}}", fixed(&rest[..at])));
         rest = &rest[at + variable.written.len()..];
     }
     Some(template + &fixed(rest))
 }
 
-/// The value of a `template` that means the same as the variable with this name.
-pub(crate) fn same_value(name: &str) -> Option<&'static str> {
+/// What stands between the braces of a `template` for the variable with this name.
+pub(crate) fn in_template(name: &str) -> Option<String> {
+    if let Some(value) = same_value(name) {
+        return Some(value.to_owned());
+    }
+    let argument = |forms: &[(&str, &str)]| {
+        let found = forms.iter().find_map(|(open, end)| name.strip_prefix(open)?.strip_suffix(end));
+        found.filter(|argument| !argument.is_empty() && !argument.contains([':', '(', ')']))
+    };
+    if let Some(header) = argument(&HEADER_FORMS) {
+        return Some(format!("header.{}", header.to_ascii_lowercase().replace('_', "-")));
+    }
+    argument(&PARAMETER_FORMS).map(|parameter| format!("query.{parameter}"))
+}
+
+fn name_of(written: &str) -> &str {
+    written.trim_matches(['$', '%', '{', '}', '[', ']'])
+}
+
+/// The value without an argument that means the same as the variable with this name.
+fn same_value(name: &str) -> Option<&'static str> {
     let has = |names: &[&str]| names.iter().any(|known| known.eq_ignore_ascii_case(name));
     SAME.iter().find(|(names, _)| has(names)).map(|(_, value)| *value)
 }
@@ -57,8 +77,7 @@ fn next(text: &str, braces: Braces) -> Option<(usize, Variable<'_>)> {
     let marks: &[char] = if braces == Braces::Text { &['$', '%', '{'] } else { &['$', '%'] };
     text.match_indices(marks).find_map(|(at, _)| {
         let written = &text[at..at + length(&text[at..])?];
-        let name = written.trim_matches(['$', '%', '{', '}', '[', ']']);
-        Some((at, Variable { written, same: same_value(name) }))
+        Some((at, Variable { written, same: same_value(name_of(written)) }))
     })
 }
 
@@ -90,6 +109,18 @@ fn length(text: &str) -> Option<usize> {
         .or_else(|| between("%", "%").filter(|end| *end > 5 && is_capital(end)))
         .or_else(|| between("{", "}"))
 }
+
+/// What stands before and after the name of a request header in a variable.
+const HEADER_FORMS: [(&str, &str); 5] = [
+    ("header.", ""),
+    ("http_", ""),
+    ("http.request.header.", ""),
+    ("req.hdr(", ")"),
+    ("REQ(", ")"),
+];
+/// The same for a query parameter.
+const PARAMETER_FORMS: [(&str, &str); 4] =
+    [("query.", ""), ("arg_", ""), ("http.request.uri.query.", ""), ("url_param(", ")")];
 
 /// The variables that mean the same as a value of a `template`.
 const SAME: [(&[&str], &str); 6] = [

@@ -27,6 +27,7 @@ fn read(
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Some(redirect) = filter.settings::<Redirect>() {
         activation.answer(Arc::new(redirect.clone()));
+        activation.vary_by_templates(filter);
     }
 }
 

@@ -38,6 +38,7 @@ fn read(
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Filter::Rewrite(rewrite) = filter {
         activation.rewrite(Arc::new(rewrite.clone()));
+        activation.vary_by_templates(filter);
     }
 }
 

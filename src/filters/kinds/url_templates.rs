@@ -56,6 +56,8 @@ fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, F
     let of_host = |part: &TemplatePart| match part {
         TemplatePart::Value(value) => *value == RequestValue::Host,
         TemplatePart::Text(_) | TemplatePart::Captured(_) => true,
+        // A client must not choose where it is redirected to, or which site of a target it reaches.
+        TemplatePart::Header(_) | TemplatePart::Parameter(_) => false,
     };
     if !parts.iter().all(of_host) {
         let flaw = Flaw::new(format!("{} has a value that is no part of a host", quoted(template)));
@@ -79,7 +81,7 @@ fn example(parts: &[TemplatePart], path: &str) -> String {
     let part = |part: &TemplatePart| match part {
         TemplatePart::Text(text) => text.clone(),
         TemplatePart::Value(RequestValue::Path) => path.to_owned(),
-        TemplatePart::Value(_) | TemplatePart::Captured(_) => "a".to_owned(),
+        _ => "a".to_owned(),
     };
     parts.iter().map(part).collect()
 }

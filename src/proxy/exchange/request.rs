@@ -16,12 +16,15 @@ use super::client::Client;
 use super::forwarded;
 use super::grpc::Call;
 use super::recorder::RequestRecorder;
+use super::template_headers::HeaderSources;
 use super::trace::RequestTrace;
 use super::upgrade::UpgradeRequest;
 use super::url::{RequestUrl, StoredUrl};
 use super::worker::Worker;
 use crate::filters::entity_tag::CompressedTag;
-use crate::filters::{ActiveFilters, EditHead, FilterInput, ReceivedRequest, Stage};
+use crate::filters::{
+    ActiveFilters, EditHead, FilterInput, ReceivedRequest, Stage, TemplateHeaders,
+};
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::transport::activity::Activity;
 use crate::proxy::transport::client_body::ClientBody;
@@ -234,6 +237,7 @@ impl Exchange {
             client: self.client_text(),
             scheme: self.scheme(),
             input: &self.input,
+            template_headers: self,
         }
     }
 
@@ -245,5 +249,18 @@ impl Exchange {
         }
         let request = self.received();
         stage.applying(&self.input).for_each(|filter| filter.edit(head, &request));
+    }
+}
+
+impl TemplateHeaders for Exchange {
+    fn first(&self, name: &str) -> &[u8] {
+        let sources = HeaderSources {
+            received: &self.parts.headers,
+            added: &self.added_headers,
+            generated_id: self.generated_id.as_ref(),
+            auth: self.filters().map(|filters| &filters.auth),
+            is_from_trusted_proxy: self.client.gateway().is_trusted,
+        };
+        sources.first(name).map_or(&[], HeaderValue::as_bytes)
     }
 }

@@ -18,7 +18,8 @@ pub(crate) fn check(exchange: &Exchange) -> Result<(), Reply> {
         return Ok(());
     }
     let url = exchange.url();
-    let filler = Filler { url: &url, asked: &exchange.match_input(&url), input: &exchange.input };
+    let asked = exchange.match_input(&url);
+    let filler = Filler { url: &url, asked: &asked, input: &exchange.input, headers: exchange };
     first_answer(filters, exchange.prefix, &filler, &exchange.parts.method).map_or(Ok(()), Err)
 }
 

@@ -165,7 +165,7 @@ fn response(
     let fixed = |action, status| ExplainedResponse { action, status, location: None };
     let captured = matched.route.captured(matched.alternative, asked);
     let input = matched.route.payload.policy.filters.input(asked, captured);
-    let filler = Filler { url, asked, input: &input };
+    let filler = Filler { url, asked, input: &input, headers: asked };
     match access::first_answer(
         &matched.route.payload.policy.filters,
         matched.prefix,

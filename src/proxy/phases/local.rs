@@ -3,6 +3,7 @@
 use http::header::ALLOW;
 use http::{Method, Response};
 
+use crate::filters::vary_by_templates;
 use crate::model::rule::Action;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
@@ -34,9 +35,12 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
         Action::Redirect(rule) => {
             let url = exchange.url();
             let asked = exchange.match_input(&url);
-            let rule =
-                Filler { url: &url, asked: &asked, input: &exchange.input }.redirect(rule)?;
-            redirect::respond(&rule, exchange.prefix, &url).into()
+            let input = &exchange.input;
+            let filler = Filler { url: &url, asked: &asked, input, headers: exchange };
+            let mut response = redirect::respond(&*filler.redirect(rule)?, exchange.prefix, &url);
+            let parts = rule.templates.iter().flat_map(|templates| templates.parts());
+            vary_by_templates(response.headers_mut(), parts);
+            response.into()
         }
         Action::Respond(respond) | Action::Maintenance(respond) => reply::fixed(respond).into(),
         // `wire` rejects a rule that forwards without targets, and `route` has refused a site.

@@ -71,7 +71,7 @@ pub(crate) fn leads_elsewhere<T>(
             let captured = matched.route.captured(matched.alternative, asked);
             let input = FilterInput::of_captured(captured);
             // One that can't be made of this request is refused once the rule is chosen.
-            let rule = Filler { url, asked, input: &input }.redirect(rule);
+            let rule = Filler { url, asked, input: &input, headers: asked }.redirect(rule);
             rule.map_or(true, |rule| is_elsewhere(&rule, matched.prefix, url, method))
         }
         _ => true,

@@ -34,7 +34,8 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
 fn rewritten(exchange: &Exchange, rewrite: &Rewrite) -> Result<OutgoingUrl, Failure> {
     let url = exchange.url();
     let asked = exchange.match_input(&url);
-    let rewrite = Filler { url: &url, asked: &asked, input: &exchange.input }.rewrite(rewrite)?;
+    let filler = Filler { url: &url, asked: &asked, input: &exchange.input, headers: exchange };
+    let rewrite = filler.rewrite(rewrite)?;
     // The part of the normal path that the prefix of the rule matched; `/` matches nothing.
     let taken = &url.path[..exchange.prefix.unwrap_or(0)];
     let uri = match rewrite.path_for(url.uri, taken) {

@@ -2,17 +2,19 @@
 //!
 //! Invariant: a captured part changes nothing but its own place. In a host it is letters, digits,
 //! hyphens and dots; in a path it adds no query and no `..` segment; in a query it is part of one value.
+//! A header or a query parameter is never in a host, and in a path it stays within one segment.
 
 use std::borrow::Cow;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 
-use crate::filters::FilterInput;
+use crate::filters::{FilterInput, TemplateHeaders};
 use crate::model::rule::{
     PathRewrite, Redirect, RequestValue, Rewrite, TemplatePart, UrlTemplates,
 };
 use crate::proxy::exchange::url::{self, RequestUrl};
 use crate::proxy::transport::failure::Failure;
+use crate::routing::condition::first_parameter;
 use crate::routing::matcher::MatchInput;
 use crate::routing::protection::readings;
 
@@ -22,6 +24,7 @@ pub(crate) struct Filler<'r> {
     pub(crate) url: &'r RequestUrl<'r>,
     pub(crate) asked: &'r MatchInput<'r>,
     pub(crate) input: &'r FilterInput,
+    pub(crate) headers: &'r dyn TemplateHeaders,
 }
 
 impl Filler<'_> {
@@ -64,6 +67,8 @@ impl Filler<'_> {
                 }
                 TemplatePart::Value(_) => &*self.url.authority.host,
                 TemplatePart::Captured(name) => self.input.captured(name),
+                // A rule with these in a host is not valid.
+                TemplatePart::Header(_) | TemplatePart::Parameter(_) => return Err(INVALID),
             };
             let is_of_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.[]:".contains(&byte);
             let is_own = matches!(part, TemplatePart::Value(_));
@@ -100,6 +105,13 @@ impl Filler<'_> {
                     let kept = if in_query { IN_QUERIES } else { IN_PATHS };
                     path.extend(utf8_percent_encode(self.input.captured(name), kept));
                 }
+                TemplatePart::Header(name) => {
+                    push_named_value(&mut path, self.headers.first(name), in_query)?;
+                }
+                TemplatePart::Parameter(name) => {
+                    let value = first_parameter(self.url.uri.query(), name);
+                    push_named_value(&mut path, &value, in_query)?;
+                }
             }
         }
         let (alone, _) = path.split_once('?').unwrap_or((&path, ""));
@@ -126,6 +138,21 @@ impl Filler<'_> {
     }
 }
 
+/// Appends the value of a header or of a query parameter. Encoding is not enough in a path: some targets
+/// decode `%2F`, `%5C` and `%3B` before they split it, and most drop empty segments and `.`.
+fn push_named_value(url: &mut String, value: &[u8], in_query: bool) -> Result<(), Failure> {
+    let is_separator = |byte: &u8| b"/\\;".contains(byte) || byte.is_ascii_control();
+    let is_segment = !value.iter().all(|byte| *byte == b'.') && !value.iter().any(is_separator);
+    if !in_query && !is_segment {
+        return Err(NO_SEGMENT);
+    }
+    url.extend(percent_encode(value, IN_VALUES));
+    Ok(())
+}
+
+const NO_SEGMENT: Failure = Failure::BadRequest(
+    "a header or query parameter that the rule needs is missing, or is not one segment of a path",
+);
 const INVALID: Failure = Failure::BadRequest("the rule makes no valid URL of this request");
 
 /// What is encoded in a value of the request that is text.

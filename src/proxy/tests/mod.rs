@@ -51,6 +51,7 @@ mod spellings;
 mod target_outcomes;
 mod targets;
 mod targets_tls;
+mod templates;
 mod timing;
 mod tls;
 mod translated_sites;

@@ -91,6 +91,7 @@ fn of_message(message: &MessageType, bytes: &[u8], levels: usize) -> u32 {
 fn of_value(message: &str, field: &str, text: &str) -> u32 {
     match (message, field) {
         ("Cors", "origins") if filters::is_app_origin(text) => 3,
+        (_, "template" | "pathTemplate") if filters::has_named_value(text) => 3,
         _ => 0,
     }
 }
@@ -148,6 +149,12 @@ mod tests {
             ("{ respond: {}, filters: [{ basicAuth: { usersFile: staff } }] }", 1),
             ("{ site: {}, filters: [{ cors: { origins: ['*', 'https://a'] } }] }", 1),
             ("{ site: {}, filters: [{ cors: { origins: ['https://a', 'tauri://a'] } }] }", 3),
+            ("{ redirect: { pathTemplate: '/{{query.a}}?{query}' } }", 1),
+            ("{ redirect: { pathTemplate: '/{query.a}' } }", 3),
+            (
+                "{ site: {}, filters: [{ rateLimit: { rate: 1/s, key: { template: '{header.a}' } } }] }",
+                3,
+            ),
         ];
         for (text, format) in cases {
             assert_eq!(needed_format(&data(text)), format, "{text}");

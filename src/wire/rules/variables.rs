@@ -11,7 +11,8 @@ use crate::schema::tree::Tree;
 use crate::schema::variable::{self, Braces, Variable};
 
 const TEMPLATE_VALUES: &str = "a template knows {clientAddress}, {host}, {scheme}, {method}, \
-    {path} and {query}, and {name} for a named group (?<name>…) of the match";
+    {path}, {query}, {header.NAME} and {query.NAME}, and {name} for a named group (?<name>…) of \
+    the match";
 
 /// What a text is used for.
 #[derive(Clone, Copy, PartialEq)]
@@ -140,7 +141,12 @@ mod tests {
             (header, "template: '${host}'", r#"template: "{host}""#),
             (header, "template: '%[src]'", r#"template: "{clientAddress}""#),
             (key, "template: $binary_remote_addr", r#"template: "{clientAddress}""#),
-            (key, "template: $http_x_api_key", r#"header: "x-api-key""#),
+            (header, "value: $http_x_org", r#"template: "{header.x-org}""#),
+            (header, "value: '{header.x-org}'", r#"template: "{header.x-org}""#),
+            (header, "value: '%[req.hdr(X-Org)]'", r#"template: "{header.x-org}""#),
+            (header, "template: 'Bearer $arg_id_token'", r#"template: "Bearer {query.id_token}""#),
+            (key, "template: $http_x_api_key", r#"template: "{header.x-api-key}""#),
+            (key, "template: $cookie_session", r#"cookie: "session""#),
             (key, "header: $http_x_api_key", r#"header: "x-api-key""#),
             (key, "cookie: $cookie_session", r#"cookie: "session""#),
             ("rewrite: { @ }", "pathTemplate: /a$uri", r#"pathTemplate: "/a{path}""#),

@@ -1,0 +1,50 @@
+//! Which value a template gets for a request header.
+//!
+//! Invariant: a template never reads a value that the proxy keeps from targets or auth services because
+//! the client could have forged it. That holds in every phase, also before authentication has run.
+
+use http::header::{AUTHORIZATION, CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue};
+
+use crate::filters::header_spelling::is_read_as;
+use crate::filters::{AuthMethod, Stage};
+use crate::proxy::transport::headers::{self, REQUEST_ID};
+
+/// Where the headers of a request come from.
+pub(super) struct HeaderSources<'e> {
+    pub(super) received: &'e HeaderMap,
+    /// What authentication has found out so far.
+    pub(super) added: &'e [(HeaderName, HeaderValue)],
+    pub(super) generated_id: Option<&'e HeaderValue>,
+    /// The authentication methods of the rule and its sites, whether or not they apply.
+    pub(super) auth: Option<&'e Stage<AuthMethod>>,
+    pub(super) is_from_trusted_proxy: bool,
+}
+
+impl<'e> HeaderSources<'e> {
+    /// The first value of the header with this lower-case name.
+    pub(super) fn first(&self, name: &str) -> Option<&'e HeaderValue> {
+        let added = self.added.iter().find(|(added, _)| is_read_as(name, added.as_str()));
+        if let Some((_, value)) = added {
+            return Some(value);
+        }
+        if name == REQUEST_ID && self.generated_id.is_some() {
+            return self.generated_id;
+        }
+        let value = self.received.get(name)?;
+        let name: HeaderName = name.parse().ok()?;
+        (!self.is_withheld(&name)).then_some(value)
+    }
+
+    fn is_withheld(&self, name: &HeaderName) -> bool {
+        let methods = self.auth.into_iter().flat_map(Stage::all);
+        let mut reserved = methods.flat_map(AuthMethod::headers);
+        let is_identity =
+            *name != AUTHORIZATION && reserved.any(|it| is_read_as(name.as_str(), it.as_str()));
+        let is_forwarding =
+            *name == FORWARDED || headers::is_forwarding_header(name.as_str().as_bytes());
+        is_identity
+            || is_forwarding && !self.is_from_trusted_proxy
+            || headers::is_hop_by_hop(name)
+            || headers::lists(self.received, &CONNECTION, name.as_str())
+    }
+}
