@@ -74,7 +74,7 @@ pub(crate) fn has_named_value(template: &str) -> bool {
     // With this, every other name is taken for a captured part.
     let matching = RuleMatch { only_prefixes: false, captures: Vec::new(), has_problems: true };
     let parts = parse(template, &matching).unwrap_or_default();
-    parts.iter().any(|part| matches!(part, TemplatePart::Header(_) | TemplatePart::Parameter(_)))
+    parts.iter().any(TemplatePart::is_named_value)
 }
 
 /// Fills a template with values of this request. Characters that a header cannot hold are

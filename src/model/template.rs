@@ -43,6 +43,13 @@ pub struct UrlTemplates {
     pub path: Option<Vec<TemplatePart>>,
 }
 
+impl TemplatePart {
+    /// Whether it is a header or a query parameter.
+    pub(crate) fn is_named_value(&self) -> bool {
+        matches!(self, TemplatePart::Header(_) | TemplatePart::Parameter(_))
+    }
+}
+
 impl UrlTemplates {
     /// The parts of both templates.
     pub(crate) fn parts(&self) -> impl Iterator<Item = &TemplatePart> {

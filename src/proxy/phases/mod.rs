@@ -18,5 +18,6 @@ pub(crate) mod rate_limit;
 pub(super) mod redirect;
 pub(super) mod relayed;
 pub(super) mod rewrite;
+mod rewrite_protection;
 pub(super) mod route;
 mod url_template;

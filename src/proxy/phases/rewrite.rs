@@ -3,11 +3,12 @@
 
 use http::header::HeaderValue;
 use http::uri::PathAndQuery;
-use http::{Method, Version, request, uri};
+use http::{Method, StatusCode, Version, request, uri};
 
 use crate::model::rule::Rewrite;
 use crate::proxy::exchange::url::BadRequest;
 use crate::proxy::exchange::{Exchange, OutgoingUrl};
+use crate::proxy::phases::rewrite_protection;
 use crate::proxy::phases::url_template::Filler;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::headers::{self, X_FORWARDED_PREFIX};
@@ -21,7 +22,7 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
     }
     exchange.outgoing = match route.payload.policy.filters.rewrite.applying(&exchange.input).next()
     {
-        Some(rewrite) => rewritten(exchange, rewrite)?,
+        Some(rewrite) => rewritten_within_protection(exchange, rewrite)?,
         None => OutgoingUrl {
             uri: unchanged_path(&exchange.parts)?.into(),
             host: exchange.stored_url.authority.clone(),
@@ -29,6 +30,20 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
         },
     };
     Ok(())
+}
+
+fn rewritten_within_protection(
+    exchange: &Exchange,
+    rewrite: &Rewrite,
+) -> Result<OutgoingUrl, Failure> {
+    let outgoing = rewritten(exchange, rewrite)?;
+    if let Some(neutral) = rewrite_protection::with_neutral_values(rewrite) {
+        let neutral = rewritten(exchange, &neutral)?;
+        if rewrite_protection::is_bypassed(exchange, &outgoing.uri, &neutral.uri) {
+            return Err(Failure::Denied(StatusCode::FORBIDDEN));
+        }
+    }
+    Ok(outgoing)
 }
 
 fn rewritten(exchange: &Exchange, rewrite: &Rewrite) -> Result<OutgoingUrl, Failure> {

@@ -52,6 +52,28 @@ fn a_value_stays_within_its_segment_or_its_parameter() {
 }
 
 #[test]
+fn a_value_does_not_lead_to_a_protected_page() {
+    let below = |path: &str| json!([{ "path": { "prefix": path } }]);
+    let mut bed = AuthBed::start(&[rewrite("/{query.page}?")]);
+    let mut password = basic_auth(json!({}));
+    password["when"] = below("/staff");
+    let limit = json!({ "rateLimit": { "rate": "1000/s" } });
+    bed.set_site(&[json!({ "access": { "deny": below("/internal") } }), password, limit]);
+    let filters = [basic_auth(json!({}))];
+    let admin = json!({ "match": { "any": below("/admin") }, "filters": filters, "respond": {} });
+    assert!(bed.bed.put("admin", rule_data_from_json("admin", &admin).unwrap().rule).is_empty());
+    for page in ["internal", "INTERNAL", "staff", "admin", "%61dmin"] {
+        assert_eq!(bed.status(&format!("GET /?page={page}"), ""), 403, "{page}");
+    }
+    assert!(bed.target.is_left_alone());
+    assert_eq!(path_of(&bed.forwarded("GET /?page=about", "")), "/about");
+    assert_eq!(path_of(&bed.forwarded("GET /staff?page=staff", ANNA)), "/staff");
+
+    bed.set_filters(&[rewrite("/internal/{query.page}?")]);
+    assert_eq!(path_of(&bed.forwarded("GET /?page=about", "")), "/internal/about");
+}
+
+#[test]
 fn a_value_does_not_change_the_host_of_a_redirect() {
     let data = json!({ "redirect": { "pathTemplate": "/{header.x-to}?" } });
     let bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);

@@ -1,0 +1,91 @@
+//! Keeps a client from reaching a protected page through a value that a `pathTemplate` uses, as with
+//! `/?page=admin` for `/{query.page}`.
+//!
+//! The rewritten URL is looked up as if the client had requested it. Protection that the fixed text of the
+//! template meets as well is ignored: a rule may lead to `/internal/…` on purpose while `access` denies it.
+
+use http::uri::Uri;
+
+use crate::filters::{ActiveFilters, FilterInput};
+use crate::model::rule::{Rewrite, TemplatePart, UrlTemplates};
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::url::{self, RequestUrl};
+use crate::proxy::phases::route;
+use crate::proxy::routes::sites::Routes;
+
+/// A value that no condition is likely to name.
+const NEUTRAL_VALUE: &str = "tw0";
+
+/// One obstacle to a request. Filters are told apart by their addresses, which the copies of a rule
+/// within sites share.
+#[derive(PartialEq)]
+enum Obstacle {
+    Filter(*const ()),
+    RejectedRule,
+}
+
+/// The rewrite with a neutral value in place of each header and query parameter; `None` if it has none.
+pub(super) fn with_neutral_values(rewrite: &Rewrite) -> Option<Rewrite> {
+    let parts = rewrite.templates.as_ref()?.path.as_ref()?;
+    if !parts.iter().any(TemplatePart::is_named_value) {
+        return None;
+    }
+    let neutral = |part: &TemplatePart| {
+        if part.is_named_value() {
+            TemplatePart::Text(NEUTRAL_VALUE.to_owned())
+        } else {
+            part.clone()
+        }
+    };
+    let templates = UrlTemplates { host: None, path: Some(parts.iter().map(neutral).collect()) };
+    Some(Rewrite { templates: Some(Box::new(templates)), ..rewrite.clone() })
+}
+
+/// Whether a request for `chosen` would meet protection that neither this request has passed nor one for
+/// `neutral` would meet.
+pub(super) fn is_bypassed(exchange: &Exchange, chosen: &Uri, neutral: &Uri) -> bool {
+    let routes = exchange.worker.routes.load();
+    let mut met = obstacles(&routes, exchange, chosen);
+    if let Some(filters) = exchange.filters() {
+        met.retain(|obstacle| !checks(filters, &exchange.input).any(|passed| passed == *obstacle));
+    }
+    if met.is_empty() {
+        return false;
+    }
+    let intended = obstacles(&routes, exchange, neutral);
+    met.iter().any(|obstacle| !intended.contains(obstacle))
+}
+
+/// What would refuse, authenticate or count this request if it were for another path and query.
+fn obstacles(routes: &Routes, exchange: &Exchange, uri: &Uri) -> Vec<Obstacle> {
+    // `Filler` makes only valid paths.
+    let path = url::normal_path(uri.path()).unwrap_or(uri.path().into());
+    let url = RequestUrl { path, uri, ..exchange.url() };
+    let asked = exchange.match_input(&url);
+    let matched = route::rule_for(routes, &url, &exchange.parts.method, &asked);
+    let sites = routes.sites(&url.authority.host);
+    let further = routes.further_protection(&asked, matched.as_ref(), &sites);
+    let mut found = Vec::from_iter(further.rejected.map(|_| Obstacle::RejectedRule));
+    let mut held = None;
+    if let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) {
+        let filters = &matched.route.payload.policy.filters;
+        let input = filters.input(&asked, None);
+        let answering = filters.answer.applying(&input);
+        let refusing = answering.filter(|it| it.protects() && it.answer(&asked).is_some());
+        found.extend(refusing.map(obstacle).chain(checks(filters, &input)));
+    }
+    found
+}
+
+/// The authentication methods and rate limits that apply to a request.
+fn checks<'f>(
+    filters: &'f ActiveFilters,
+    input: &'f FilterInput,
+) -> impl Iterator<Item = Obstacle> {
+    let limits = filters.limits.applying(input).filter(|limit| !limit.is_dry_run);
+    filters.auth.applying(input).map(obstacle).chain(limits.map(obstacle))
+}
+
+fn obstacle<T: ?Sized>(filter: &T) -> Obstacle {
+    Obstacle::Filter(std::ptr::from_ref(filter).cast())
+}
