@@ -20,8 +20,24 @@ pub(crate) fn certificate_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !own.is_empty() {
         return Ok(own);
     }
-    let below = directories.iter().map(|path| Ok(certificates_among(list(path)?.0)));
-    Ok(below.collect::<io::Result<Vec<_>>>()?.concat())
+    let below = directories.into_iter().flat_map(|directory| match list(&directory) {
+        Ok((files, _)) => certificates_among(files),
+        // Reading it reports the error, and the other directories are not affected.
+        Err(_) => vec![directory],
+    });
+    Ok(below.collect())
+}
+
+/// The files and directories whose changes affect the certificates of a configured path.
+pub(crate) fn certificate_inputs(path: &Path) -> Vec<PathBuf> {
+    let mut inputs = list(path).map_or_else(|_| Vec::new(), |(_, directories)| directories);
+    inputs.push(path.to_path_buf());
+    for file in certificate_files(path).unwrap_or_default() {
+        inputs.extend(key_file(&file));
+        inputs.extend(chain_file(&file));
+        inputs.push(file);
+    }
+    inputs
 }
 
 /// The files with certificate authorities of a configured path.
@@ -53,11 +69,11 @@ pub(crate) fn chain_file(certificate: &Path) -> Option<PathBuf> {
     Some(certificate.with_file_name(format!("chain{number}"))).filter(|path| path.is_file())
 }
 
-/// Leaves out the files that belong to another one of these.
+/// Leaves out the files that belong to another one of these, which are sorted.
 fn certificates_among(files: Vec<PathBuf>) -> Vec<PathBuf> {
     let belongs = |file: &PathBuf| {
         let Some(name) = name(file) else { return false };
-        let has = |other: &str| files.contains(&file.with_file_name(other));
+        let has = |other: &str| files.binary_search(&file.with_file_name(other)).is_ok();
         let of_certbot = ["cert", "chain", "privkey"].iter().find_map(|kind| {
             let number = name.strip_prefix(kind)?;
             let is_part = has(&format!("fullchain{number}"));

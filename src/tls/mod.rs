@@ -1,14 +1,17 @@
 //! Certificates, keys and TLS configurations, below everything that uses them.
 //!
-//! `pem` and `x509` read the formats, `files` finds certificate files, and `certified_key` pairs a
-//! chain with its key. `client` and `server` build the configurations, and `verifier` checks
-//! servers against private CAs. `store` and `on_demand` hold the certificates of traffic ports.
+//! `pem` and `x509` read the formats, `files` finds certificate files, `file_watch` detects their
+//! changes, and `certified_key` pairs a chain with its key. `client` and `server` build the
+//! configurations, and `verifier` and `pinned` check servers against what the operator has configured.
+//! `store` and `on_demand` hold the certificates of traffic ports.
 
 pub(crate) mod certified_key;
 pub(crate) mod client;
+pub(crate) mod file_watch;
 pub(crate) mod files;
 pub(crate) mod on_demand;
 pub(crate) mod pem;
+mod pinned;
 pub(crate) mod server;
 pub(crate) mod store;
 pub(crate) mod verifier;

@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
@@ -21,7 +21,8 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crate::tls::certified_key::{self, CertificateError, CertificateFiles};
-use crate::tls::files::certificate_files;
+use crate::tls::file_watch::FileWatch;
+use crate::tls::files::{certificate_files, certificate_inputs};
 use crate::tls::on_demand::Demand;
 use crate::tls::server::{self, Port};
 use crate::tls::x509::X509;
@@ -33,6 +34,10 @@ pub(crate) struct Certificates {
     current: ArcSwap<CertificateSet>,
     /// Held while `current` is replaced: files and the fleet change on their own.
     replacing: Mutex<()>,
+    /// The files as they were before they were last read, and when that was.
+    watch: Mutex<(FileWatch, Instant)>,
+    /// A line for each file that could not be used then.
+    unusable: ArcSwap<Vec<String>>,
     /// How clients can get further ones.
     demand: OnceLock<Arc<Demand>>,
 }
@@ -73,29 +78,35 @@ pub(crate) struct Identity {
     matched: bool,
 }
 
-/// Files that are not valid. Their last valid certificates stay in use.
+/// A line for each file that is not valid. Its last valid certificate stays in use.
 #[derive(Debug)]
-pub(crate) struct Unusable(Vec<(PathBuf, CertificateError)>);
+pub(crate) struct Unusable(Vec<String>);
 
 impl Certificates {
     /// Reads files with a certificate chain and its key each (or the key in a file beside it), and
-    /// directories of such files.
+    /// directories of such files. Fails only if no certificate is usable; `warnings` names the others.
     pub(crate) fn read(paths: Vec<PathBuf>) -> Result<Certificates, Unusable> {
-        let (all, flaws) = read_all(&paths, &[]);
-        if !flaws.is_empty() {
-            return Err(Unusable(flaws));
+        let certificates = Certificates::new(paths);
+        match certificates.reload() {
+            Err(unusable) if certificates.current.load().all.is_empty() => Err(unusable),
+            _ => Ok(certificates),
         }
-        Ok(Certificates::new(paths, all))
     }
 
     /// Without files: there are none until the fleet has some.
     pub(crate) fn of_fleet() -> Certificates {
-        Certificates::new(Vec::new(), Vec::new())
+        Certificates::new(Vec::new())
     }
 
-    fn new(paths: Vec<PathBuf>, of_files: Vec<Arc<Certificate>>) -> Certificates {
-        let current = ArcSwap::from_pointee(CertificateSet::new(of_files, &[]));
-        Certificates { paths, current, replacing: Mutex::default(), demand: OnceLock::new() }
+    fn new(paths: Vec<PathBuf>) -> Certificates {
+        Certificates {
+            paths,
+            current: ArcSwap::from_pointee(CertificateSet::new(Vec::new(), &[])),
+            replacing: Mutex::default(),
+            watch: Mutex::new(watch(&[])),
+            unusable: ArcSwap::default(),
+            demand: OnceLock::new(),
+        }
     }
 
     /// Whether there are no files.
@@ -138,6 +149,7 @@ impl Certificates {
             return Ok(false);
         }
         let _alone = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        *self.watch.lock().unwrap_or_else(PoisonError::into_inner) = watch(&self.paths);
         let before = self.current.load();
         let (of_files, fleet) = before.all.split_at(before.of_files);
         let (all, flaws) = read_all(&self.paths, of_files);
@@ -146,7 +158,24 @@ impl Certificates {
         if changed && !all.is_empty() {
             self.current.store(Arc::new(CertificateSet::new(all, fleet)));
         }
+        self.unusable.store(Arc::new(flaws.clone()));
         if flaws.is_empty() { Ok(changed) } else { Err(Unusable(flaws)) }
+    }
+
+    /// Like `reload`, but reads the files only if their metadata has changed.
+    pub(crate) fn reload_if_changed(&self) -> Result<bool, Unusable> {
+        let unusable = self.unusable.load_full();
+        let is_due = {
+            let (watch, read_at) = &mut *self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+            watch.poll() || !unusable.is_empty() && read_at.elapsed() >= RETRY_INTERVAL
+        };
+        if is_due {
+            self.reload()
+        } else if unusable.is_empty() {
+            Ok(false)
+        } else {
+            Err(Unusable(unusable.to_vec()))
+        }
     }
 
     /// Selects the certificate for a client that requests this name, or no name. There may be none yet.
@@ -178,9 +207,10 @@ impl Certificates {
         used.map(|it| (it.path.clone(), it.begins, it.expires)).collect()
     }
 
-    /// A line for each certificate of a file that is not valid at this time, or that no client gets.
+    /// A line for each file that cannot be used, and for each certificate of a file that is not valid at
+    /// this time or that no client gets.
     pub(crate) fn warnings(&self, at: SystemTime) -> Vec<String> {
-        self.current.load().warnings(seconds(at))
+        [self.unusable.load().to_vec(), self.current.load().warnings(seconds(at))].concat()
     }
 }
 
@@ -310,7 +340,7 @@ impl Certificate {
         let content = blake3::Hash::from_bytes([0; 32]);
         let parsed = certified_key::from_der(chain, key).map_err(CertificateError::Tls);
         let parsed = parsed.and_then(|certified| parse(name, content, certified));
-        parsed.map(Arc::new).map_err(|why| Unusable(vec![(name.to_path_buf(), why)]))
+        parsed.map(Arc::new).map_err(|why| Unusable(vec![why.at(name).to_string()]))
     }
 }
 
@@ -355,17 +385,24 @@ fn date(seconds: u64) -> String {
     httpdate::fmt_http_date(time)
 }
 
+/// How often files are read while one is unusable: an I/O error can end without a change of the file.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// How metrics name the certificates of the fleet.
 const FLEET: &str = "fleet";
 /// The end of the year 9999, the last that certificates and dates of HTTP have.
 const LAST_DATE: u64 = 253_402_300_799;
+
+fn watch(paths: &[PathBuf]) -> (FileWatch, Instant) {
+    let inputs = paths.iter().flat_map(|path| certificate_inputs(path)).collect();
+    (FileWatch::new(paths, inputs), Instant::now())
+}
 
 /// Reads all certificates, and returns the errors. Where a path is not valid its certificates from
 /// `before` are returned.
 fn read_all(
     paths: &[PathBuf],
     before: &[Arc<Certificate>],
-) -> (Vec<Arc<Certificate>>, Vec<(PathBuf, CertificateError)>) {
+) -> (Vec<Arc<Certificate>>, Vec<String>) {
     let previous: BTreeMap<&Path, &Arc<Certificate>> =
         before.iter().map(|certificate| (certificate.path.as_path(), certificate)).collect();
     // `path` may be a directory.
@@ -380,7 +417,7 @@ fn read_all(
     for path in paths {
         let files = certificate_files(path).unwrap_or_else(|why| {
             all.extend(below(path));
-            flaws.push((path.clone(), CertificateError::Read(why)));
+            flaws.push(CertificateError::Read(why).at(path).to_string());
             Vec::new()
         });
         for file in files {
@@ -388,14 +425,14 @@ fn read_all(
                 Ok(certificate) => all.push(certificate),
                 Err(why) => {
                     all.extend(below(&file));
-                    flaws.push((file, why));
+                    flaws.push(why.at(&file).to_string());
                 }
             }
         }
     }
     if all.is_empty() && flaws.is_empty() {
         let why = CertificateError::NoCertificate(Vec::new());
-        flaws.push((paths.first().cloned().unwrap_or_default(), why));
+        flaws.push(why.at(&paths.first().cloned().unwrap_or_default()).to_string());
     }
     (all, flaws)
 }
@@ -408,11 +445,7 @@ impl std::fmt::Debug for Certificates {
 
 impl std::fmt::Display for Unusable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for (index, (path, why)) in self.0.iter().enumerate() {
-            let between = if index > 0 { "; " } else { "" };
-            write!(f, "{between}{} {why}", path.display())?;
-        }
-        Ok(())
+        f.write_str(&self.0.join("; "))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Verifies server certificates against the CAs that the operator has configured.
 //!
 //! A self-signed certificate is its own CA. webpki refuses one that says so (`CA:TRUE`, which
-//! `openssl req -x509` writes by default); here it is accepted where it is configured itself.
+//! `openssl req -x509` writes by default); here it is accepted where it is configured itself. A
+//! configured certificate without subject alternative names is verified by `pinned`.
 
 use std::sync::Arc;
 
@@ -14,11 +15,14 @@ use rustls::{
     CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
 };
 
+use super::pinned::PinnedCertificate;
+
 /// Verifies server certificates against the CAs that the operator has configured.
 #[derive(Debug)]
 pub(super) struct PrivateCaVerifier {
     webpki: Arc<WebPkiServerVerifier>,
     authorities: Vec<CertificateDer<'static>>,
+    pinned: Vec<PinnedCertificate>,
 }
 
 impl PrivateCaVerifier {
@@ -31,10 +35,17 @@ impl PrivateCaVerifier {
         for authority in &authorities {
             roots.add(authority.clone())?;
         }
+        let algorithms = provider.signature_verification_algorithms;
+        let pinned = authorities.iter().filter_map(|der| PinnedCertificate::new(der, algorithms));
+        let pinned = pinned.collect();
         let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
             .build()
             .map_err(|error| Error::General(error.to_string()))?;
-        Ok(PrivateCaVerifier { webpki, authorities })
+        Ok(PrivateCaVerifier { webpki, authorities, pinned })
+    }
+
+    fn pinned(&self, certificate: &CertificateDer<'_>) -> Option<&PinnedCertificate> {
+        self.pinned.iter().find(|pinned| pinned.der == *certificate)
     }
 }
 
@@ -47,6 +58,9 @@ impl ServerCertVerifier for PrivateCaVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if let Some(pinned) = self.pinned(end_entity) {
+            return pinned.verify_validity(now);
+        }
         let verified = self.webpki.verify_server_cert(
             end_entity,
             intermediates,
@@ -73,7 +87,10 @@ impl ServerCertVerifier for PrivateCaVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls12_signature(message, certificate, signature)
+        match self.pinned(certificate) {
+            Some(pinned) => pinned.verify_tls12_signature(message, signature),
+            None => self.webpki.verify_tls12_signature(message, certificate, signature),
+        }
     }
 
     fn verify_tls13_signature(
@@ -82,7 +99,10 @@ impl ServerCertVerifier for PrivateCaVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls13_signature(message, certificate, signature)
+        match self.pinned(certificate) {
+            Some(pinned) => pinned.verify_tls13_signature(message, signature),
+            None => self.webpki.verify_tls13_signature(message, certificate, signature),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -114,8 +134,9 @@ mod tests {
 
     use super::*;
 
-    fn self_signed(is_ca: IsCa) -> CertificateDer<'static> {
-        let mut parameters = CertificateParams::new(vec!["shop.internal".to_string()]).unwrap();
+    fn self_signed(is_ca: IsCa, name: Option<&str>) -> CertificateDer<'static> {
+        let names = Vec::from_iter(name.map(String::from));
+        let mut parameters = CertificateParams::new(names).unwrap();
         parameters.is_ca = is_ca;
         parameters.not_before = rcgen::date_time_ymd(2020, 1, 1);
         parameters.not_after = rcgen::date_time_ymd(2030, 1, 1);
@@ -125,11 +146,14 @@ mod tests {
 
     #[test]
     fn a_self_signed_certificate_is_trusted_where_it_is_configured() {
+        let in_2017 = UnixTime::since_unix_epoch(Duration::from_secs(1_500_000_000));
         let in_2025 = UnixTime::since_unix_epoch(Duration::from_secs(1_750_000_000));
         let in_2031 = UnixTime::since_unix_epoch(Duration::from_secs(1_940_000_000));
         let all = [IsCa::Ca(BasicConstraints::Unconstrained), IsCa::ExplicitNoCa, IsCa::NoCa];
-        for is_ca in all {
-            let (own, other) = (self_signed(is_ca), self_signed(is_ca));
+        for (is_ca, name) in
+            all.into_iter().flat_map(|it| [(it, Some("shop.internal")), (it, None)])
+        {
+            let (own, other) = (self_signed(is_ca, name), self_signed(is_ca, name));
             let provider = Arc::new(ring::default_provider());
             let verifier =
                 PrivateCaVerifier::new(RootCertStore::empty(), vec![own.clone()], provider)
@@ -139,7 +163,8 @@ mod tests {
                 verifier.verify_server_cert(certificate, &[], &name, &[], now).is_ok()
             };
             assert!(verify(&own, "shop.internal", in_2025));
-            assert!(!verify(&own, "blog.internal", in_2025), "another name");
+            assert_eq!(verify(&own, "blog.internal", in_2025), name.is_none(), "another name");
+            assert!(!verify(&own, "shop.internal", in_2017), "not valid yet");
             assert!(!verify(&own, "shop.internal", in_2031), "expired");
             assert!(!verify(&other, "shop.internal", in_2025), "not configured");
         }

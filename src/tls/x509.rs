@@ -30,6 +30,16 @@ impl<'a> X509<'a> {
         names.collect()
     }
 
+    /// Whether the certificate has the extension for subject alternative names, even a malformed one.
+    pub(crate) fn has_alternative_names(&self) -> bool {
+        !matches!(self.0.subject_alternative_name(), Ok(None))
+    }
+
+    /// The public key with its algorithm, in DER.
+    pub(crate) fn public_key_info(&self) -> &[u8] {
+        self.0.public_key().raw
+    }
+
     /// The first and the last second in which the certificate is valid, counted from 1970.
     pub(crate) fn validity(&self) -> (u64, u64) {
         let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);

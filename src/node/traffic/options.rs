@@ -150,7 +150,7 @@ pub(crate) fn watch_files(
 ) {
     if let Some(certificates) = options.certificates.clone() {
         background::spawn(log_warnings(certificates.clone(), ended.clone()));
-        let reload = move || certificates.reload();
+        let reload = move || certificates.reload_if_changed();
         background::spawn(reload_on_change("--certificate", reload, ended.clone()));
     }
     if options.target_identity.is_some() || !options.target_authorities.is_empty() {
@@ -160,7 +160,7 @@ pub(crate) fn watch_files(
     }
 }
 
-/// Logs which certificates have expired or are not used, each once.
+/// Logs which certificates are unusable, have expired or are not used, each once.
 async fn log_warnings(certificates: Arc<Certificates>, mut ended: watch::Receiver<bool>) {
     let mut logged = BTreeSet::new();
     loop {
@@ -193,7 +193,7 @@ async fn reload_on_change<E: Display + Send + 'static>(
             (None, Ok(true)) => tracing::info!("{what}: loaded the changed files"),
             // Log the same error only once.
             (Some(why), _) if failed != last => {
-                tracing::error!(%why, "{what}: cannot load the new files, the old ones stay");
+                tracing::error!(%why, "{what}: cannot load files; their last valid version stays in use, if there was one");
             }
             _ => {}
         }

@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 use tokio::sync::watch;
@@ -146,6 +147,36 @@ fn a_target_is_who_its_certificate_says_or_it_is_not_spoken_to() {
         assert!(answer.contains("error=tls_certificate_error"), "RFC 9209 2.3.16: {answer}");
     }
     assert!(good.heads.try_recv().is_err() && impostor.heads.try_recv().is_err());
+}
+
+#[test]
+fn a_device_without_names_in_its_certificate_is_accepted_only_with_its_key() {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "nameless.pem", &[], false);
+    let nameless = directory.path().join("nameless.pem");
+    let version1 = PathBuf::from("tests/data/certificates/version1.pem");
+    write(directory.path(), "other.pem", &[], false);
+    let other = directory.path().join("other.pem");
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+        for (configured, shown, key, expected) in [
+            (&nameless, &nameless, &nameless, 200),
+            (&version1, &version1, &version1, 200),
+            (&nameless, &other, &other, 502),
+            (&nameless, &nameless, &other, 502),
+        ] {
+            let key = PrivateKeyDer::from_pem_file(key).unwrap();
+            let key = provider.key_provider.load_private_key(key).unwrap();
+            let chain = vec![CertificateDer::from_pem_file(shown).unwrap()];
+            let resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
+            let builder = ServerConfig::builder_with_provider(provider.clone());
+            let builder = builder.with_protocol_versions(&[version]).unwrap();
+            let origin = Origin::start(builder.with_no_client_auth().with_cert_resolver(resolver));
+            let answer =
+                bed(origin.rule("127.0.0.1"), std::slice::from_ref(configured), None).get();
+            assert_eq!(status(&answer), expected, "{version:?}, {shown:?}: {answer}");
+        }
+    }
 }
 
 #[test]

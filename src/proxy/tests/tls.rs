@@ -366,8 +366,17 @@ fn files_that_are_no_certificates_are_refused_by_name() {
     std::fs::write(at("keyless.pem"), &good[chain..]).unwrap();
     std::fs::write(at("garbled.pem"), good.replace("MII", "MJJ")).unwrap();
     for file in ["empty.pem", "keyless.pem", "garbled.pem", "absent.pem"] {
-        let refused = Certificates::read(vec![at("good.pem"), at(file)]).map(|_| ()).unwrap_err();
+        let refused = Certificates::read(vec![at(file)]).map(|_| ()).unwrap_err();
         assert!(refused.to_string().contains(file), "{refused}");
+        // Beside a usable file it is a warning, until it is repaired.
+        let certificates = Certificates::read(vec![at(file), at("good.pem")]).unwrap();
+        assert_eq!(certificates.choose(Some("a.example")).unwrap().file(), at("good.pem"));
+        assert_eq!(certificates.warnings(std::time::SystemTime::now()), [refused.to_string()]);
+        assert!(certificates.reload_if_changed().is_err());
+        write(directory.path(), file, &["b.example"], false);
+        assert!(certificates.reload_if_changed().unwrap());
+        assert_eq!(certificates.choose(Some("b.example")).unwrap().file(), at(file));
+        assert_eq!(certificates.warnings(std::time::SystemTime::now()), [""; 0]);
     }
     let none = tempfile::tempdir().unwrap();
     assert!(Certificates::read(vec![none.path().to_path_buf()]).is_err());

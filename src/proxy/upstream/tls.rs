@@ -23,7 +23,8 @@ use crate::proxy::transport::failure::Failure;
 use crate::proxy::upstream::stream::Stream;
 use crate::tls::certified_key::{CertificateError, CertificateFiles, UnusableFile, digest};
 use crate::tls::client::{self, Trust};
-use crate::tls::files::{authority_files, certificate_files};
+use crate::tls::file_watch::FileWatch;
+use crate::tls::files::{authority_files, certificate_files, certificate_inputs};
 use crate::tls::verifier::reason;
 
 /// The TLS configuration for targets, which can be reloaded from its files.
@@ -31,6 +32,8 @@ pub(crate) struct TargetTls {
     authorities: Vec<PathBuf>,
     identity: Option<PathBuf>,
     current: ArcSwap<Configs>,
+    /// The files as they were before the last successful reload.
+    watch: Mutex<Option<FileWatch>>,
     /// When the refusal of a certificate was logged, by the name of the target.
     logged: Mutex<BTreeMap<String, Instant>>,
 }
@@ -67,19 +70,35 @@ impl TargetTls {
             authorities,
             identity,
             current: ArcSwap::from_pointee(configs),
+            watch: Mutex::default(),
             logged: Mutex::default(),
         })
     }
 
-    /// Reads the files again; true if they have changed. New connections use them. After an
-    /// error the previous configuration stays in use.
+    /// Reads the files again if they have changed, and returns whether they have. New connections use
+    /// them. After an error the previous configuration stays in use.
     pub(crate) fn reload(&self) -> Result<bool, UnusableFile> {
-        let contents = Contents::read(&self.authorities, self.identity.as_deref())?;
-        if contents.digest() == self.current.load().content {
+        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+        if watch.as_mut().is_some_and(|watch| !watch.poll()) {
             return Ok(false);
         }
-        self.current.store(Arc::new(Configs::new(&contents)?));
-        Ok(true)
+        *watch = None;
+        let next_watch = self.watch_files();
+        let contents = Contents::read(&self.authorities, self.identity.as_deref())?;
+        let has_changed = contents.digest() != self.current.load().content;
+        if has_changed {
+            self.current.store(Arc::new(Configs::new(&contents)?));
+        }
+        *watch = Some(next_watch);
+        Ok(has_changed)
+    }
+
+    fn watch_files(&self) -> FileWatch {
+        let configured: Vec<PathBuf> =
+            self.authorities.iter().chain(&self.identity).cloned().collect();
+        let authorities = self.authorities.iter().filter_map(|path| authority_files(path).ok());
+        let identity = self.identity.as_deref().map(certificate_inputs);
+        FileWatch::new(&configured, authorities.chain(identity).flatten().collect())
     }
 
     /// For other connections that are verified in the same way.

@@ -1,0 +1,74 @@
+//! Server certificates that are trusted by their content, because they have no name to verify.
+//!
+//! Devices often sign their own certificate, with a common name only. If the operator has configured
+//! exactly this certificate, a server that proves to have its key is accepted under any name. That gives
+//! the key no new power: as a configured CA, it could sign a certificate for any name. Such certificates
+//! are often of X.509 version 1, which webpki does not parse, so signatures are verified with the bare key.
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved};
+use webpki::RawPublicKeyEntity;
+
+use super::x509::X509;
+
+/// A configured certificate without subject alternative names.
+#[derive(Debug)]
+pub(super) struct PinnedCertificate {
+    pub(super) der: CertificateDer<'static>,
+    key: SubjectPublicKeyInfoDer<'static>,
+    /// The first and the last second of its validity, counted from 1970.
+    validity: (u64, u64),
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl PinnedCertificate {
+    /// None for a certificate with subject alternative names, which are verified as usual.
+    pub(super) fn new(
+        der: &CertificateDer<'static>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Option<PinnedCertificate> {
+        let parsed = X509::parse(der).ok().filter(|parsed| !parsed.has_alternative_names())?;
+        let key = SubjectPublicKeyInfoDer::from(parsed.public_key_info().to_vec());
+        Some(PinnedCertificate { der: der.clone(), key, validity: parsed.validity(), algorithms })
+    }
+
+    pub(super) fn verify_validity(&self, now: UnixTime) -> Result<ServerCertVerified, Error> {
+        let (begins, ends) = self.validity;
+        if now.as_secs() < begins {
+            Err(CertificateError::NotValidYet.into())
+        } else if now.as_secs() > ends {
+            Err(CertificateError::Expired.into())
+        } else {
+            Ok(ServerCertVerified::assertion())
+        }
+    }
+
+    /// In TLS 1.2 a scheme does not name the curve, so it may stand for several algorithms.
+    pub(super) fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let found = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let (_, algorithms) =
+            found.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+        let key =
+            RawPublicKeyEntity::try_from(&self.key).map_err(|_| CertificateError::BadEncoding)?;
+        let mut algorithms = algorithms.iter();
+        if algorithms.any(|one| key.verify_signature(*one, message, signed.signature()).is_ok()) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
+    }
+
+    pub(super) fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature_with_raw_key(message, &self.key, signed, &self.algorithms)
+    }
+}
