@@ -139,12 +139,12 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
             let state = match row {
                 _ if !row.ordered_by.is_empty() => format!("ordered by {}", row.ordered_by),
                 _ if !row.failure.is_empty() => row.failure.clone(),
-                _ if row.expires == 0 => "waits for its order".to_owned(),
+                _ if row.expires == 0 || row.renewed == 0 => "waits for its order".to_owned(),
                 _ => String::new(),
             };
             vec![row.name.clone(), row.origin.clone(), time(row.expires), time(row.renewed), state]
         });
-        output::table(&["NAME", "FROM", "EXPIRES", "RENEWED", "STATE"], cells.collect())
+        output::table(&["NAME", "FROM", "EXPIRES", "NEXT RENEWAL", "STATE"], cells.collect())
     })
 }
 

@@ -34,6 +34,54 @@ pub fn certificate_problems<'a>(
     problems
 }
 
+/// Certificates that are not yet replaced by those of the CA with this directory.
+pub fn of_other_ca<'a>(
+    names: impl Iterator<Item = &'a ManagedName>,
+    directory: &str,
+) -> Option<Problem> {
+    let other: Vec<&ManagedName> = names.filter(|name| name.is_of_other_ca(directory)).collect();
+    let issuer = &other.first()?.issued_by;
+    let names: Vec<&str> = other.iter().map(|state| state.name.as_str()).collect();
+    let mut text = format!(
+        "for {}, clients still get a certificate of {issuer} and not of {directory}",
+        named(&names, "names")
+    );
+    let mut severity = Severity::Warning;
+    if let Some(failed) = other.iter().find(|state| !state.failure.is_empty()) {
+        text = format!("{text}; {}: {}", failed.name, failed.failure);
+        severity = Severity::Error;
+    }
+    let next = "tradewind certificate list".to_owned();
+    Some(Problem::new(severity, "certificates_of_former_ca", text, next))
+}
+
+/// The account cannot be moved to another CA, or cannot get a new key.
+pub fn account_failure(why: &str) -> Problem {
+    let text = format!("the ACME account cannot be updated: {why}");
+    let next = "check the CA and the --acme flags; the orchestrator tries again".to_owned();
+    Problem::new(Severity::Warning, "acme_account", text, next)
+}
+
+/// Another orchestrator has moved the fleet from this one's CA to another.
+pub fn superseded(own: &str, of_fleet: &str) -> Problem {
+    let text = format!(
+        "this orchestrator orders no certificates: it has --acme {own}, and another one has moved the \
+         fleet to {of_fleet}"
+    );
+    let next = "start all orchestrators with the same --acme".to_owned();
+    Problem::new(Severity::Warning, "acme_differs", text, next)
+}
+
+/// Hosts of rules for which `--acme-rules` orders nothing, each with its cause. That may be intended, as
+/// for a host behind a CDN, so it is a notice.
+pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Problem> {
+    let (_, why) = causes.first()?;
+    let hosts: Vec<&str> = causes.iter().map(|(host, _)| *host).collect();
+    let text = format!("--acme-rules orders no certificate for {}: {why}", named(&hosts, "hosts"));
+    let next = "tradewind certificate list; after a correction, tradewind certificate add NAME";
+    Some(Problem::new(Severity::Notice, "certificates_skipped", text, next.to_owned()))
+}
+
 /// Nodes of earlier releases, which neither answer for the fleet's names nor serve their certificates.
 pub fn older_nodes(nodes: &[&NodeId]) -> Option<Problem> {
     let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
@@ -60,10 +108,14 @@ fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Problem> 
 }
 
 fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> Option<Problem> {
-    if !certificate.is_late(now) {
-        return None;
-    }
     let name = &state.name;
+    if !certificate.is_late(now) {
+        return (state.revoke && !state.failure.is_empty()).then(|| {
+            let why = &state.failure;
+            let text = format!("the key for {name} may be exposed, and is not replaced: {why}");
+            Problem::new(Severity::Warning, "certificate_not_renewed", text, again(state, now))
+        });
+    }
     let time = span(Duration::from_millis(certificate.ends.0.abs_diff(now.0)));
     let is_over = certificate.ends <= now;
     let when = if is_over { format!("expired {time} ago") } else { format!("expires in {time}") };
@@ -126,6 +178,12 @@ mod tests {
             ]
         );
         assert_eq!(lines(&elsewhere, Some(&certificate), 70), [""; 0], "there is time");
+        let exposed = ManagedName { revoke: true, ..elsewhere.clone() };
+        let exposed = lines(&exposed, Some(&certificate), 10);
+        assert!(
+            exposed[0].contains("may be exposed, and is not replaced: it leads"),
+            "{exposed:?}"
+        );
         let late = lines(&elsewhere, Some(&certificate), 80);
         assert!(late[0].starts_with("the certificate for shop.example.com expires in 10 days: it"));
         let over = lines(&name(""), Some(&certificate), 92);

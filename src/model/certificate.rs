@@ -73,6 +73,11 @@ pub struct ManagedName {
     pub renew: WallTime,
     /// The certificate is to be revoked once it is replaced: its key may be known to others.
     pub revoke: bool,
+    /// The directory of the CA that issued the certificate. Empty without a certificate, and in records
+    /// of earlier releases, where it stands for the directory of the account.
+    pub issued_by: String,
+    /// Replaced certificates that the CA has not revoked yet, in DER.
+    pub to_revoke: Vec<Bytes>,
 }
 
 /// Who orders a certificate.
@@ -136,7 +141,14 @@ impl ManagedName {
             retry: WallTime(0),
             renew: WallTime(0),
             revoke: false,
+            issued_by: String::new(),
+            to_revoke: Vec::new(),
         }
+    }
+
+    /// Whether it has a certificate of a CA other than the one with this directory.
+    pub fn is_of_other_ca(&self, directory: &str) -> bool {
+        !self.issued_by.is_empty() && self.issued_by != directory
     }
 
     /// Whether it stands for all names below another one.

@@ -18,6 +18,7 @@ use super::store::key_file::{ClusterKeys, KeyFile, new_key};
 use super::store::{STORE, Store};
 use crate::engine::recovery::{Consent, RecoverError};
 use crate::identity::authority::{Voucher, begin_renewal, finish_renewal};
+use crate::identity::sealing::SealingKey;
 use crate::model::head::Position;
 use crate::model::ids::Epoch;
 use crate::model::key::{KeyLink, PublicKey};
@@ -119,7 +120,8 @@ pub async fn recover(options: RecoverOptions) -> Result<RecoverReport, RecoverFa
 pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
     let key_file = KeyFile::within(directory);
     let missing = || StoreError::KeyLost(key_file.path().to_owned());
-    let ClusterKeys { key: old, mut links, .. } = key_file.settled()?.ok_or_else(missing)?;
+    let ClusterKeys { key: old, mut links, mut former_account_keys, .. } =
+        key_file.settled()?.ok_or_else(missing)?;
     let cluster = links.first().map_or_else(|| old.public(), |link| link.old).cluster();
     let serial = links.last().map_or(1, |link| link.serial + 1);
     if links.len() >= limits::KEY_LINKS {
@@ -130,7 +132,8 @@ pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
     let vouched = begin_renewal(directory, cluster, &old);
     let vouched = vouched.map_err(StoreError::io("replace the authority in", directory))?;
     links.push(KeyLink::sign(&old, key.public(), (cluster, serial, Epoch(serial * EPOCHS))));
-    let (public, keys) = (key.public(), ClusterKeys { key, links, vouched });
+    former_account_keys.insert(serial, SealingKey::for_account(&old));
+    let (public, keys) = (key.public(), ClusterKeys { key, links, vouched, former_account_keys });
     key_file.replace(&keys)?;
     let voucher = Voucher { cluster, key: &keys.key, links: &keys.links, vouched };
     finish_renewal(directory, voucher)

@@ -13,6 +13,7 @@ mod rollouts;
 mod service;
 
 mod acme_settings;
+mod acme_status;
 mod command;
 mod connecting;
 mod dependencies;

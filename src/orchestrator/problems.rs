@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use super::dependencies::Dependencies;
+use super::indexes::certificate_records::HeldCertificates;
 use super::records::Records;
 use super::shared::Shared;
 use crate::engine::auth_problems::auth_problems;
@@ -91,16 +92,34 @@ pub(crate) fn problems_with(
 
 /// What is wrong with the certificates that are ordered for the fleet.
 fn fleet_certificates(shared: &Shared) -> Vec<Problem> {
-    let held = shared.records.certificates().names;
+    let HeldCertificates { account, names: held } = shared.records.certificates();
+    let status = &shared.acme_status;
+    let mut problems = Vec::new();
+    {
+        let skipped = status.skipped_hosts();
+        let skipped = skipped.iter().filter(|(host, _)| !held.contains_key(*host));
+        let causes: Vec<(&str, &str)> = skipped.map(|(host, it)| (&**host, &*it.why)).collect();
+        problems.extend(fleet_certificates::skipped_hosts(&causes));
+    }
+    if let Some(account) = account.map(|account| account.value) {
+        let directory = status.directory(shared.acme.as_ref(), &account);
+        let states = held.values().map(|held| &held.state.value);
+        problems.extend(fleet_certificates::of_other_ca(states, directory));
+        problems
+            .extend(status.account_failure().as_deref().map(fleet_certificates::account_failure));
+        if let Some(own) = shared.acme.as_ref().filter(|own| own.directory != directory) {
+            problems.push(fleet_certificates::superseded(&own.directory, directory));
+        }
+    }
     if held.is_empty() {
-        return Vec::new();
+        return problems;
     }
     let names = held.values().map(|held| {
         let certificate = held.certificate.as_ref().map(|certificate| &certificate.value);
         (&held.state.value, certificate)
     });
     let (orders, now) = (shared.acme.is_some(), shared.clock.wall());
-    let mut problems = fleet_certificates::certificate_problems(names, orders, now);
+    problems.extend(fleet_certificates::certificate_problems(names, orders, now));
     let older = shared.fleet.older_nodes.all();
     let connected = |node: &&NodeId| {
         shared.fleet.followers().get(node).is_some_and(|follower| follower.stream.is_some())

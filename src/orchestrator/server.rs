@@ -349,6 +349,7 @@ fn share(
         metrics: Metrics::new(),
         tracer,
         acme: options.acme.clone(),
+        acme_status: Arc::default(),
         clock,
         stopping: CancellationToken::new(),
     }))

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::acme_settings::AcmeSettings;
+use super::acme_status::AcmeStatus;
 use super::dependencies::Dependencies;
 use super::fleet::others::Others;
 use super::fleet::state::FleetState;
@@ -28,6 +29,7 @@ pub(crate) struct Shared {
     pub(crate) tracer: Option<Arc<Tracer>>,
     /// Where this orchestrator orders certificates; none if it does not.
     pub(crate) acme: Option<AcmeSettings>,
+    pub(crate) acme_status: Arc<AcmeStatus>,
     pub(crate) clock: Clock,
     pub(crate) stopping: CancellationToken,
 }

@@ -47,6 +47,16 @@ pub(crate) fn decode(data: &[u8]) -> Result<Option<CertificateRecord>, WireError
     })
 }
 
+/// The bytes that the file of the cluster key appends to an encoded key link.
+pub(crate) fn encode_former_account_key(key: &[u8]) -> Vec<u8> {
+    proto::FormerAccountKey { key: Bytes::copy_from_slice(key) }.encode_to_vec()
+}
+
+/// The key that was appended to an encoded key link; empty if there is none.
+pub(crate) fn decode_former_account_key(link: &[u8]) -> Bytes {
+    proto::FormerAccountKey::decode(link).unwrap_or_default().key
+}
+
 fn account_message(account: &AcmeAccount) -> proto::AcmeAccount {
     proto::AcmeAccount {
         thumbprint: account.thumbprint.clone(),
@@ -84,6 +94,8 @@ fn name_message(name: &ManagedName) -> proto::ManagedName {
         retry_ms: name.retry.0,
         renew_ms: name.renew.0,
         revoke: name.revoke,
+        issued_by: name.issued_by.clone(),
+        to_revoke: name.to_revoke.clone(),
     }
 }
 
@@ -105,6 +117,8 @@ fn read_name(message: proto::ManagedName) -> Result<ManagedName, WireError> {
         retry: WallTime(message.retry_ms),
         renew: WallTime(message.renew_ms),
         revoke: message.revoke,
+        issued_by: url(message.issued_by, "issued_by")?,
+        to_revoke: message.to_revoke,
     })
 }
 
@@ -178,6 +192,8 @@ mod tests {
                 retry: WallTime(5),
                 renew: WallTime(6),
                 revoke: true,
+                issued_by: "https://ca.example/dir".to_owned(),
+                to_revoke: vec![Bytes::from_static(b"former leaf")],
                 ..ManagedName::new("*.example.com", NameOrigin::Rule)
             }),
             CertificateRecord::Certificate(FleetCertificate {

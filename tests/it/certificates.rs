@@ -324,15 +324,20 @@ impl Pebble {
 
     /// The authority's root, with which it signs certificates.
     pub fn root(&self) -> PathBuf {
+        let path = self.home.path().join("issued.pem");
+        std::fs::write(&path, self.manage("/roots/0")).unwrap();
+        path
+    }
+
+    /// The body of a response of its management interface.
+    fn manage(&self, path: &str) -> String {
         let ca = self.home.path().join("cert.pem");
         let mut stream = connect(self.management, "localhost", &ca).unwrap();
-        let request = "GET /roots/0 HTTP/1.0\r\nhost: localhost\r\n\r\n";
+        let request = format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n");
         stream.write_all(request.as_bytes()).unwrap();
         let mut answer = String::new();
         let _ = stream.read_to_string(&mut answer);
-        let path = self.home.path().join("issued.pem");
-        std::fs::write(&path, answer.split("\r\n\r\n").nth(1).unwrap()).unwrap();
-        path
+        answer.split("\r\n\r\n").nth(1).unwrap().to_owned()
     }
 
     /// Changes what its DNS answers.
@@ -381,6 +386,72 @@ fn pebble_certifies_names_at_every_node_and_wildcards() {
             node.serves(name, &root, "hello");
         }
     }
+}
+
+#[test]
+fn pebble_changes_the_account_key_and_revokes_the_old_certificate_after_a_rotation() {
+    let challenges = free_ports(1);
+    let Some(pebble) = Pebble::start(challenges[0].port()) else { return };
+    let flags = pebble.flags();
+    let mut fleet = Fleet::start(&flags.each_ref().map(String::as_str), &challenges);
+    let name = "shop.example.com";
+    let address = challenges[0].ip();
+    pebble.names("/add-a", &format!("{{\"host\":\"{name}.\",\"addresses\":[\"{address}\"]}}"));
+    fleet.ok(&["certificate", "add", name]);
+    let (https, root) = (fleet.nodes[0].https, pebble.root());
+    let serial = || {
+        let stream = eventually(WAIT, "a certificate", || connect(https, name, &root).ok());
+        let der = &stream.conn.peer_certificates().unwrap()[0];
+        x509_parser::parse_x509_certificate(der).unwrap().1.serial.to_str_radix(16)
+    };
+    let before = serial();
+    let data = fleet.home.path().join("orchestrator");
+    assert!(
+        binary().args(["keys", "rotate", "--data"]).arg(data).output().unwrap().status.success()
+    );
+    fleet.orchestrator.take().unwrap().kill();
+    fleet.start_orchestrator();
+    // Pebble lets only the account that has ordered a certificate revoke it.
+    eventually(WAIT, "the old certificate is revoked", || {
+        pebble.manage(&format!("/cert-status-by-serial/{before}")).contains("Revoked").then_some(())
+    });
+    assert_ne!(serial(), before);
+}
+
+#[test]
+fn hosts_of_rules_are_ordered_unchecked_or_reported() {
+    let authority = Authority::start();
+    let (url, root) = (authority.directory(), authority.root.display().to_string());
+    let mut fleet = Fleet::start(&["--acme", &url, "--acme-ca", &root], &[]);
+    let rule = r#"{"id":"shop","data":{"match":{"hosts":["shop.example.com"]},"respond":{}}}"#;
+    std::fs::write(fleet.home.path().join("rule.json"), rule).unwrap();
+    fleet.ok(&["apply", "-f", "rule.json"]);
+    let restart = |fleet: &mut Fleet| {
+        fleet.orchestrator.take().unwrap().kill();
+        fleet.start_orchestrator();
+    };
+    let listed = |fleet: &Fleet, key: &str| {
+        eventually(WAIT, "the host is listed", || {
+            let list = fleet.ok(&["certificate", "list", "-o", "json"]);
+            let list: serde_json::Value = serde_json::from_str(&list).unwrap();
+            list["certificates"][0][key].as_str().map(str::to_owned)
+        })
+    };
+
+    // The check needs an account, so it fails before it looks up the name.
+    authority.state().has_one_account = true;
+    fleet.arguments.retain(|argument| argument != "--acme-unchecked");
+    fleet.arguments.push("--acme-rules".to_owned());
+    restart(&mut fleet);
+    assert!(listed(&fleet, "failure").contains("the external account is bound"));
+    let check = String::from_utf8(fleet.run(&["check"]).stdout).unwrap();
+    assert!(check.contains("--acme-rules orders no certificate for shop.example.com"), "{check}");
+
+    authority.state().has_one_account = false;
+    fleet.arguments.push("--acme-unchecked".to_owned());
+    restart(&mut fleet);
+    listed(&fleet, "expires");
+    assert!(fleet.ok(&["certificate", "list"]).contains("NEXT RENEWAL"));
 }
 
 /// As docs/OPERATIONS.md recommends for name servers that take updates.

@@ -13,6 +13,7 @@ pub(crate) struct CertificateRow {
     pub(crate) origin: String,
     pub(crate) begins: u64,
     pub(crate) expires: u64,
+    /// When the next certificate is ordered.
     pub(crate) renewed: u64,
     /// The orchestrator that orders one now.
     pub(crate) ordered_by: String,

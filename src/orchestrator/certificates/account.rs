@@ -2,102 +2,191 @@
 //!
 //! One orchestrator makes it, and all use it: it is a record of the ledger, sealed with a key that only
 //! orchestrators have. Its thumbprint is in clear text, for the nodes.
+//!
+//! After a rotation of the cluster key the account gets a new key in three steps, each of which any
+//! orchestrator can repeat: the next key is stored, the CA accepts it, and it is stored as the current one.
 
-use instant_acme::{Account, AccountCredentials, Error, ExternalAccountKey, NewAccount};
+use std::sync::{Arc, PoisonError};
+
+use instant_acme::{Account, Error, ExternalAccountKey, NewAccount};
 use tokio::sync::Mutex;
 
 use super::authority_client::AuthorityClient;
-use super::failed::{Failed, is_of_type};
-use super::names::replace_all;
+use super::credentials::{AccountKey, Credentials};
+use super::failed::{Failed, is_of_type, is_refusal};
+use super::key_change::{KeyChange, change_key};
 use super::nonce::with_fresh_nonce;
+use super::replacement::{has_new_cluster_key, replace_after_rotation};
 use super::writing::{put, write};
 use crate::identity::sealing::SealingKey;
-use crate::model::certificate::{AcmeAccount, CertificateRecord};
+use crate::model::certificate::{AcmeAccount, CertificateRecord, ManagedName, Sealed};
 use crate::model::commit_note::CommitNote;
+use crate::model::moment::WallTime;
 use crate::orchestrator::acme_settings::AcmeSettings;
+use crate::orchestrator::acme_status::AcmeStatus;
 use crate::orchestrator::identity::ClusterIdentity;
-use crate::orchestrator::indexes::certificate_records::Versioned;
 use crate::orchestrator::records::Records;
 
 /// The CA, and the account there.
 pub(super) struct Authority {
     pub(super) settings: AcmeSettings,
     client: AuthorityClient,
+    records: Arc<Records>,
+    cluster: Arc<ClusterIdentity>,
+    status: Arc<AcmeStatus>,
     /// The account in use. Locked while one is made, so that this orchestrator makes one only.
-    open: Mutex<Option<Account>>,
+    open: Mutex<Option<OpenAccount>>,
     /// The thumbprint of an account that the CA does not know any more.
     lost: std::sync::Mutex<Option<String>>,
 }
 
+#[derive(Clone)]
+struct OpenAccount {
+    account: Account,
+    /// The credentials in the ledger from which it was opened.
+    sealed: Sealed,
+    /// Why it still has a key that a former cluster key opens.
+    key_change_failure: Option<Failed>,
+}
+
 impl Authority {
-    pub(super) fn new(settings: AcmeSettings) -> Result<Authority, String> {
+    pub(super) fn new(
+        settings: AcmeSettings,
+        records: Arc<Records>,
+        cluster: Arc<ClusterIdentity>,
+        status: Arc<AcmeStatus>,
+    ) -> Result<Authority, String> {
         let client = AuthorityClient::new(settings.authorities.as_deref())?;
-        Ok(Authority { settings, client, open: Mutex::default(), lost: Default::default() })
+        let (open, lost) = Default::default();
+        Ok(Authority { settings, client, records, cluster, status, open, lost })
     }
 
     /// The account, which is made if there is none.
-    pub(super) async fn account(
-        &self,
-        records: &Records,
-        cluster: &ClusterIdentity,
-    ) -> Result<Account, Failed> {
+    pub(super) async fn account(&self) -> Result<Account, Failed> {
+        Ok(self.open(&mut *self.open.lock().await).await?.account)
+    }
+
+    /// Whether the account is at another CA, or a rotation of the cluster key is not completed.
+    pub(super) fn is_outdated(&self, account: &AcmeAccount) -> bool {
+        let is_current = |credentials: Credentials| credentials.next_keys.is_empty();
+        let credentials = Credentials::open(&account.credentials, &self.cluster.keys);
+        account.directory != self.settings.directory
+            || has_new_cluster_key(account, &self.cluster)
+            || self.is_of_former_key(account)
+            || !credentials.ok().flatten().is_some_and(is_current)
+    }
+
+    /// Brings an outdated account up to date, or says why that is not possible now.
+    pub(super) async fn update(&self) -> Result<(), Failed> {
         let mut open = self.open.lock().await;
-        loop {
-            let held = records.certificates().account;
-            let known = held.as_ref().filter(|held| self.is_usable(&held.value));
-            let is_open = |account: &&Account| {
-                known.is_some_and(|known| known.value.thumbprint == account.key_thumbprint())
-            };
-            if let Some(account) = open.as_ref().filter(is_open) {
-                return Ok(account.clone());
-            }
-            let secret = known.and_then(|known| {
-                let key = SealingKey::for_account(&cluster.keys.key);
-                key.open(&known.value.credentials, ABOUT).ok()
-            });
-            // One that cannot be opened was made with an earlier cluster key.
-            let account = match secret {
-                Some(secret) => Some(self.restore(&secret).await?),
-                None => self.create(records, cluster, held).await?,
-            };
-            if account.is_some() {
-                *open = account;
-            }
-        }
+        open.take_if(|open| open.key_change_failure.is_some());
+        self.open(&mut open).await?.key_change_failure.map_or(Ok(()), Err)
     }
 
     /// Why something failed at the CA. Notices where it does not know the account.
     pub(super) fn failed(&self, error: &Error, account: &Account) -> Failed {
         if matches!(error, Error::Api(problem) if is_of_type(problem, "accountDoesNotExist")) {
             let thumbprint = Some(account.key_thumbprint().to_owned());
-            *self.lost.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = thumbprint;
+            *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = thumbprint;
             return Failed::early(
                 "the certificate authority has forgotten the account: it is made again",
             );
         }
-        Failed::at_authority(error, self.client.wait())
+        self.at_authority(error)
     }
 
-    fn is_usable(&self, account: &AcmeAccount) -> bool {
-        let lost = self.lost.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        account.directory == self.settings.directory && lost.as_ref() != Some(&account.thumbprint)
+    /// Takes one step after another until the account of the ledger can be used.
+    async fn open(&self, open: &mut Option<OpenAccount>) -> Result<OpenAccount, Failed> {
+        loop {
+            // An orchestrator with a former cluster key must not replace an account that it cannot open.
+            if let Some(fence) = &self.records.view().fence {
+                return Err(Failed::early(format!("the orchestrator takes no writes: {fence}")));
+            }
+            let Some(held) = self.records.certificates().account.map(|held| held.value) else {
+                self.create(None).await?;
+                continue;
+            };
+            if self.status.is_superseded(&self.settings, &held) {
+                return Err(Failed::early(format!("the fleet has moved to {}", held.directory)));
+            }
+            if has_new_cluster_key(&held, &self.cluster) {
+                let replaced = replace_after_rotation(&self.records, &self.cluster).await;
+                replaced.map_err(|error| Failed::early(error.to_string()))?;
+                continue;
+            }
+            let is_current = |open: &&OpenAccount| open.sealed == held.credentials;
+            match open.as_ref().filter(is_current) {
+                Some(open) if !self.is_lost(&held) => return Ok(open.clone()),
+                _ => *open = self.next_step(&held).await?,
+            }
+            if let Some(open) = open.as_ref().filter(|open| open.key_change_failure.is_some()) {
+                return Ok(open.clone());
+            }
+        }
     }
 
-    async fn restore(&self, secret: &[u8]) -> Result<Account, Failed> {
-        let credentials: AccountCredentials = serde_json::from_slice(secret)
-            .map_err(|error| Failed::late(format!("the stored account cannot be read: {error}")))?;
-        let builder = Account::builder_with_http(Box::new(self.client.clone()));
-        let restored = builder.from_credentials(credentials).await;
-        restored.map_err(|error| Failed::at_authority(&error, self.client.wait()))
+    /// Opens the account, or changes its record and returns none.
+    async fn next_step(&self, held: &AcmeAccount) -> Result<Option<OpenAccount>, Failed> {
+        let credentials = Credentials::open(&held.credentials, &self.cluster.keys)?;
+        match credentials {
+            None => self.create(Some(held)).await?,
+            Some(_) if held.directory != self.settings.directory => self.create(Some(held)).await?,
+            Some(mut credentials) if self.is_of_former_key(held) => {
+                let key = AccountKey::generate().map_err(|error| Failed::late(error.to_string()));
+                credentials.next_keys.push(key?);
+                self.store(Some(held), &credentials, &held.thumbprint).await?;
+            }
+            Some(credentials) if !credentials.next_keys.is_empty() => {
+                return self.replace_key(held, &credentials).await;
+            }
+            Some(_) if self.is_lost(held) => self.create(Some(held)).await?,
+            Some(credentials) => {
+                let account = self.restore(&credentials).await?;
+                let sealed = held.credentials.clone();
+                return Ok(Some(OpenAccount { account, sealed, key_change_failure: None }));
+            }
+        }
+        Ok(None)
     }
 
-    /// Makes an account, unless another orchestrator was faster.
-    async fn create(
+    /// Gives the account its next key. If the CA refuses that, a new account takes its place. While
+    /// neither is possible the old key is used, because certificates must still be renewed.
+    async fn replace_key(
         &self,
-        records: &Records,
-        cluster: &ClusterIdentity,
-        held: Option<Versioned<AcmeAccount>>,
-    ) -> Result<Option<Account>, Failed> {
+        held: &AcmeAccount,
+        credentials: &Credentials,
+    ) -> Result<Option<OpenAccount>, Failed> {
+        let changed = change_key(&self.client, credentials).await;
+        let error = match changed.map_err(|error| self.at_authority(&error))? {
+            KeyChange::Unchanged(error) => error,
+            KeyChange::Changed(changed) => {
+                let account = self.restore(&changed).await?;
+                if self.store(Some(held), &changed, account.key_thumbprint()).await? {
+                    tracing::info!("the ACME account has a new key");
+                }
+                return Ok(None);
+            }
+        };
+        let mut failure = self.at_authority(&error);
+        failure.why = format!("its key may be exposed, and is not replaced yet: {}", failure.why);
+        if is_refusal(&error) {
+            let Err(refused) = self.create(Some(held)).await else { return Ok(None) };
+            failure.why =
+                format!("{}; there is no new account either: {}", failure.why, refused.why);
+        }
+        let account = self.restore(credentials).await?;
+        let sealed = held.credentials.clone();
+        Ok(Some(OpenAccount { account, sealed, key_change_failure: Some(failure) }))
+    }
+
+    async fn restore(&self, credentials: &Credentials) -> Result<Account, Failed> {
+        let builder = Account::builder_with_http(Box::new(self.client.clone()));
+        let restored = async { builder.from_credentials(credentials.to_library()?).await };
+        restored.await.map_err(|error| self.at_authority(&error))
+    }
+
+    /// Makes an account in place of `former`, unless another orchestrator is faster.
+    async fn create(&self, former: Option<&AcmeAccount>) -> Result<(), Failed> {
         let AcmeSettings { directory, contacts, external_account, .. } = &self.settings;
         let contacts: Vec<String> =
             contacts.iter().map(|contact| format!("mailto:{contact}")).collect();
@@ -112,40 +201,82 @@ impl Authority {
         let builder = || Account::builder_with_http(Box::new(self.client.clone()));
         let created =
             with_fresh_nonce!(builder().create(&new, directory.clone(), external.as_ref()).await);
-        let (account, credentials) =
-            created.map_err(|error| Failed::at_authority(&error, self.client.wait()))?;
-        let sealed = serde_json::to_vec(&credentials).map_err(|error| error.to_string());
-        let sealed = sealed.and_then(|secret| {
-            let key = SealingKey::for_account(&cluster.keys.key);
-            key.seal(&secret, ABOUT).map_err(|error| error.to_string())
-        });
-        let generation = held.as_ref().map_or(0, |held| held.value.generation);
-        let own_key = SealingKey::for_account(&cluster.keys.key).id();
-        let is_of_former_key =
-            held.as_ref().is_some_and(|held| held.value.credentials.key != own_key);
-        let record = CertificateRecord::Account(AcmeAccount {
-            thumbprint: account.key_thumbprint().to_owned(),
-            directory: directory.clone(),
-            generation,
-            next_key: SealingKey::for_certificates(&cluster.keys.key, generation).id(),
-            on_demand: self.settings.ask.is_some(),
-            credentials: sealed.map_err(Failed::late)?,
-        });
-        let version = held.map_or(0, |held| held.version);
-        let note = CommitNote::new("", "opened an account at the certificate authority");
-        let written = write(records, vec![put(&record, version)], note).await;
-        let written = written.map_err(|error| Failed::early(error.to_string()))?;
-        if written {
+        let (account, credentials) = created.map_err(|error| {
+            let mut failed = self.at_authority(&error);
+            if external.is_some() && is_refusal(&error) {
+                failed.why.push_str(" (if --acme-account was used before, get a new one)");
+            }
+            failed
+        })?;
+        let credentials = Credentials::from_library(&credentials);
+        let credentials = credentials.map_err(|error| Failed::late(error.to_string()))?;
+        if self.store(former, &credentials, account.key_thumbprint()).await? {
             tracing::info!(%directory, "opened an account at the certificate authority");
-            if is_of_former_key {
-                let who = "who knows the former cluster key";
-                let replaced = replace_all(records, cluster, "", who).await;
-                replaced.map_err(|error| Failed::early(error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    /// Stores credentials in place of those of `former`; false if another orchestrator has replaced them.
+    /// Other changes only repeat the write, because the CA may not grant another account.
+    async fn store(
+        &self,
+        former: Option<&AcmeAccount>,
+        credentials: &Credentials,
+        thumbprint: &str,
+    ) -> Result<bool, Failed> {
+        let directory = &self.settings.directory;
+        let sealed = credentials.seal(&self.cluster.keys)?;
+        loop {
+            let held = self.records.certificates();
+            let current = held.account.as_ref().map(|held| &held.value);
+            if current.map(|it| &it.credentials) != former.map(|it| &it.credentials) {
+                return Ok(false);
+            }
+            let generation = current.map_or(0, |current| current.generation);
+            let account = AcmeAccount {
+                thumbprint: thumbprint.to_owned(),
+                directory: directory.clone(),
+                generation,
+                next_key: SealingKey::for_certificates(&self.cluster.keys.key, generation).id(),
+                on_demand: self.settings.ask.is_some(),
+                credentials: sealed.clone(),
+            };
+            let version = held.account.as_ref().map_or(0, |held| held.version);
+            let mut intents = vec![put(&CertificateRecord::Account(account.clone()), version)];
+            if current.is_some_and(|current| current.directory != *directory) {
+                let states = held.names.into_values().map(|held| held.state);
+                intents.extend(states.map(|state| put(&at_new_ca(state.value), state.version)));
+            }
+            let note = CommitNote::new("", "the account at the certificate authority");
+            let written = write(&self.records, intents, note).await;
+            if written.map_err(|error| Failed::early(error.to_string()))? {
+                // From now on, a change of the directory is that of another orchestrator.
+                self.status.is_superseded(&self.settings, &account);
+                return Ok(true);
             }
         }
-        Ok(written.then_some(account))
+    }
+
+    fn is_of_former_key(&self, account: &AcmeAccount) -> bool {
+        account.credentials.key != SealingKey::for_account(&self.cluster.keys.key).id()
+    }
+
+    fn is_lost(&self, account: &AcmeAccount) -> bool {
+        let lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        lost.as_ref() == Some(&account.thumbprint)
+    }
+
+    fn at_authority(&self, error: &Error) -> Failed {
+        Failed::at_authority(error, self.client.wait())
     }
 }
 
-/// What the account's credentials are sealed for.
-const ABOUT: &str = "acme account";
+/// The state of a name when the fleet moves to another CA: failures at the former one no longer apply.
+/// Writing it also stores `issued_by` for certificates of releases that did not record it.
+fn at_new_ca(mut state: ManagedName) -> CertificateRecord {
+    if let Some(order) = &mut state.order {
+        order.url.clear();
+    }
+    let failure = String::new();
+    CertificateRecord::Name(ManagedName { failures: 0, failure, retry: WallTime(0), ..state })
+}

@@ -5,14 +5,13 @@
 
 use std::time::Duration;
 
-use instant_acme::{Account, Error, RevocationReason, RevocationRequest};
-use rustls::pki_types::CertificateDer;
+use bytes::Bytes;
+use instant_acme::Error;
 
 use super::failed::{Failed, Retry};
 use super::issued::Issued;
 use super::keeper::Keeper;
 use super::names::{self, NameError, forget_unneeded};
-use super::nonce::with_fresh_nonce;
 use super::order;
 use super::permission::agrees;
 use super::rehearsal::rehearse;
@@ -27,11 +26,11 @@ use crate::orchestrator::acme_settings::AcmePace;
 use crate::orchestrator::command::DriverError;
 use crate::orchestrator::indexes::certificate_records::HeldName;
 
-/// Orders the certificate of a name, unless another orchestrator does. Returns how long to wait if
-/// the CA has reported a rate limit.
+/// Orders the certificate of a name, unless another orchestrator does. Returns how long all names
+/// should wait if the CA has reported a rate limit of the whole account.
 pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
     if is_unwanted(keeper, name).await {
-        forget_unneeded(keeper, name).await;
+        forget_unneeded(&keeper.records, name).await;
         return None;
     }
     let held = match claim(keeper, name).await {
@@ -55,7 +54,7 @@ pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
         Err(failed) => {
             tracing::warn!(name, why = %failed.why, "there is no new certificate");
             note_failure(keeper, name, &failed).await;
-            if let Retry::After(wait) = failed.retry { Some(wait) } else { None }
+            failed.account_limit(name)
         }
     }
 }
@@ -76,7 +75,7 @@ async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
 async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, DriverError> {
     let Some(held) = keeper.records.certificates().names.remove(name) else { return Ok(None) };
     let now = keeper.records.clock.wall();
-    if keeper.due(&held.state.value) > now {
+    if keeper.due(&held) > now {
         return Ok(None);
     }
     let url = held.state.value.order.as_ref().map_or_else(String::new, |order| order.url.clone());
@@ -94,13 +93,12 @@ async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, DriverEr
 async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, Failed> {
     let authority = &keeper.authority;
     let settings = &authority.settings;
-    let account = keeper.account().await?;
+    let account = authority.account().await?;
     let fail = |error: &Error| authority.failed(error, &account);
-    let is_first = held.certificate.is_none();
-    if is_first && !name.starts_with("*.") {
-        // Nodes have to know the name before anybody asks for it.
+    if !name.starts_with("*.") {
+        // Nodes have to know the name and the account's current key before the CA asks them.
         keeper.reached_nodes().await;
-        if settings.rehearses {
+        if settings.rehearses && held.certificate.is_none() {
             rehearse(name, account.key_thumbprint(), settings.http_port).await?;
         }
     }
@@ -109,7 +107,7 @@ async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, 
     let mut order = match resumed {
         Some(order) => order,
         None => {
-            let former = held.certificate.as_ref().and_then(|held| held.value.chain.first());
+            let former = leaf_from(held, &settings.directory);
             let profile = settings.profile.as_deref();
             let begun = order::begin(&account, name, profile, former.map(|der| &der[..])).await;
             begun.map_err(|error| fail(&error))?
@@ -118,6 +116,14 @@ async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, 
     note_order(keeper, name, order.url()).await;
     order::prove(&mut order, name, settings.dns_hook.as_deref(), &fail).await?;
     order::finish(&mut order, name, &fail).await
+}
+
+/// The current certificate of a name, if the CA with this directory has issued it.
+fn leaf_from<'a>(held: &'a HeldName, directory: &str) -> Option<&'a Bytes> {
+    if held.state.value.issued_by != directory {
+        return None;
+    }
+    held.certificate.as_ref()?.value.chain.first()
 }
 
 /// Keeps the order's URL: another orchestrator goes on with it if this one is killed.
@@ -175,7 +181,15 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
             begins: issued.begins,
             ends: issued.ends,
         };
+        let directory = &keeper.authority.settings.directory;
+        let is_exposed = former.state.value.revoke;
+        let mut to_revoke = former.state.value.to_revoke.clone();
+        if is_exposed {
+            to_revoke.extend(leaf_from(&former, directory).cloned());
+        }
         let state = ManagedName {
+            issued_by: directory.clone(),
+            to_revoke,
             order: None,
             failures: 0,
             failure: String::new(),
@@ -194,33 +208,18 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
             Ok(false) => {}
             Ok(true) => {
                 tracing::info!(name, "the fleet has a new certificate");
-                return revoke(keeper, name, &former).await;
+                if is_exposed && leaf_from(&former, directory).is_none() {
+                    tracing::warn!(
+                        name,
+                        "the replaced certificate is of another CA and not revoked"
+                    );
+                } else if is_exposed {
+                    keeper.replaced.notify_one();
+                }
+                return;
             }
             // The CA lets the same order be made again.
             Err(error) => return tracing::error!(name, %error, "a new certificate is not stored"),
-        }
-    }
-}
-
-/// Revokes a certificate whose key somebody else may have.
-async fn revoke(keeper: &Keeper, name: &str, former: &HeldName) {
-    let chain = former.certificate.as_ref().map(|held| &held.value.chain);
-    let Some(der) = chain.and_then(|chain| chain.first()).filter(|_| former.state.value.revoke)
-    else {
-        return;
-    };
-    let certificate = CertificateDer::from(&der[..]);
-    let reason = Some(RevocationReason::KeyCompromise);
-    let request = RevocationRequest { certificate: &certificate, reason };
-    let revoked = async {
-        let account: Account = keeper.account().await?;
-        let revoked = with_fresh_nonce!(account.revoke(&request).await);
-        revoked.map_err(|error| keeper.authority.failed(&error, &account))
-    };
-    match revoked.await {
-        Ok(()) => tracing::info!(name, "revoked the certificate before"),
-        Err(Failed { why, .. }) => {
-            tracing::warn!(name, why, "the certificate before is not revoked; it expires");
         }
     }
 }
@@ -240,7 +239,8 @@ fn pause(retry: Retry, failures: u32, left: Option<Duration>, pace: AcmePace) ->
         Retry::Soon => {
             (pace.look * 2_u32.saturating_pow(before.min(8))).min(MAX_REHEARSAL_INTERVAL)
         }
-        Retry::After(wait) => wait.max(pace.retry),
+        // A short `Retry-After` must not make thousands of names ask every minute.
+        Retry::After(wait) => wait.max(pause(Retry::Later, failures, left, pace)),
         Retry::Later => {
             let most = left.map_or(DAY, |left| (left / 8).clamp(pace.retry, DAY));
             (pace.retry * 5_u32.saturating_pow(before.min(8))).min(most)
@@ -272,5 +272,6 @@ mod tests {
         assert_eq!(after(Retry::Soon, 1, None), Duration::from_secs(30));
         assert_eq!(after(Retry::Soon, 99, None), minutes(10));
         assert_eq!(after(Retry::After(minutes(90)), 1, None), minutes(90));
+        assert_eq!(after(Retry::After(minutes(1)), 3, None), minutes(25));
     }
 }

@@ -35,6 +35,15 @@ impl AuthorityClient {
         *self.wait.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the whole response, whatever its status.
+    pub(super) async fn fetch(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+        let host = request.uri().host().unwrap_or_default().to_owned();
+        let response = self.http.fetch(request, MAX_RESPONSE_BYTES).await;
+        let response = response.map_err(|why| Error::Other(format!("{host}: {why}").into()))?;
+        self.note(&response);
+        Ok(response)
+    }
+
     fn note(&self, response: &Response<Bytes>) {
         let is_refusal = response.status().is_client_error() || response.status().is_server_error();
         let said = response.headers().get(RETRY_AFTER).filter(|_| is_refusal);
@@ -50,13 +59,9 @@ impl instant_acme::HttpClient for AuthorityClient {
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
         let client = self.clone();
         Box::pin(async move {
-            let host = request.uri().host().unwrap_or_default().to_owned();
             let (head, body) = request.into_parts();
             let body = body.collect().await.map_err(|error| Error::Other(error.into()))?;
-            let request = Request::from_parts(head, body.to_bytes());
-            let response = client.http.fetch(request, MAX_RESPONSE_BYTES).await;
-            let response = response.map_err(|why| Error::Other(format!("{host}: {why}").into()))?;
-            client.note(&response);
+            let response = client.fetch(Request::from_parts(head, body.to_bytes())).await?;
             Ok(BytesResponse::from(response.map(Full::new)))
         })
     }

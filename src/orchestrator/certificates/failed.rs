@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use http::StatusCode;
 use instant_acme::{Error, Problem};
 
 /// Why an attempt failed.
@@ -51,6 +52,27 @@ impl Failed {
         };
         Failed { why: format!("the certificate authority says: {}", words(problem)), retry }
     }
+
+    /// How long to wait if an order for this name has met a rate limit of the whole account. ACME has
+    /// one type for all limits, so only the text says that; any other limit applies to the name alone.
+    pub(super) fn account_limit(&self, name: &str) -> Option<Duration> {
+        let Retry::After(wait) = self.retry else { return None };
+        let is_of_account = ACCOUNT_LIMITS.iter().any(|text| self.why.contains(text));
+        (is_of_account && !self.why.contains(name)).then_some(wait)
+    }
+}
+
+/// Whether the CA has refused a request as such, so that repeating it would not help.
+pub(super) fn is_refusal(error: &Error) -> bool {
+    let Error::Api(problem) = error else { return matches!(error, Error::Unsupported(_)) };
+    if ["badNonce", "rateLimited"].iter().any(|kind| is_of_type(problem, kind)) {
+        return false;
+    }
+    match problem.status.and_then(|status| StatusCode::from_u16(status).ok()) {
+        Some(StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT) => false,
+        Some(status) => status.is_client_error() || status == StatusCode::NOT_IMPLEMENTED,
+        None => problem.r#type.is_some() && !is_of_type(problem, "serverInternal"),
+    }
 }
 
 /// Whether a problem is of this type of ACME.
@@ -70,6 +92,8 @@ pub(super) fn words(problem: &Problem) -> String {
     }
 }
 
+/// How Let's Encrypt words the limits that apply to all names.
+const ACCOUNT_LIMITS: [&str; 2] = ["too many new orders", "too many new registrations"];
 /// The pause when a CA does not say for how long its rate limit lasts.
 const DEFAULT_RATE_LIMIT_DELAY: Duration = Duration::from_secs(3_600);
 
@@ -79,6 +103,39 @@ mod tests {
 
     fn problem(text: &str) -> Error {
         Error::Api(serde_json::from_str(text).unwrap())
+    }
+
+    #[test]
+    fn only_a_limit_of_the_account_applies_to_other_names() {
+        for (detail, applies) in [
+            ("too many new orders (300) from this account in the last 3h0m0s", true),
+            ("too many certificates (5) already issued for this exact set of identifiers", false),
+            ("too many certificates (50) already issued for example.com", false),
+            ("too many new orders for shop.example.com", false),
+        ] {
+            let kind = "urn:ietf:params:acme:error:rateLimited";
+            let limit = problem(&format!(r#"{{"type":"{kind}","detail":"{detail}"}}"#));
+            let wait = Failed::at_authority(&limit, None).account_limit("shop.example.com");
+            assert_eq!(wait.is_some(), applies, "{detail}");
+        }
+    }
+
+    #[test]
+    fn an_outage_or_a_limit_is_no_refusal() {
+        for (kind, status, expected) in [
+            ("unauthorized", "403", true),
+            ("accountDoesNotExist", "null", true),
+            ("serverInternal", "501", true),
+            ("serverInternal", "503", false),
+            ("serverInternal", "null", false),
+            ("rateLimited", "429", false),
+            ("badNonce", "400", false),
+        ] {
+            let text =
+                format!(r#"{{"type":"urn:ietf:params:acme:error:{kind}","status":{status}}}"#);
+            assert_eq!(is_refusal(&problem(&text)), expected, "{text}");
+        }
+        assert!(!is_refusal(&Error::Other("connection refused".into())));
     }
 
     #[test]

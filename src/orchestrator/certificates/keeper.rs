@@ -1,23 +1,28 @@
-//! Reconciles the certificates of the fleet: begins orders when they are due, asks the CA when
-//! certificates should be renewed, and adds the hosts of rules.
+//! Runs the tasks that reconcile the certificates of the fleet, and begins orders when they are due.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use instant_acme::{Account, Error};
+use instant_acme::Account;
+use tokio::sync::Notify;
 use tokio::task::{Id, JoinError, JoinSet};
+use tokio::time::Instant;
 
 use super::account::Authority;
 use super::attempt::attempt;
-use super::failed::Failed;
-use super::issued::identifier;
-use super::names::{RuleHosts, forget_unused};
+use super::authority_client::AuthorityClient;
+use super::failed::{Failed, Retry};
+use super::renewal_info::follow_windows;
+use super::revocation::revoke_replaced;
+use super::rule_hosts::follow_rules;
 use super::writing::{put, write};
-use crate::model::certificate::{AcmeAccount, CertificateRecord, ManagedName};
+use crate::engine::followers::Follower;
+use crate::model::certificate::{AcmeAccount, CertificateRecord};
 use crate::model::commit_note::CommitNote;
 use crate::model::moment::{WallTime, millis};
-use crate::orchestrator::acme_settings::AcmeSettings;
+use crate::orchestrator::acme_settings::{AcmePace, AcmeSettings};
+use crate::orchestrator::acme_status::AcmeStatus;
 use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::indexes::certificate_records::HeldName;
@@ -28,14 +33,14 @@ use crate::orchestrator::shared::Shared;
 const MAX_ATTEMPTS: usize = 4;
 /// The longest sleep while no order is due.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
-/// How long all names wait at most after the CA has reported a rate limit.
+/// How long all names wait at most after the CA has reported a rate limit of the account.
 const MAX_RATE_LIMIT_PAUSE: Duration = Duration::from_secs(300);
 /// The pause between two checks of what nodes have reported, and after a change of the ledger.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long nodes may take to activate a new name.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
-const HOUR: Duration = Duration::from_secs(3_600);
-const DAY: Duration = Duration::from_secs(86_400);
+/// The longest pause before a key change or a revocation is tried again.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
 
 /// The state of an orchestrator that orders certificates.
 pub(crate) struct Keeper {
@@ -45,17 +50,23 @@ pub(crate) struct Keeper {
     pub(super) authority: Authority,
     /// How the ledger names this orchestrator.
     pub(super) own: String,
+    pub(super) status: Arc<AcmeStatus>,
+    /// Notified when a certificate that has to be revoked was replaced.
+    pub(super) replaced: Notify,
+    started: Instant,
 }
 
 /// Whether certificates can be ordered with these settings.
 pub(crate) fn check(settings: &AcmeSettings) -> Result<(), String> {
-    Authority::new(settings.clone()).map(drop)
+    AuthorityClient::new(settings.authorities.as_deref()).map(drop)
 }
 
 /// Runs until the orchestrator ends; without ACME settings there is nothing to do.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let Some(settings) = shared.acme.clone() else { return };
-    let authority = match Authority::new(settings) {
+    let Shared { records, cluster, acme_status: status, .. } = &*shared;
+    let authority = Authority::new(settings, records.clone(), cluster.clone(), status.clone());
+    let authority = match authority {
         Ok(authority) => authority,
         // The settings were checked before the start; the file has changed since.
         Err(why) => return tracing::error!(why, "no certificates are ordered"),
@@ -67,11 +78,16 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         cluster: shared.cluster.clone(),
         authority,
         own,
+        status: status.clone(),
+        replaced: Notify::new(),
+        started: Instant::now(),
     });
     tokio::select! {
         () = keeper.clone().order_all() => {}
-        () = keeper.clone().follow_windows() => {}
-        () = keeper.clone().follow_rules() => {}
+        () = keeper.update_account() => {}
+        () = follow_windows(&keeper) => {}
+        () = follow_rules(&keeper) => {}
+        () = revoke_replaced(&keeper) => {}
         () = keeper.clone().offer_on_demand() => {}
         () = shared.stopping.cancelled() => {}
     }
@@ -93,7 +109,7 @@ impl Keeper {
                 // An operator who asks again has corrected the cause.
                 let is_asked_for = state.failures > 0 && state.retry.0 == 0;
                 let due =
-                    self.due(state).max(if is_asked_for { WallTime(0) } else { paused_until });
+                    self.due(&held).max(if is_asked_for { WallTime(0) } else { paused_until });
                 if running.values().any(|other| *other == name) {
                     continue;
                 }
@@ -111,9 +127,8 @@ impl Keeper {
             let pause = Duration::from_millis(next.0.saturating_sub(now.0));
             tokio::select! {
                 Some(done) = attempts.join_next_with_id() => {
-                    let wait = finish_attempt(done, &mut running);
-                    // A rate limit may apply to the account, so the other names wait, too.
-                    if let Some(wait) = wait {
+                    if let Some(wait) = finish_attempt(done, &mut running) {
+                        let now = self.records.clock.wall();
                         paused_until = WallTime(now.0 + millis(wait.min(MAX_RATE_LIMIT_PAUSE)));
                     }
                 }
@@ -124,26 +139,40 @@ impl Keeper {
         }
     }
 
-    /// The names with their certificates; none while nothing can be written.
-    fn names(&self) -> BTreeMap<String, HeldName> {
-        let can_write = self.records.view().fence.is_none() && self.records.trouble().is_none();
-        if can_write { self.records.certificates().names } else { BTreeMap::new() }
+    /// The names with their certificates; none while nothing can be written, or while the fleet uses the
+    /// CA of another orchestrator.
+    pub(super) fn names(&self) -> BTreeMap<String, HeldName> {
+        let held = self.records.certificates();
+        let is_superseded = held.account.is_some_and(|held| self.is_superseded(&held.value));
+        if self.can_write() && !is_superseded { held.names } else { BTreeMap::new() }
+    }
+
+    fn can_write(&self) -> bool {
+        self.records.view().fence.is_none() && self.records.trouble().is_none()
+    }
+
+    fn is_superseded(&self, account: &AcmeAccount) -> bool {
+        self.status.is_superseded(&self.authority.settings, account)
     }
 
     /// When this orchestrator may order a certificate for a name.
-    pub(super) fn due(&self, state: &ManagedName) -> WallTime {
+    pub(super) fn due(&self, held: &HeldName) -> WallTime {
+        let state = &held.state.value;
         let others = state.order.as_ref().filter(|order| order.by != self.own);
         let until = others.map_or(WallTime(0), |order| order.until);
-        state.renew.max(state.retry).max(until)
+        held.renewal().max(state.retry).max(until)
     }
 
-    /// Waits until the connected nodes have the newest records; not for nodes that are stuck.
+    /// Waits until the connected nodes have the newest records; not for nodes that are stuck. Shortly
+    /// after a start, it also waits for the known nodes that have not connected again yet.
     pub(super) async fn reached_nodes(&self) {
         let position = self.records.view().ledger.position();
+        let is_expected = |follower: &&Follower| {
+            let may_return = follower.last_seen.is_none() && !follower.shut_down;
+            follower.stream.is_some() || may_return && self.started.elapsed() < PROPAGATION_TIMEOUT
+        };
         let all_have_it = || {
-            let followers = self.fleet.followers();
-            let mut connected = followers.iter().filter(|follower| follower.stream.is_some());
-            connected.all(|follower| {
+            self.fleet.followers().iter().filter(is_expected).all(|follower| {
                 follower.report.as_ref().is_some_and(|report| report.active >= Some(position))
             })
         };
@@ -158,67 +187,49 @@ impl Keeper {
         }
     }
 
-    /// Asks the CA once a day when each certificate should be renewed (RFC 9773).
-    async fn follow_windows(self: Arc<Keeper>) {
-        let mut next: BTreeMap<String, WallTime> = BTreeMap::new();
+    /// Moves the account to the CA of the settings, and gives it a new key after a rotation of the
+    /// cluster key, without waiting for the next order.
+    async fn update_account(&self) {
+        let pace = self.authority.settings.pace;
+        let mut failures = 0;
         loop {
-            let mut names = self.names();
-            names.retain(|_, held| held.certificate.is_some());
-            next.retain(|name, _| names.contains_key(name));
-            for (name, held) in names {
-                let now = self.records.clock.wall();
-                if next.get(&name).is_some_and(|at| *at > now) {
-                    continue;
+            while !self.can_write() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            let is_outdated = self.records.certificates().account.is_some_and(|held| {
+                !self.is_superseded(&held.value) && self.authority.is_outdated(&held.value)
+            });
+            let failed = if is_outdated { self.authority.update().await.err() } else { None };
+            *self.status.account_failure() = failed.as_ref().map(|failed| failed.why.clone());
+            let pause = match failed {
+                None => {
+                    failures = 0;
+                    pace.look
                 }
-                let again = self.ask_window(&name, &held).await.unwrap_or(DAY);
-                next.insert(name, WallTime(now.0 + millis(again.clamp(HOUR, DAY))));
-            }
-            tokio::time::sleep(self.authority.settings.pace.look).await;
+                Some(failed) => {
+                    tracing::warn!(why = failed.why, "the ACME account cannot be updated");
+                    failures += 1;
+                    retry_delay(&failed, failures, pace)
+                }
+            };
+            self.sleep_until_account_changes(pause).await;
         }
     }
 
-    /// Stores a renewal time within the window that the CA suggests; returns when to ask again.
-    async fn ask_window(&self, name: &str, held: &HeldName) -> Option<Duration> {
-        let leaf = held.certificate.as_ref()?.value.chain.first()?;
-        let account = self.account_or_log().await?;
-        let (window, again) = match account.renewal_info(&identifier(leaf)?).await {
-            Ok((information, again)) => (information.suggested_window, again),
-            Err(Error::Unsupported(_)) => return None,
-            Err(error) => {
-                tracing::debug!(name, %error, "the authority does not say when to renew");
-                return Some(HOUR);
-            }
-        };
-        let at = |time: i64| WallTime(u64::try_from(time).unwrap_or(0).saturating_mul(1_000));
-        let (start, end) = (at(window.start.unix_timestamp()), at(window.end.unix_timestamp()));
-        let state = &held.state.value;
-        if end <= start || (start..=end).contains(&state.renew) || state.renew.0 == 0 {
-            return Some(again);
+    /// An order or another orchestrator may complete the update in the meantime.
+    async fn sleep_until_account_changes(&self, pause: Duration) {
+        let version = || self.records.certificates().account.map(|held| held.version);
+        let (before, end) = (version(), Instant::now() + pause.min(IDLE_INTERVAL));
+        let interval = self.authority.settings.pace.look;
+        while Instant::now() < end && version() == before {
+            tokio::time::sleep_until(end.min(Instant::now() + interval)).await;
         }
-        let renew = WallTime(rand::random_range(start.0..=end.0));
-        tracing::info!(name, "the authority has another time for the next certificate");
-        let state = CertificateRecord::Name(ManagedName { renew, ..state.clone() });
-        let note = CommitNote::new("", &format!("another time for the next certificate of {name}"));
-        match write(&self.records, vec![put(&state, held.state.version)], note).await {
-            Ok(true) => Some(again),
-            // The record has changed meanwhile, so the CA is asked again soon.
-            Ok(false) => Some(HOUR),
-            Err(error) => {
-                tracing::warn!(name, %error, "the time of the next certificate cannot be stored");
-                Some(HOUR)
-            }
-        }
-    }
-
-    /// The ACME account, which is created if there is none.
-    pub(super) async fn account(&self) -> Result<Account, Failed> {
-        self.authority.account(&self.records, &self.cluster).await
     }
 
     /// The ACME account, for callers that have no name at which to record a failure.
     pub(super) async fn account_or_log(&self) -> Option<Account> {
         let log = |failed: &Failed| tracing::warn!(why = failed.why, "there is no ACME account");
-        self.account().await.inspect_err(log).ok()
+        self.authority.account().await.inspect_err(log).ok()
     }
 
     /// Records in the account whether nodes should ask for certificates on demand.
@@ -243,20 +254,14 @@ impl Keeper {
             tokio::time::sleep(self.authority.settings.pace.look).await;
         }
     }
+}
 
-    /// Adds the hosts of rules that lead to the fleet, if the settings ask for that.
-    async fn follow_rules(self: Arc<Keeper>) {
-        if !self.authority.settings.from_rules {
-            return std::future::pending().await;
-        }
-        let mut hosts = RuleHosts::default();
-        loop {
-            if self.records.view().fence.is_none() {
-                let found = hosts.look(&self).await;
-                forget_unused(&self, &found).await;
-            }
-            tokio::time::sleep(self.authority.settings.pace.look).await;
-        }
+/// The pause after this many failures of a task that concerns no single order. It doubles from 5 s.
+pub(super) fn retry_delay(failed: &Failed, failures: u32, pace: AcmePace) -> Duration {
+    let doubled = pace.retry / 12 * 2_u32.pow(failures.saturating_sub(1).min(16));
+    match failed.retry {
+        Retry::After(wait) => wait.max(pace.retry),
+        Retry::Soon | Retry::Later => doubled.min(MAX_RETRY_DELAY),
     }
 }
 

@@ -7,17 +7,23 @@
 pub(super) mod keeper;
 pub(super) mod names;
 pub(super) mod permission;
+pub(super) mod replacement;
 pub(super) mod writing;
 
 mod account;
 mod attempt;
 mod authority_client;
+mod credentials;
 mod dns_hook;
 mod failed;
 mod issued;
+mod key_change;
 mod nonce;
 mod order;
 mod rehearsal;
+mod renewal_info;
+mod revocation;
+mod rule_hosts;
 
 #[cfg(test)]
 pub(super) mod tests;

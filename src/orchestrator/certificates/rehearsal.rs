@@ -1,15 +1,17 @@
 //! Finds out whether a name leads to the fleet, as a CA will: asks every address of the
 //! name for a challenge.
 //!
-//! CAs allow few attempts that fail, and say less about the cause.
+//! CAs allow few attempts that fail, and say less about the cause. The check fails only on evidence
+//! that an order would: an address belongs to somebody else, or no address answers.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::USER_AGENT;
 use http::{Request, StatusCode};
+use tokio::task::JoinSet;
 use tower::BoxError;
 
 use super::failed::Failed;
@@ -17,7 +19,16 @@ use crate::http_client::client::{HttpClient, Options};
 use crate::http_client::dialer::{Destination, Dialer};
 use crate::proxy::phases::acme::{PATH, REHEARSAL};
 
-/// Fails with the first address that is not a node's.
+/// What is found at one address of a name.
+enum Finding {
+    Node,
+    /// Nothing answers, as when a node is down.
+    Silent(String),
+    /// Something else answers.
+    Foreign(String),
+}
+
+/// Checks whether a name leads to the fleet.
 pub(super) async fn rehearse(name: &str, thumbprint: &str, port: u16) -> Result<(), Failed> {
     let found = tokio::net::lookup_host((name, port)).await;
     let addresses: BTreeSet<IpAddr> = match found {
@@ -32,32 +43,71 @@ pub(super) async fn rehearse(name: &str, thumbprint: &str, port: u16) -> Result<
         let why = format!("{name} has no address: add A or AAAA records with those of the nodes");
         return Err(Failed::early(why));
     }
-    rehearse_at(name, thumbprint, port, addresses).await
+    rehearse_at(name, thumbprint, port, addresses, has_route).await
 }
 
-/// Rehearses the challenge for a name at these addresses.
-pub(super) async fn rehearse_at(
+/// Rehearses the challenge at these addresses, except IPv6 addresses that this machine cannot send to.
+async fn rehearse_at(
     name: &str,
     thumbprint: &str,
     port: u16,
     addresses: impl IntoIterator<Item = IpAddr>,
+    has_ipv6_route: impl Fn(SocketAddr) -> bool,
 ) -> Result<(), Failed> {
+    let mut checks = JoinSet::new();
     for address in addresses.into_iter().take(ADDRESSES) {
-        let token = format!("{REHEARSAL}{:032x}", rand::random::<u128>());
         let at = SocketAddr::new(address, port);
-        let why = match ask(at, name, &token).await {
-            Err(error) => format!("where port {port} does not answer ({error})"),
-            Ok((_, text)) if text == format!("{token}.{thumbprint}").as_bytes() => continue,
-            Ok((StatusCode::OK, text)) if text.starts_with(token.as_bytes()) => {
-                "which is a node of another cluster, or one that lags behind".to_owned()
-            }
-            Ok((status, _)) => {
-                format!("which is not a node of this fleet (it answered {})", status.as_u16())
-            }
-        };
-        return Err(Failed::early(format!("{name} leads to {address}, {why}")));
+        if at.is_ipv6() && !has_ipv6_route(at) {
+            tracing::info!(name, %address, "an address is not checked: there is no IPv6 route");
+            continue;
+        }
+        let (name, thumbprint) = (name.to_owned(), thumbprint.to_owned());
+        checks.spawn(async move { (address, examine(at, &name, &thumbprint).await) });
     }
-    Ok(())
+    let mut findings = checks.join_all().await;
+    findings.sort_by_key(|(address, _)| *address);
+    let mut has_node = false;
+    let mut silent = None;
+    for (address, finding) in findings {
+        let describe = |what: &str| format!("{name} leads to {address}, {what}");
+        match finding {
+            Finding::Node => has_node = true,
+            Finding::Silent(what) => silent = silent.or(Some(describe(&what))),
+            Finding::Foreign(what) => return Err(Failed::early(describe(&what))),
+        }
+    }
+    match silent {
+        None => Ok(()),
+        Some(why) if has_node => {
+            tracing::warn!(name, why, "an order goes on although an address does not answer");
+            Ok(())
+        }
+        Some(why) => Err(Failed::early(format!(
+            "{why}; if only the orchestrator cannot reach it, start that with --acme-unchecked"
+        ))),
+    }
+}
+
+/// Whether this machine can send to an IPv6 address. Connecting a UDP socket sends no packet.
+fn has_route(address: SocketAddr) -> bool {
+    UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).and_then(|socket| socket.connect(address)).is_ok()
+}
+
+async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> Finding {
+    let token = format!("{REHEARSAL}{:032x}", rand::random::<u128>());
+    match ask(at, name, &token).await {
+        Err(error) => {
+            Finding::Silent(format!("where port {} does not answer ({error})", at.port()))
+        }
+        Ok((_, text)) if text == format!("{token}.{thumbprint}").as_bytes() => Finding::Node,
+        Ok((StatusCode::OK, text)) if text.starts_with(token.as_bytes()) => {
+            Finding::Foreign("which is a node of another cluster, or one that lags behind".into())
+        }
+        Ok((status, _)) => Finding::Foreign(format!(
+            "which is not a node of this fleet (it answered {})",
+            status.as_u16()
+        )),
+    }
 }
 
 async fn ask(at: SocketAddr, name: &str, token: &str) -> Result<(StatusCode, Bytes), BoxError> {
@@ -84,7 +134,11 @@ mod tests {
 
     /// A server that answers the token of each request and this text.
     async fn server(status: u16, text: &'static str) -> SocketAddr {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        server_at(SocketAddr::from(([127, 0, 0, 1], 0)), status, text).await
+    }
+
+    async fn server_at(address: SocketAddr, status: u16, text: &'static str) -> SocketAddr {
+        let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
@@ -107,7 +161,8 @@ mod tests {
     #[tokio::test]
     async fn a_rehearsal_says_where_a_name_leads() {
         let rehearse = async |at: SocketAddr| {
-            let done = rehearse_at("shop.example.com", "thumb", at.port(), [at.ip()]).await;
+            let done =
+                rehearse_at("shop.example.com", "thumb", at.port(), [at.ip()], |_| true).await;
             done.map_err(|failed| failed.why)
         };
         assert_eq!(rehearse(server(200, ".thumb").await).await, Ok(()));
@@ -120,5 +175,35 @@ mod tests {
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let why = rehearse(closed).await.unwrap_err();
         assert!(why.contains("does not answer (Connection refused"), "{why}");
+        assert!(why.contains("--acme-unchecked"), "{why}");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_node_that_is_down_is_accepted_beside_another_but_a_foreign_server_is_not() {
+        let port = server(200, ".thumb").await.port();
+        let [node, down, foreign] = [1, 201, 202].map(|last| IpAddr::from([127, 0, 0, last]));
+        server_at(SocketAddr::new(foreign, port), 404, "").await;
+        let check = async |addresses: [IpAddr; 2]| {
+            rehearse_at("shop.example.com", "thumb", port, addresses, |_| true).await
+        };
+        assert_eq!(check([down, node]).await, Ok(()));
+        for addresses in [[node, foreign], [down, foreign]] {
+            let why = check(addresses).await.unwrap_err().why;
+            assert!(why.contains("127.0.0.202, which is not a node"), "{why}");
+        }
+    }
+
+    #[tokio::test]
+    async fn ipv6_addresses_are_not_checked_on_a_machine_without_ipv6() {
+        let (ipv4, ipv6) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from(Ipv6Addr::LOCALHOST));
+        let check = async |port: u16, addresses: &[IpAddr]| {
+            let addresses = addresses.to_vec();
+            rehearse_at("shop.example.com", "thumb", port, addresses, |_| false).await.is_ok()
+        };
+        let (node, foreign) = (server(200, ".thumb").await, server(404, "").await);
+        assert!(check(node.port(), &[ipv4, ipv6]).await);
+        assert!(check(node.port(), &[ipv6]).await);
+        assert!(!check(foreign.port(), &[ipv4, ipv6]).await);
     }
 }

@@ -8,6 +8,7 @@ use crate::model::certificate::{AcmeAccount, CertificateRecord, FleetCertificate
 use crate::model::follow::Report;
 use crate::model::ids::NodeId;
 use crate::model::ledger::Ledger;
+use crate::model::moment::WallTime;
 use crate::model::record_kind::RecordKind;
 use crate::wire::certificate_proto::decode;
 
@@ -34,6 +35,15 @@ pub(crate) struct HeldCertificates {
 pub(crate) struct HeldName {
     pub(crate) state: Versioned<ManagedName>,
     pub(crate) certificate: Option<Versioned<FleetCertificate>>,
+    /// Whether the account has moved to another CA since the certificate was issued.
+    is_of_former_ca: bool,
+}
+
+impl HeldName {
+    /// When the next certificate is due; 0 for at once.
+    pub(crate) fn renewal(&self) -> WallTime {
+        if self.is_of_former_ca { WallTime(0) } else { self.state.value.renew }
+    }
 }
 
 /// Nodes of earlier releases: they take these records for rules, and reject them.
@@ -78,16 +88,25 @@ impl CertificateRecords {
                 }
                 CertificateRecord::Name(value) => {
                     let (name, state) = (value.name.clone(), Versioned { version, value });
-                    held.names.insert(name, HeldName { state, certificate: None });
+                    held.names.insert(
+                        name,
+                        HeldName { state, certificate: None, is_of_former_ca: false },
+                    );
                 }
                 CertificateRecord::Certificate(value) => {
                     certificates.insert(value.name.clone(), Versioned { version, value });
                 }
             }
         }
+        let directory = held.account.as_ref().map_or("", |account| &account.value.directory);
         for (name, certificate) in certificates {
             if let Some(held) = held.names.get_mut(&name) {
                 held.certificate = Some(certificate);
+                let issued_by = &mut held.state.value.issued_by;
+                if issued_by.is_empty() {
+                    directory.clone_into(issued_by);
+                }
+                held.is_of_former_ca = issued_by != directory;
             }
         }
         held

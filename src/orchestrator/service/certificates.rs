@@ -14,6 +14,7 @@ use crate::identity::sealing::SealingKey;
 use crate::model::certificate::NameOrigin;
 use crate::model::limits;
 use crate::orchestrator::acme_settings::AcmeSettings;
+use crate::orchestrator::acme_status::{AcmeStatus, SkippedHost};
 use crate::orchestrator::certificates::names::{self, NameError, read_name};
 use crate::orchestrator::certificates::permission::agrees;
 use crate::orchestrator::identity::ClusterIdentity;
@@ -34,6 +35,7 @@ pub(crate) struct FleetCertificates {
     pub(crate) cluster: Arc<ClusterIdentity>,
     /// Where this orchestrator orders certificates; none if it does not.
     pub(crate) acme: Option<AcmeSettings>,
+    pub(crate) status: Arc<AcmeStatus>,
 }
 
 impl FleetCertificates {
@@ -48,7 +50,31 @@ impl FleetCertificates {
         Ok(names)
     }
 
-    /// The same for one name.
+    /// The managed names, then the hosts of rules that were skipped.
+    fn rows(&self) -> Vec<CertificateStatus> {
+        let held = self.records.certificates();
+        let skipped = self.status.skipped_hosts().clone().into_iter();
+        let skipped = skipped.filter(|(host, _)| !held.names.contains_key(host));
+        let skipped: Vec<_> = skipped.map(|(host, skipped)| skipped_row(host, skipped)).collect();
+        let account = held.account.as_ref().map(|held| &held.value);
+        let directory = account.map_or("", |it| self.status.directory(self.acme.as_ref(), it));
+        let is_moving = account.is_some_and(|account| account.directory != directory);
+        let account_failure = self.status.account_failure().clone();
+        let managed = held.names.into_values().map(|held| {
+            let is_of_other_ca = held.state.value.is_of_other_ca(directory);
+            let mut row = row(held);
+            if is_of_other_ca {
+                row.renew_ms = 0;
+            }
+            if is_of_other_ca && is_moving {
+                row.failure = account_failure.clone().unwrap_or_default();
+            }
+            row
+        });
+        managed.chain(skipped).collect()
+    }
+
+    /// Like `allowed_names`, for one name.
     async fn allowed_name(&self, rights: Rights, name: &str) -> Result<String, Status> {
         Ok(self.allowed_names(rights, &[name.to_owned()]).await?.remove(0))
     }
@@ -89,8 +115,7 @@ impl CertificateService for FleetCertificates {
         &self,
         _: Request<ListCertificatesRequest>,
     ) -> Reply<ListCertificatesResponse> {
-        let certificates = self.records.certificates().names.into_values().map(row).collect();
-        Ok(Response::new(ListCertificatesResponse { certificates }))
+        Ok(Response::new(ListCertificatesResponse { certificates: self.rows() }))
     }
 
     async fn renew_certificate(
@@ -177,6 +202,17 @@ fn row(held: HeldName) -> CertificateStatus {
         failure: state.failure,
         retry_ms: state.retry.0,
         failures: state.failures,
+    }
+}
+
+fn skipped_row(host: String, skipped: SkippedHost) -> CertificateStatus {
+    CertificateStatus {
+        name: host,
+        origin: NameOrigin::Rule.as_str().to_owned(),
+        failure: skipped.why,
+        retry_ms: skipped.retry.0,
+        failures: skipped.failures,
+        ..CertificateStatus::default()
     }
 }
 

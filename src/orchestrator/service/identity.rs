@@ -25,7 +25,7 @@ use crate::model::limits;
 use crate::model::marks::retirement_of_key;
 use crate::model::moment::WallTime;
 use crate::model::rule::HostPattern;
-use crate::orchestrator::certificates::names::replace_all;
+use crate::orchestrator::certificates::replacement::replace_all;
 use crate::orchestrator::command::DriverError;
 use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::identity::{ClusterIdentity, LOCAL};

@@ -120,6 +120,7 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
         records: shared.records.clone(),
         cluster: shared.cluster.clone(),
         acme: shared.acme.clone(),
+        status: shared.acme_status.clone(),
     });
     let reports =
         RelayServiceServer::new(node_reports::NodeReportService { shared: shared.clone() });

@@ -4,6 +4,7 @@
 //! Invariant: a key that lies under its final name has had a store beside it. A first start that
 //! is cut short leaves the key under its first name, and the next start goes on from there.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -13,9 +14,11 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use super::error::StoreError;
+use crate::identity::sealing::SealingKey;
 use crate::model::ids::ClusterId;
 use crate::model::key::{KeyLink, PrivateKey, Signature};
 use crate::model::trust::Trust;
+use crate::wire::certificate_proto::{decode_former_account_key, encode_former_account_key};
 use crate::wire::file_text;
 use crate::wire::ledger_proto::{decode_key_link, encode_key_link};
 
@@ -28,11 +31,14 @@ pub(crate) struct ClusterKeys {
     /// The former key's word for the CA that came with this one: nodes that do not know of the
     /// rotation accept it.
     pub(crate) vouched: Option<Signature>,
+    /// The key that sealed the ACME account before each rotation, by the serial number of its link. It
+    /// lets the fleet keep its account, and reveals nothing about the former cluster key.
+    pub(crate) former_account_keys: BTreeMap<u64, SealingKey>,
 }
 
 impl ClusterKeys {
     pub(crate) fn first(key: PrivateKey) -> ClusterKeys {
-        ClusterKeys { key, links: Vec::new(), vouched: None }
+        ClusterKeys { key, links: Vec::new(), vouched: None, former_account_keys: BTreeMap::new() }
     }
 
     /// The cluster, whose name is that of its first key.
@@ -150,7 +156,12 @@ fn parse(text: &str) -> Option<ClusterKeys> {
         let (word, value) = line.split_once(' ')?;
         let value = parse_hex(value)?;
         match word {
-            "link" => keys.links.push(decode_key_link(&value).ok()?),
+            "link" => {
+                let link = decode_key_link(&value).ok()?;
+                let account_key = SealingKey::read(&decode_former_account_key(&value));
+                keys.former_account_keys.extend(account_key.map(|key| (link.serial, key)));
+                keys.links.push(link);
+            }
             "vouched" => keys.vouched = Some(Signature(value.try_into().ok()?)),
             _ => return None,
         }
@@ -165,7 +176,12 @@ fn write(path: &Path, keys: &ClusterKeys) -> io::Result<()> {
     file.write_all(HEADER.as_bytes())?;
     writeln!(file, "{}", hex(&keys.key.seed()))?;
     for link in &keys.links {
-        writeln!(file, "link {}", hex(&encode_key_link(link)))?;
+        let mut bytes = encode_key_link(link);
+        // Earlier releases refuse a file with other lines, but ignore other fields of a link.
+        if let Some(key) = keys.former_account_keys.get(&link.serial) {
+            bytes.extend(encode_former_account_key(&key.bytes()));
+        }
+        writeln!(file, "link {}", hex(&bytes))?;
     }
     if let Some(vouched) = &keys.vouched {
         writeln!(file, "vouched {}", hex(&vouched.0))?;
@@ -203,6 +219,7 @@ mod tests {
         keys.key = PrivateKey::from_seed([7; 32]);
         keys.links.push(KeyLink::sign(&old, keys.key.public(), (cluster, 1, Epoch(9))));
         keys.vouched = Some(Signature([5; 64]));
+        keys.former_account_keys.insert(1, SealingKey::for_account(&old));
         file.replace(&keys).unwrap();
         fs::rename(&file.path, &file.new_path).unwrap();
         let text = fs::read_to_string(&file.new_path).unwrap();
@@ -210,6 +227,7 @@ mod tests {
         let read = file.settled().unwrap().unwrap();
         assert_eq!(read.key.seed(), keys.key.seed());
         assert_eq!(read.cluster(), cluster);
+        assert_eq!(read.former_account_keys, keys.former_account_keys);
         assert_eq!((read.links, read.vouched), (keys.links, keys.vouched));
         fs::write(&file.path, text.replace("link ", "knot ")).unwrap();
         assert!(file.settled().is_err());

@@ -1,7 +1,8 @@
 //! A small certificate authority for tests (RFC 8555, with profiles and renewal information), on loopback.
 //!
-//! It issues real certificates and asks the nodes of a name for the answer to each challenge. It checks no
-//! signatures of requests: `pebble` does that. Shared with `tests/it`, so it uses nothing of this crate.
+//! It issues real certificates and asks the nodes of a name for the answer to each challenge. It checks only
+//! that a request is signed by the key of its account; `pebble` checks the rest. Shared with `tests/it`,
+//! so it uses nothing of this crate.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -23,6 +24,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256,
     PublicKeyData, SignatureAlgorithm,
 };
+use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -54,6 +56,15 @@ pub(crate) struct State {
     pub(crate) bad_nonces: u64,
     pub(crate) orders: Vec<Order>,
     pub(crate) accounts: u64,
+    /// The public key of each account.
+    pub(crate) keys: Vec<Value>,
+    pub(crate) key_changes: KeyChanges,
+    /// Whether it refuses a second account, as for an external account key that works once.
+    pub(crate) has_one_account: bool,
+    /// While this is true, every request gets a 503.
+    pub(crate) is_down: bool,
+    /// While this is true, revocations get a 503.
+    pub(crate) fails_revocations: bool,
     /// How many certificates were revoked.
     pub(crate) revoked: u64,
     /// Which node was asked for each challenge.
@@ -61,6 +72,18 @@ pub(crate) struct State {
     requests: u64,
     signed: u64,
     root: Issuer<'static, KeyPair>,
+}
+
+/// What happens to requests that change the key of an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyChanges {
+    Work,
+    AreNotOffered,
+    AreUnavailable,
+    /// The key is changed, but the response is an error.
+    LoseTheResponse,
+    /// The same, and the CA is down afterwards.
+    EndInAnOutage,
 }
 
 /// An order as the client made it.
@@ -90,6 +113,11 @@ impl Authority {
             bad_nonces: 0,
             orders: Vec::new(),
             accounts: 0,
+            keys: Vec::new(),
+            key_changes: KeyChanges::Work,
+            has_one_account: false,
+            is_down: false,
+            fails_revocations: false,
             revoked: 0,
             asked: Vec::new(),
             requests: 0,
@@ -170,9 +198,9 @@ async fn answer(
 ) -> Result<Response<Full<Bytes>>, hyper::Error> {
     let (head, body) = request.into_parts();
     let body = body.collect().await?.to_bytes();
-    let payload = serde_json::from_slice::<Value>(&body).ok().and_then(|body| {
-        serde_json::from_slice(&BASE64.decode(body["payload"].as_str()?).ok()?).ok()
-    });
+    let signed: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let (header, payload) = (decoded(&signed["protected"]), decoded(&signed["payload"]));
+    let account = header["kid"].as_str().and_then(|url| url.rsplit('/').next()?.parse().ok());
     let parts: Vec<String> = head.uri.path().split('/').skip(1).map(str::to_owned).collect();
     let number = parts.get(1).and_then(|number| number.parse::<usize>().ok()).unwrap_or(0);
     let base = format!("https://{address}");
@@ -187,22 +215,25 @@ async fn answer(
     let bad = !state.signed.is_multiple_of(state.bad_nonces + 1);
     let (status, location, text) = match &*parts[0] {
         _ if bad && head.method == Method::POST => (400, None, problem("badNonce", "an old nonce")),
+        _ if state.is_down => unavailable(),
+        _ if account.is_some_and(|account: usize| !is_signed_by(&signed, &state.keys[account])) => {
+            (400, None, problem("malformed", "the signature is wrong"))
+        }
         "directory" => (200, None, state.directory(&base)),
         "nonce" => (200, None, String::new()),
-        "account" => {
-            state.accounts += 1;
-            (201, Some(format!("{base}/account/1")), json!({ "status": "valid" }).to_string())
-        }
-        "orders" => state.new_order(&base, &payload.unwrap_or_default()),
+        "account" => state.account(&base, &header["jwk"], &payload),
+        "key" => state.change_key(account.unwrap(), &payload),
+        "orders" => state.new_order(&base, &payload),
         "order" => (200, None, state.order(&base, number)),
         "authorization" => (200, None, state.authorization(&base, number)),
         "challenge" => (200, None, state.challenge(&base, number).to_string()),
         "finalize" => {
-            state.issue(number, &payload.unwrap_or_default());
+            state.issue(number, &payload);
             (200, None, state.order(&base, number))
         }
         "certificate" => (200, None, state.orders[number].certificate.clone()),
         "renewal" => (200, None, state.renewal()),
+        "revoke" if state.fails_revocations => unavailable(),
         "revoke" => {
             state.revoked += 1;
             (200, None, String::new())
@@ -218,6 +249,24 @@ async fn answer(
         response = response.header("location", location);
     }
     Ok(response.body(Full::from(text)).unwrap())
+}
+
+/// The JSON in a part of a JSON Web Signature; null if it is empty.
+fn decoded(part: &Value) -> Value {
+    let bytes = BASE64.decode(part.as_str().unwrap_or_default()).unwrap();
+    serde_json::from_slice(&bytes).unwrap_or_default()
+}
+
+fn is_signed_by(signed: &Value, key: &Value) -> bool {
+    let bytes = |value: &Value| BASE64.decode(value.as_str().unwrap()).unwrap();
+    let point = [vec![4], bytes(&key["x"]), bytes(&key["y"])].concat();
+    let message = ["protected", "payload"].map(|part| signed[part].as_str().unwrap()).join(".");
+    let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point);
+    key.verify(message.as_bytes(), &bytes(&signed["signature"])).is_ok()
+}
+
+fn unavailable() -> (u16, Option<String>, String) {
+    (503, None, problem("serverInternal", "down for maintenance"))
 }
 
 fn problem(kind: &str, detail: &str) -> String {
@@ -236,7 +285,44 @@ impl State {
         if self.window.is_some() {
             directory["renewalInfo"] = format!("{base}/renewal").into();
         }
+        if self.key_changes != KeyChanges::AreNotOffered {
+            directory["keyChange"] = format!("{base}/key").into();
+        }
         directory.to_string()
+    }
+
+    fn account(&mut self, base: &str, key: &Value, asked: &Value) -> (u16, Option<String>, String) {
+        let number = match self.keys.iter().position(|known| known["x"] == key["x"]) {
+            Some(number) => number,
+            None if asked["onlyReturnExisting"] == true => {
+                return (400, None, problem("accountDoesNotExist", "no account has this key"));
+            }
+            None if self.has_one_account => {
+                return (401, None, problem("unauthorized", "the external account is bound"));
+            }
+            None => {
+                self.accounts += 1;
+                self.keys.push(key.clone());
+                self.keys.len() - 1
+            }
+        };
+        (201, Some(format!("{base}/account/{number}")), json!({ "status": "valid" }).to_string())
+    }
+
+    fn change_key(&mut self, account: usize, inner: &Value) -> (u16, Option<String>, String) {
+        if self.key_changes == KeyChanges::AreUnavailable {
+            return unavailable();
+        }
+        let key = decoded(&inner["protected"])["jwk"].clone();
+        assert!(is_signed_by(inner, &key));
+        assert_eq!(decoded(&inner["payload"])["oldKey"]["x"], self.keys[account]["x"]);
+        self.keys[account] = key;
+        self.is_down = self.key_changes == KeyChanges::EndInAnOutage;
+        if self.key_changes == KeyChanges::Work {
+            (200, None, String::new())
+        } else {
+            unavailable()
+        }
     }
 
     fn new_order(&mut self, base: &str, asked: &Value) -> (u16, Option<String>, String) {

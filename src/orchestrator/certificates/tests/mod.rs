@@ -1,5 +1,6 @@
 //! Claims about orders, with a small certificate authority on loopback.
 
+mod accounts;
 pub(in crate::orchestrator) mod authority;
 
 use std::path::Path;
@@ -8,12 +9,13 @@ use std::time::Duration;
 use authority::Authority;
 use serde_json::json;
 
-use super::names::{add, forget, renew, replace_all};
-use crate::model::certificate::{FleetCertificate, ManagedName, NameOrigin};
+use super::names::{add, forget, renew};
+use super::replacement::replace_all;
+use super::writing::{put, write};
+use crate::model::certificate::{CertificateRecord, FleetCertificate, ManagedName, NameOrigin};
 use crate::model::moment::WallTime;
 use crate::orchestrator::acme_settings::{AcmePace, AcmeSettings};
 use crate::orchestrator::indexes::certificate_records::HeldName;
-use crate::orchestrator::keeping::rotate_keys;
 use crate::orchestrator::shared::Shared;
 use crate::orchestrator::{Orchestrator, OrchestratorOptions};
 
@@ -67,6 +69,25 @@ pub(in crate::orchestrator) async fn until(
         }
     };
     tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("not in time: {what}"))
+}
+
+async fn eventually(what: &str, claim: impl Fn() -> bool) {
+    let waiting = async {
+        while !claim() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+}
+
+/// Waits until `check` reports a problem of this kind, and returns its text.
+async fn problem(shared: &Shared, kind: &str) -> String {
+    let find = || {
+        let mut problems = crate::orchestrator::problems::problems(shared).into_iter();
+        problems.find(|problem| problem.kind == kind)
+    };
+    eventually(kind, || find().is_some()).await;
+    find().unwrap().text
 }
 
 async fn add_name(shared: &Shared) {
@@ -170,36 +191,71 @@ async fn what_a_revoked_node_knew_is_replaced() {
         certificate.is_some() && state.renew > WallTime(0)
     };
     let before = until(shared, NAME, "the certificate", certified).await.certificate.unwrap();
+    authority.state().fails_revocations = true;
     assert_eq!(replace_all(&shared.records, &shared.cluster, "", "a node").await.unwrap(), 1);
     let is_new = |state: &ManagedName, certificate: Option<&FleetCertificate>| {
         !state.revoke && certificate.is_some_and(|one| one.key.key != before.value.key.key)
     };
-    until(shared, NAME, "another certificate, sealed with another key", is_new).await;
-    let revoked = async {
-        while authority.state().revoked == 0 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, revoked).await.expect("the old one is revoked");
+    let held = until(shared, NAME, "another certificate, sealed with another key", is_new).await;
+    assert_eq!(held.state.value.to_revoke, before.value.chain[..1]);
+    // The revocation outlasts an outage of the CA and a restart.
+    orchestrator.shutdown().await;
+    authority.state().fails_revocations = false;
+    let orchestrator = start(home.path(), &authority).await;
+    until(orchestrator.shared(), NAME, "the revocation", |state, _| state.to_revoke.is_empty())
+        .await;
+    assert!(authority.state().revoked > 0);
     orchestrator.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_are_replaced_with_the_cluster_key() {
+async fn renewal_information_does_not_postpone_the_replacement_of_an_exposed_key() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let orchestrator = start(home.path(), &authority).await;
-    add_name(orchestrator.shared()).await;
-    let certified = |_: &ManagedName, certificate: Option<&FleetCertificate>| certificate.is_some();
-    let before = until(orchestrator.shared(), NAME, "the certificate", certified).await;
-    let before = before.certificate.unwrap().value.key.key;
+    let records = &orchestrator.shared().records;
+    // The CA is asked in this order.
+    let names = ["a-planned.example.com", "b-postponed.example.com", "c-usual.example.com"];
+    add(records, &names.map(String::from), NameOrigin::Operator, "").await.unwrap();
+    let now = records.clock.wall().0;
+    let (in_a_minute, in_a_month) = (WallTime(now + 60_000), WallTime(now + 30 * 86_400_000));
+    let mut intents = Vec::new();
+    for (name, renew) in names.into_iter().zip([Some(in_a_minute), Some(in_a_month), None]) {
+        let held =
+            until(orchestrator.shared(), name, "the certificate", |_, it| it.is_some()).await;
+        let Some(renew) = renew else { continue };
+        let state = ManagedName { renew, revoke: true, ..held.state.value };
+        intents.push(put(&CertificateRecord::Name(state), held.state.version));
+    }
+    assert!(write(records, intents, Default::default()).await.unwrap());
     orchestrator.shutdown().await;
-    rotate_keys(home.path()).unwrap();
+
+    let window = now / 1_000 + 80 * 86_400;
+    authority.state().window = Some((window, window + 60));
     let orchestrator = start(home.path(), &authority).await;
-    let is_new = |state: &ManagedName, certificate: Option<&FleetCertificate>| {
-        !state.revoke && certificate.is_some_and(|one| one.key.key != before)
-    };
-    until(orchestrator.shared(), NAME, "a certificate that the former key does not open", is_new)
-        .await;
-    assert_eq!(authority.state().accounts, 2, "the former key opens the account, too");
+    let shared = orchestrator.shared();
+    until(shared, names[2], "the window", |state, _| state.renew.0 >= window * 1_000).await;
+    for name in &names[..2] {
+        let held = shared.records.certificates().names.remove(*name).unwrap();
+        let is_replaced = !held.state.value.revoke;
+        assert!(is_replaced || held.renewal().0 < now + 3_600_000, "{name}");
+    }
+    orchestrator.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rate_limit_for_one_name_holds_up_no_other() {
+    let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
+    let kind = "urn:ietf:params:acme:error:rateLimited";
+    let detail = "too many certificates (5) already issued for this exact set of identifiers";
+    authority.state().refusal = Some((429, json!({ "type": kind, "detail": detail })));
+    let orchestrator = start(home.path(), &authority).await;
+    let shared = orchestrator.shared();
+    add_name(shared).await;
+    until(shared, NAME, "the failure", |state, _| !state.failure.is_empty()).await;
+    for other in ["blog.example.com", "mail.example.com"] {
+        add(&shared.records, &[other.to_owned()], NameOrigin::Operator, "").await.unwrap();
+        until(shared, other, "the certificate", |_, certificate| certificate.is_some()).await;
+    }
+    assert!(shared.records.certificates().names[NAME].certificate.is_none());
     orchestrator.shutdown().await;
 }

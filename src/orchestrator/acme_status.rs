@@ -1,0 +1,62 @@
+//! What this orchestrator knows about its certificate orders beyond the records of the ledger.
+//!
+//! The tasks that order certificates write it; `check` and `certificate list` read it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::acme_settings::AcmeSettings;
+use crate::model::certificate::AcmeAccount;
+use crate::model::moment::WallTime;
+
+/// Failures that belong to no managed name, and whether this orchestrator's CA is the fleet's.
+#[derive(Debug, Default)]
+pub(crate) struct AcmeStatus {
+    /// Whether the fleet's account has been at the CA of this orchestrator since its start.
+    has_used_own_directory: AtomicBool,
+    account_failure: Mutex<Option<String>>,
+    skipped_hosts: Mutex<BTreeMap<String, SkippedHost>>,
+}
+
+/// A host of a rule for which `--acme-rules` orders no certificate.
+#[derive(Clone, Debug)]
+pub(crate) struct SkippedHost {
+    pub(crate) why: String,
+    pub(crate) failures: u32,
+    /// When the host is checked again.
+    pub(crate) retry: WallTime,
+}
+
+impl AcmeStatus {
+    /// Whether another orchestrator has moved the fleet from this one's CA to another. This one then
+    /// orders nothing: otherwise the two would replace each other's accounts and certificates forever.
+    pub(crate) fn is_superseded(&self, own: &AcmeSettings, account: &AcmeAccount) -> bool {
+        if own.directory == account.directory {
+            self.has_used_own_directory.store(true, Ordering::Relaxed);
+            return false;
+        }
+        self.has_used_own_directory.load(Ordering::Relaxed)
+    }
+
+    /// The directory of the CA that the fleet's certificates should come from.
+    pub(crate) fn directory<'a>(
+        &self,
+        own: Option<&'a AcmeSettings>,
+        account: &'a AcmeAccount,
+    ) -> &'a str {
+        match own {
+            Some(own) if !self.is_superseded(own, account) => &own.directory,
+            _ => &account.directory,
+        }
+    }
+
+    /// Why the account has not moved to another CA or to a new key yet.
+    pub(crate) fn account_failure(&self) -> MutexGuard<'_, Option<String>> {
+        self.account_failure.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn skipped_hosts(&self) -> MutexGuard<'_, BTreeMap<String, SkippedHost>> {
+        self.skipped_hosts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,80 @@
+//! The secret part of the account's record: its URL, its private key, and the key that replaces it.
+//!
+//! The JSON is that of the ACME library with one more field, which earlier releases ignore.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use instant_acme::{AccountCredentials, Error, Key};
+use serde::{Deserialize, Serialize};
+
+use super::failed::Failed;
+use crate::identity::sealing::SealingKey;
+use crate::model::certificate::Sealed;
+use crate::orchestrator::store::key_file::ClusterKeys;
+
+/// What the credentials are sealed for.
+const ABOUT: &str = "acme account";
+
+/// The credentials of an ACME account.
+#[derive(Clone, Deserialize, Serialize)]
+pub(super) struct Credentials {
+    /// The URL of the account.
+    pub(super) id: String,
+    #[serde(rename = "key_pkcs8")]
+    pub(super) key: AccountKey,
+    pub(super) directory: String,
+    /// One key for each rotation of the cluster key that the CA has not confirmed yet, the newest last.
+    /// A key is stored before the CA sees it, so the CA never has a key that the fleet has lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) next_keys: Vec<AccountKey>,
+}
+
+/// A private P-256 key: PKCS #8 in base64url.
+#[derive(Clone, Deserialize, Serialize)]
+pub(super) struct AccountKey(String);
+
+impl Credentials {
+    /// Decrypts credentials that were sealed with the cluster key or with a former one. None if the
+    /// key file does not have that key, as after a rotation by an earlier release.
+    pub(super) fn open(sealed: &Sealed, keys: &ClusterKeys) -> Result<Option<Credentials>, Failed> {
+        let current = SealingKey::for_account(&keys.key);
+        let mut known = keys.former_account_keys.values().chain([&current]);
+        let key = known.find(|key| key.id() == sealed.key);
+        let Some(secret) = key.and_then(|key| key.open(sealed, ABOUT).ok()) else {
+            return Ok(None);
+        };
+        serde_json::from_slice(&secret)
+            .map_err(|error| Failed::late(format!("the stored account cannot be read: {error}")))
+    }
+
+    /// Encrypts them with the current cluster key.
+    pub(super) fn seal(&self, keys: &ClusterKeys) -> Result<Sealed, Failed> {
+        let secret = serde_json::to_vec(self).map_err(|error| Failed::late(error.to_string()))?;
+        let sealed = SealingKey::for_account(&keys.key).seal(&secret, ABOUT);
+        sealed.map_err(|error| Failed::late(error.to_string()))
+    }
+
+    pub(super) fn from_library(credentials: &AccountCredentials) -> Result<Credentials, Error> {
+        Ok(serde_json::from_value(serde_json::to_value(credentials)?)?)
+    }
+
+    pub(super) fn to_library(&self) -> Result<AccountCredentials, Error> {
+        Ok(serde_json::from_slice(&serde_json::to_vec(self)?)?)
+    }
+
+    /// The credentials once the CA has accepted the next key at this index.
+    pub(super) fn with_next_key(&self, index: usize) -> Credentials {
+        let key = self.next_keys[index].clone();
+        Credentials { key, next_keys: self.next_keys[index + 1..].to_vec(), ..self.clone() }
+    }
+}
+
+impl AccountKey {
+    pub(super) fn generate() -> Result<AccountKey, Error> {
+        Ok(AccountKey(BASE64.encode(Key::generate_pkcs8()?.1.secret_pkcs8_der())))
+    }
+
+    pub(super) fn pkcs8(&self) -> Result<Vec<u8>, Error> {
+        BASE64.decode(&self.0).map_err(|_| Error::KeyRejected)
+    }
+}

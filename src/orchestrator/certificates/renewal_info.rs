@@ -1,0 +1,82 @@
+//! Asks the CA when each certificate should be renewed (RFC 9773).
+//!
+//! The CA does not know that a key is exposed, so its answer never postpones such a replacement.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use instant_acme::Error;
+
+use super::issued::identifier;
+use super::keeper::Keeper;
+use super::replacement::restore_postponed;
+use super::writing::{put, write};
+use crate::model::certificate::{CertificateRecord, ManagedName};
+use crate::model::commit_note::CommitNote;
+use crate::model::moment::{WallTime, millis};
+use crate::orchestrator::indexes::certificate_records::HeldName;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Asks at least once a day for each certificate, until the orchestrator ends.
+pub(super) async fn follow_windows(keeper: &Keeper) {
+    let settings = &keeper.authority.settings;
+    let mut next: BTreeMap<String, WallTime> = BTreeMap::new();
+    loop {
+        let mut names = keeper.names();
+        if names.values().any(|held| held.state.value.revoke)
+            && let Err(error) = restore_postponed(&keeper.records).await
+        {
+            tracing::warn!(%error, "the replacement of exposed keys cannot be planned");
+        }
+        names.retain(|_, held| {
+            let state = &held.state.value;
+            held.certificate.is_some() && !state.revoke && state.issued_by == settings.directory
+        });
+        next.retain(|name, _| names.contains_key(name));
+        for (name, held) in names {
+            let now = keeper.records.clock.wall();
+            if next.get(&name).is_some_and(|at| *at > now) {
+                continue;
+            }
+            let again = ask_window(keeper, &name, &held).await.unwrap_or(DAY);
+            next.insert(name, WallTime(now.0 + millis(again.clamp(HOUR, DAY))));
+        }
+        tokio::time::sleep(settings.pace.look).await;
+    }
+}
+
+/// Stores a renewal time within the window that the CA suggests; returns when to ask again. Nothing is
+/// stored if the name has changed since `held` was read, for example because its key was exposed.
+async fn ask_window(keeper: &Keeper, name: &str, held: &HeldName) -> Option<Duration> {
+    let leaf = held.certificate.as_ref()?.value.chain.first()?;
+    let account = keeper.account_or_log().await?;
+    let (window, again) = match account.renewal_info(&identifier(leaf)?).await {
+        Ok((information, again)) => (information.suggested_window, again),
+        Err(Error::Unsupported(_)) => return None,
+        Err(error) => {
+            tracing::debug!(name, %error, "the authority does not say when to renew");
+            return Some(HOUR);
+        }
+    };
+    let at = |time: i64| WallTime(u64::try_from(time).unwrap_or(0).saturating_mul(1_000));
+    let (start, end) = (at(window.start.unix_timestamp()), at(window.end.unix_timestamp()));
+    let state = &held.state.value;
+    if end <= start || (start..=end).contains(&state.renew) || state.renew.0 == 0 {
+        return Some(again);
+    }
+    let renew = WallTime(rand::random_range(start.0..=end.0));
+    tracing::info!(name, "the authority has another time for the next certificate");
+    let state = CertificateRecord::Name(ManagedName { renew, ..state.clone() });
+    let note = CommitNote::new("", &format!("another time for the next certificate of {name}"));
+    match write(&keeper.records, vec![put(&state, held.state.version)], note).await {
+        Ok(true) => Some(again),
+        // The record has changed meanwhile, so the CA is asked again soon.
+        Ok(false) => Some(HOUR),
+        Err(error) => {
+            tracing::warn!(name, %error, "the time of the next certificate cannot be stored");
+            Some(HOUR)
+        }
+    }
+}

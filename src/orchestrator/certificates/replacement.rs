@@ -1,0 +1,95 @@
+//! Plans the replacement of certificates whose private keys somebody else may have.
+
+use std::time::Duration;
+
+use super::names::NameError;
+use super::writing::{put, write};
+use crate::engine::write::Intent;
+use crate::identity::sealing::SealingKey;
+use crate::model::certificate::{AcmeAccount, CertificateRecord, ManagedName};
+use crate::model::commit_note::CommitNote;
+use crate::model::moment::{WallTime, millis};
+use crate::orchestrator::command::DriverError;
+use crate::orchestrator::identity::ClusterIdentity;
+use crate::orchestrator::indexes::certificate_records::HeldName;
+use crate::orchestrator::records::Records;
+
+/// The time between two replacements. Let's Encrypt takes 300 orders in three hours.
+const ORDER_INTERVAL: Duration = Duration::from_secs(40);
+/// Attempts to write while others change the same.
+const ATTEMPTS: usize = 10;
+
+/// Replaces all certificates, because `who` has their private keys; returns how many there are. They are
+/// ordered one after another, within the limits of CAs.
+pub(crate) async fn replace_all(
+    records: &Records,
+    cluster: &ClusterIdentity,
+    author: &str,
+    who: &str,
+) -> Result<usize, NameError> {
+    let note = CommitNote::new(author, &format!("replaces certificates whose keys {who} has"));
+    replace_if(records, cluster, note, |_| true).await
+}
+
+/// Whether the cluster key was rotated since the certificates were last marked for replacement.
+pub(super) fn has_new_cluster_key(account: &AcmeAccount, cluster: &ClusterIdentity) -> bool {
+    account.next_key != SealingKey::for_certificates(&cluster.keys.key, account.generation).id()
+}
+
+/// Replaces all certificates once after a rotation of the cluster key. This needs no CA.
+pub(super) async fn replace_after_rotation(
+    records: &Records,
+    cluster: &ClusterIdentity,
+) -> Result<usize, NameError> {
+    let note = CommitNote::new("", "replaces certificates whose keys the former cluster key opens");
+    replace_if(records, cluster, note, |account| has_new_cluster_key(account, cluster)).await
+}
+
+/// Plans replacements again that an earlier release has postponed for the CA's renewal information.
+pub(super) async fn restore_postponed(records: &Records) -> Result<(), DriverError> {
+    let now = records.clock.wall();
+    let mut exposed: Vec<HeldName> = records.certificates().names.into_values().collect();
+    exposed.retain(|held| held.state.value.revoke);
+    let latest = WallTime(now.0 + millis(ORDER_INTERVAL) * exposed.len() as u64);
+    if exposed.iter().any(|held| held.state.value.renew > latest) {
+        let note = CommitNote::new("", "replaces certificates whose keys may be exposed");
+        write(records, plan(exposed, now), note).await?;
+    }
+    Ok(())
+}
+
+async fn replace_if(
+    records: &Records,
+    cluster: &ClusterIdentity,
+    note: CommitNote,
+    is_needed: impl Fn(&AcmeAccount) -> bool,
+) -> Result<usize, NameError> {
+    for _ in 0..ATTEMPTS {
+        let held = records.certificates();
+        let Some(account) = held.account.filter(|held| is_needed(&held.value)) else {
+            return Ok(0);
+        };
+        let generation = account.value.generation + 1;
+        let next_key = SealingKey::for_certificates(&cluster.keys.key, generation).id();
+        let changed = AcmeAccount { generation, next_key, ..account.value };
+        let certified = held.names.into_values().filter(|held| held.certificate.is_some());
+        let mut intents = plan(certified.collect(), records.clock.wall());
+        let count = intents.len();
+        intents.push(put(&CertificateRecord::Account(changed), account.version));
+        if write(records, intents, note.clone()).await.map_err(NameError::Driver)? {
+            return Ok(count);
+        }
+    }
+    Err(NameError::Contested)
+}
+
+/// Marks names for replacement, one every `ORDER_INTERVAL`. None is renewed later than it was before.
+fn plan(mut names: Vec<HeldName>, now: WallTime) -> Vec<Intent> {
+    names.sort_by_key(|held| held.state.value.renew);
+    let planned = (0..).zip(names).map(|(before, HeldName { state, .. })| {
+        let renew = state.value.renew.min(WallTime(now.0 + before * millis(ORDER_INTERVAL)));
+        let marked = ManagedName { renew, retry: WallTime(0), revoke: true, ..state.value };
+        put(&CertificateRecord::Name(marked), state.version)
+    });
+    planned.collect()
+}

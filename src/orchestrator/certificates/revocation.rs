@@ -1,0 +1,100 @@
+//! Revokes replaced certificates whose private keys somebody else may have.
+//!
+//! They stay in the record of their name until the CA has answered, so neither a crash nor an outage of
+//! the CA loses a revocation.
+
+use bytes::Bytes;
+use instant_acme::{Account, Error, RevocationReason, RevocationRequest};
+use rustls::pki_types::CertificateDer;
+
+use super::failed::{Failed, is_of_type, is_refusal};
+use super::keeper::{Keeper, retry_delay};
+use super::names;
+use super::nonce::with_fresh_nonce;
+use super::writing::put;
+use crate::model::certificate::CertificateRecord;
+use crate::model::commit_note::CommitNote;
+use crate::tls::x509::X509;
+
+/// Revokes what waits for it, until the orchestrator ends.
+pub(super) async fn revoke_replaced(keeper: &Keeper) {
+    let pace = keeper.authority.settings.pace;
+    let mut failures = 0;
+    loop {
+        let pause = match revoke_waiting(keeper).await {
+            Ok(()) => {
+                failures = 0;
+                pace.look
+            }
+            Err(failed) => {
+                tracing::warn!(why = failed.why, "a replaced certificate is not revoked yet");
+                failures += 1;
+                retry_delay(&failed, failures, pace)
+            }
+        };
+        tokio::select! {
+            () = keeper.replaced.notified() => {}
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+}
+
+/// One certificate that fails does not keep the others from being revoked.
+async fn revoke_waiting(keeper: &Keeper) -> Result<(), Failed> {
+    let mut names = keeper.names();
+    names.retain(|_, held| !held.state.value.to_revoke.is_empty());
+    if names.is_empty() {
+        return Ok(());
+    }
+    // Clients must not get a revoked certificate.
+    keeper.reached_nodes().await;
+    let account = keeper.authority.account().await?;
+    let mut result = Ok(());
+    for (name, held) in names {
+        for der in &held.state.value.to_revoke {
+            result = result.and(revoke_and_forget(keeper, &account, &name, der).await);
+        }
+    }
+    result
+}
+
+async fn revoke_and_forget(
+    keeper: &Keeper,
+    account: &Account,
+    name: &str,
+    der: &Bytes,
+) -> Result<(), Failed> {
+    let now = keeper.records.clock.wall().0 / 1_000;
+    if X509::parse(der).is_ok_and(|certificate| certificate.validity().1 > now) {
+        match revoke(account, der).await {
+            Ok(()) => tracing::info!(name, "revoked the replaced certificate"),
+            Err(error) if is_refusal(&error) => tracing::warn!(
+                name,
+                %error,
+                "the CA refuses to revoke the replaced certificate; it is valid until it expires"
+            ),
+            Err(error) => return Err(keeper.authority.failed(&error, account)),
+        }
+    }
+    let note = CommitNote::new("", &format!("the replaced certificate of {name} is dealt with"));
+    let forgotten = names::change(&keeper.records, name, note, |held| {
+        let mut state = held.state.value.clone();
+        state.to_revoke.retain(|other| other != der);
+        vec![put(&CertificateRecord::Name(state), held.state.version)]
+    });
+    forgotten.await.map_err(|error| Failed::early(error.to_string()))
+}
+
+async fn revoke(account: &Account, der: &[u8]) -> Result<(), Error> {
+    let certificate = CertificateDer::from(der);
+    let reason = Some(RevocationReason::KeyCompromise);
+    let request = RevocationRequest { certificate: &certificate, reason };
+    match with_fresh_nonce!(account.revoke(&request).await) {
+        Err(Error::Api(problem)) if is_of_type(&problem, "alreadyRevoked") => Ok(()),
+        Err(Error::Api(problem)) if is_of_type(&problem, "badRevocationReason") => {
+            let request = RevocationRequest { certificate: &certificate, reason: None };
+            with_fresh_nonce!(account.revoke(&request).await)
+        }
+        result => result,
+    }
+}

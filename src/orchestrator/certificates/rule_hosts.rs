@@ -1,0 +1,128 @@
+//! Adds the hosts of rules to the managed names (`--acme-rules`), and removes those that no rule has.
+//!
+//! A host that does not lead to the fleet is skipped, and its cause is kept for the operator.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use super::keeper::Keeper;
+use super::names::{add, forget_unneeded, read_name};
+use super::rehearsal::rehearse;
+use crate::model::certificate::NameOrigin;
+use crate::model::moment::{WallTime, millis};
+use crate::model::rule::HostPattern;
+use crate::orchestrator::acme_status::SkippedHost;
+use crate::orchestrator::indexes::ledger_index::LedgerIndex;
+use crate::wire::rules::document::hosts_of;
+
+/// How many hosts are checked and added at one time.
+const MAX_NEW_HOSTS: usize = 32;
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Follows the hosts of rules until the orchestrator ends, if the settings ask for that.
+pub(super) async fn follow_rules(keeper: &Keeper) {
+    if !keeper.authority.settings.from_rules {
+        return std::future::pending().await;
+    }
+    let mut index: LedgerIndex<Vec<String>> = LedgerIndex::default();
+    loop {
+        if keeper.records.view().fence.is_none() {
+            index.follow(&keeper.records.view().ledger, |record| {
+                let hosts = hosts_of(record.body.data()?).into_iter();
+                let exact = hosts.filter_map(|host| match host {
+                    HostPattern::Exact(host) => read_name(&host).ok(),
+                    HostPattern::Suffix(_) => None,
+                });
+                Some(exact.collect::<Vec<String>>()).filter(|hosts| !hosts.is_empty())
+            });
+            let hosts: BTreeSet<String> = index.rules.values().flatten().cloned().collect();
+            add_new(keeper, &hosts).await;
+            forget_unused(keeper, &hosts).await;
+        }
+        tokio::time::sleep(keeper.authority.settings.pace.look).await;
+    }
+}
+
+async fn add_new(keeper: &Keeper, hosts: &BTreeSet<String>) {
+    let mut new = due_hosts(keeper, hosts);
+    if keeper.authority.settings.rehearses && !new.is_empty() {
+        new = leading_here(keeper, new).await;
+    }
+    if new.is_empty() {
+        return;
+    }
+    match add(&keeper.records, &new, NameOrigin::Rule, "").await {
+        Ok(_) => keeper.status.skipped_hosts().retain(|host, _| !new.contains(host)),
+        Err(error) => new.iter().for_each(|host| skip(keeper, host, &error.to_string())),
+    }
+}
+
+/// The hosts without a managed name, except those that were skipped a short time ago.
+fn due_hosts(keeper: &Keeper, hosts: &BTreeSet<String>) -> Vec<String> {
+    let (held, now) = (keeper.records.certificates().names, keeper.records.clock.wall());
+    let is_managed = |host: &str| {
+        let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
+        held.contains_key(host) || wildcard.is_some_and(|wildcard| held.contains_key(&wildcard))
+    };
+    let mut skipped = keeper.status.skipped_hosts();
+    skipped.retain(|host, _| hosts.contains(host) && !is_managed(host));
+    let is_due = |host: &&String| {
+        !is_managed(host) && skipped.get(*host).is_none_or(|skipped| skipped.retry <= now)
+    };
+    hosts.iter().filter(is_due).take(MAX_NEW_HOSTS).cloned().collect()
+}
+
+/// Returns the hosts that lead to the fleet, and skips the others.
+async fn leading_here(keeper: &Keeper, hosts: Vec<String>) -> Vec<String> {
+    let account = match keeper.authority.account().await {
+        Ok(account) => account,
+        Err(failed) => {
+            hosts.iter().for_each(|host| skip(keeper, host, &failed.why));
+            return Vec::new();
+        }
+    };
+    keeper.reached_nodes().await;
+    let port = keeper.authority.settings.http_port;
+    let mut checks = JoinSet::new();
+    for host in hosts {
+        let thumbprint = account.key_thumbprint().to_owned();
+        checks.spawn(async move { (rehearse(&host, &thumbprint, port).await, host) });
+    }
+    let mut found = Vec::new();
+    while let Some(checked) = checks.join_next().await {
+        match checked {
+            Ok((Ok(()), host)) => found.push(host),
+            Ok((Err(failed), host)) => skip(keeper, &host, &failed.why),
+            Err(error) => tracing::error!(%error, "the task of a rehearsal has failed"),
+        }
+    }
+    found
+}
+
+/// Records why a host gets no certificate, and checks it again after a pause that doubles.
+fn skip(keeper: &Keeper, host: &str, why: &str) {
+    let mut skipped = keeper.status.skipped_hosts();
+    let before = skipped.get(host);
+    if before.is_none_or(|before| before.why != why) {
+        tracing::warn!(host, why, "--acme-rules orders no certificate for the host of a rule");
+    }
+    let failures = before.map_or(0, |before| before.failures);
+    let pause = (keeper.authority.settings.pace.look * 2_u32.pow(failures.min(10))).min(DAY);
+    let retry = WallTime(keeper.records.clock.wall().0 + millis(pause));
+    let entry = SkippedHost { why: why.to_owned(), failures: failures + 1, retry };
+    skipped.insert(host.to_owned(), entry);
+}
+
+/// Forgets names that came from rules, once they are due for renewal and no rule has them any more.
+async fn forget_unused(keeper: &Keeper, hosts: &BTreeSet<String>) {
+    let now = keeper.records.clock.wall();
+    for (name, held) in keeper.records.certificates().names {
+        let state = &held.state.value;
+        let is_over = held.renewal() <= WallTime(now.0 + millis(DAY));
+        if state.origin == NameOrigin::Rule && is_over && !hosts.contains(&name) {
+            forget_unneeded(&keeper.records, &name).await;
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Claims about the account: its key after a rotation of the cluster key, and a change of the CA.
+
+use super::authority::{Authority, KeyChanges};
+use super::{NAME, add_name, eventually, problem, start, until};
+use crate::model::certificate::{CertificateRecord, ManagedName};
+use crate::orchestrator::Orchestrator;
+use crate::orchestrator::certificates::writing::{put, write};
+use crate::orchestrator::keeping::rotate_keys;
+use crate::orchestrator::store::key_file::KeyFile;
+
+/// The data of a stopped orchestrator that has one certificate.
+async fn with_certificate() -> (tempfile::TempDir, Authority) {
+    let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
+    let orchestrator = start(home.path(), &authority).await;
+    add_name(orchestrator.shared()).await;
+    until(orchestrator.shared(), NAME, "the certificate", |_, it| it.is_some()).await;
+    orchestrator.shutdown().await;
+    (home, authority)
+}
+
+async fn replaced_and_revoked(orchestrator: &Orchestrator, authority: &Authority) {
+    until(orchestrator.shared(), NAME, "the replacement and the revocation", |state, _| {
+        !state.revoke && state.to_revoke.is_empty() && authority.state().revoked > 0
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_account_is_kept_with_a_new_key_after_rotations_of_the_cluster_key() {
+    for (rotations, key_changes) in
+        [(1, KeyChanges::Work), (2, KeyChanges::Work), (1, KeyChanges::LoseTheResponse)]
+    {
+        let (home, authority) = with_certificate().await;
+        let before = authority.state().keys.clone();
+        authority.state().key_changes = key_changes;
+        (0..rotations).for_each(|_| _ = rotate_keys(home.path()).unwrap());
+        let orchestrator = start(home.path(), &authority).await;
+        replaced_and_revoked(&orchestrator, &authority).await;
+        orchestrator.shutdown().await;
+        let state = authority.state();
+        assert_eq!((state.accounts, state.orders.len(), state.revoked), (1, 2, 1));
+        assert_ne!(state.keys, before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_change_that_only_the_ca_has_seen_is_completed_after_a_restart() {
+    for rotates_again in [false, true] {
+        let (home, authority) = with_certificate().await;
+        authority.state().key_changes = KeyChanges::EndInAnOutage;
+        rotate_keys(home.path()).unwrap();
+        let orchestrator = start(home.path(), &authority).await;
+        problem(orchestrator.shared(), "acme_account").await;
+        orchestrator.shutdown().await;
+        let unconfirmed = authority.state().keys.clone();
+        assert!(authority.state().is_down, "the CA has changed the key");
+        authority.state().key_changes = KeyChanges::Work;
+        authority.state().is_down = false;
+        if rotates_again {
+            rotate_keys(home.path()).unwrap();
+        }
+        let orchestrator = start(home.path(), &authority).await;
+        replaced_and_revoked(&orchestrator, &authority).await;
+        orchestrator.shutdown().await;
+        let state = authority.state();
+        assert_eq!((state.accounts, state.keys != unconfirmed), (1, rotates_again));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_old_key_is_used_until_the_ca_changes_it() {
+    for key_changes in [KeyChanges::AreUnavailable, KeyChanges::AreNotOffered] {
+        let (home, authority) = with_certificate().await;
+        let before = authority.state().keys.clone();
+        authority.state().key_changes = key_changes;
+        authority.state().has_one_account = key_changes == KeyChanges::AreNotOffered;
+        rotate_keys(home.path()).unwrap();
+        let orchestrator = start(home.path(), &authority).await;
+        replaced_and_revoked(&orchestrator, &authority).await;
+        let text = problem(orchestrator.shared(), "acme_account").await;
+        assert!(text.contains("its key may be exposed"), "{text}");
+        assert_eq!(authority.state().keys, before);
+        authority.state().key_changes = KeyChanges::Work;
+        let status = &orchestrator.shared().acme_status;
+        eventually("the key change", || status.account_failure().is_none()).await;
+        assert_ne!(authority.state().keys, before);
+        assert_eq!(authority.state().accounts, 1);
+        orchestrator.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_that_cannot_be_kept_is_replaced() {
+    for is_rotated_by_earlier_release in [false, true] {
+        let (home, authority) = with_certificate().await;
+        rotate_keys(home.path()).unwrap();
+        if is_rotated_by_earlier_release {
+            let file = KeyFile::within(home.path());
+            let mut keys = file.settled().unwrap().unwrap();
+            keys.former_account_keys.clear();
+            file.replace(&keys).unwrap();
+        } else {
+            authority.state().key_changes = KeyChanges::AreNotOffered;
+        }
+        let orchestrator = start(home.path(), &authority).await;
+        replaced_and_revoked(&orchestrator, &authority).await;
+        assert_eq!(authority.state().accounts, 2);
+        orchestrator.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificates_are_ordered_anew_at_another_ca_and_only_there() {
+    let (home, staging) = with_certificate().await;
+    // Earlier releases do not record the CA of a certificate.
+    let orchestrator = start(home.path(), &staging).await;
+    let records = &orchestrator.shared().records;
+    let state = records.certificates().names.remove(NAME).unwrap().state;
+    let earlier = CertificateRecord::Name(ManagedName { issued_by: String::new(), ..state.value });
+    assert!(write(records, vec![put(&earlier, state.version)], Default::default()).await.unwrap());
+    assert!(records.certificates().names[NAME].renewal() > records.clock.wall());
+    orchestrator.shutdown().await;
+
+    let production = Authority::start();
+    production.state().is_down = true;
+    let orchestrator = start(home.path(), &production).await;
+    let shared = orchestrator.shared();
+    problem(shared, "acme_account").await;
+    let text = problem(shared, "certificates_of_former_ca").await;
+    assert!(text.contains(NAME) && text.contains(&staging.directory()), "{text}");
+    production.state().is_down = false;
+    until(shared, NAME, "the new certificate", |state, _| {
+        state.issued_by == production.directory()
+    })
+    .await;
+    eventually("no problem", || crate::orchestrator::problems::problems(shared).is_empty()).await;
+    assert_eq!((staging.state().orders.len(), production.state().orders.len()), (1, 1));
+    orchestrator.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_orchestrator_does_not_take_the_fleet_back_from_another_ca() {
+    let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
+    let orchestrator = start(home.path(), &authority).await;
+    let shared = orchestrator.shared();
+    add_name(shared).await;
+    until(shared, NAME, "the certificate", |_, certificate| certificate.is_some()).await;
+    // What another orchestrator writes when it is started with another --acme.
+    let mut account = shared.records.certificates().account.unwrap();
+    account.value.directory = "https://127.0.0.1:1/directory".to_owned();
+    let moved = put(&CertificateRecord::Account(account.value), account.version);
+    assert!(write(&shared.records, vec![moved], Default::default()).await.unwrap());
+    let text = problem(shared, "acme_differs").await;
+    assert!(text.contains("https://127.0.0.1:1/directory"), "{text}");
+    orchestrator.shutdown().await;
+    assert_eq!(authority.state().accounts, 1);
+}
