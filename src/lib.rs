@@ -12,6 +12,7 @@
 //!  proxy/     control_port/    the traffic path; what control ports share
 //!  identity/                   the cluster's own CA, its certificates and tokens
 //!  http_client/                the HTTP client of the control side
+//!  dns/                        lookups of host names
 //!  tls/                        certificates, PEM and TLS configurations
 //!  storage/                    what the stores of nodes and orchestrators share
 //!  wire/                       bytes <-> model: protobuf, JSON
@@ -36,6 +37,7 @@ pub mod wire;
 pub mod proxy;
 
 mod control_port;
+mod dns;
 mod http_client;
 mod identity;
 mod storage;

@@ -12,17 +12,19 @@ use std::time::Duration;
 
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tower::{BoxError, Service, ServiceExt, service_fn};
 
 use super::client::root_cause;
 use super::stream::Stream;
+use crate::dns;
 use crate::tls::certified_key::{CertificateError, UnusableFile};
 use crate::tls::client::{self, Trust};
 
@@ -105,7 +107,7 @@ impl Dialer {
         if let Destination::Address(address) = self.destination {
             return Ok(vec![address]);
         }
-        let mut found: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
+        let mut found = dns::system::look_up(host, port).await?;
         if let Destination::Filtered(filter) = &self.destination {
             found.retain(|address| filter.allows(*address));
         }
@@ -167,7 +169,10 @@ async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, BoxError> {
 
 /// Opens a tunnel to the host of `url` with CONNECT.
 async fn tunnel(proxy: &Intercept, url: Uri) -> Result<TcpStream, String> {
-    let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
+    let resolver = service_fn(|name: Name| async move {
+        dns::system::look_up(name.as_str(), 0).await.map(Vec::into_iter)
+    });
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new_with_resolver(resolver));
     if let Some(credentials) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());
     }

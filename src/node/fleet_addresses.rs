@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::net::address_policy::PeerPolicy;
@@ -40,6 +41,7 @@ impl FleetAddresses {
     /// Keeps the set current until the node ends.
     pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
         let mut resolved = BTreeMap::new();
+        let mut lookups = JoinSet::new();
         let mut resolve_at = Instant::now();
         loop {
             if Instant::now() >= resolve_at {
@@ -49,16 +51,19 @@ impl FleetAddresses {
                 resolved.retain(|authority, _| known.contains(authority));
                 for authority in known {
                     let lookup = timeout(RESOLVE_DEADLINE, names::look_up(authority.clone()));
-                    // Known addresses stay excluded while the resolver fails.
-                    if let Ok(Ok(found)) = lookup.await {
-                        resolved.insert(authority, found);
-                    }
+                    lookups.spawn(async move { (authority, lookup.await) });
                 }
                 resolve_at = Instant::now() + RESOLVE_INTERVAL;
             }
             self.update(resolved.values().flatten().copied());
             tokio::select! {
                 () = tokio::time::sleep(UPDATE_INTERVAL) => {}
+                Some(lookup) = lookups.join_next() => {
+                    // Known addresses stay excluded while the resolver fails.
+                    if let Ok((authority, Ok(Ok(found)))) = lookup {
+                        resolved.insert(authority, found);
+                    }
+                }
                 _ = ended.wait_for(|ended| *ended) => return,
             }
         }

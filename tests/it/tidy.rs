@@ -15,7 +15,7 @@ use imports::{ItemPath, Modules};
 static MODULES: LazyLock<Modules> = LazyLock::new(Modules::of_this_crate);
 
 /// Each layer with all layers that it may import.
-const LAYERS: [(&str, &[&str]); 20] = [
+const LAYERS: [(&str, &[&str]); 21] = [
     ("model", &[]),
     ("engine", &["model"]),
     ("routing", &["model"]),
@@ -23,10 +23,14 @@ const LAYERS: [(&str, &[&str]); 20] = [
     ("schema", &["model", "routing"]),
     ("filters", &["model", "routing", "schema"]),
     ("wire", &["model", "engine", "routing", "schema", "filters"]),
-    ("proxy", &["model", "engine", "routing", "schema", "filters", "wire", "telemetry", "tls"]),
+    (
+        "proxy",
+        &["model", "engine", "routing", "schema", "filters", "wire", "telemetry", "tls", "dns"],
+    ),
     ("control_port", &["model", "wire", "proxy", "identity", "tls"]),
     ("tls", &["model", "wire"]),
-    ("http_client", &["tls"]),
+    ("http_client", &["tls", "dns"]),
+    ("dns", &[]),
     ("storage", &[]),
     ("identity", &["model", "storage", "tls"]),
     ("node", &BELOW_NODE),
@@ -38,7 +42,8 @@ const LAYERS: [(&str, &[&str]); 20] = [
     ("cli", &BELOW_CLI),
 ];
 
-const BELOW_NODE: [&str; 12] = [
+const BELOW_NODE: [&str; 13] = [
+    "dns",
     "http_client",
     "tls",
     "model",

@@ -53,6 +53,7 @@ use crate::node::reports::own_certificates::OwnCertificates;
 use crate::node::reports::problems::Problems;
 use crate::node::reports::traffic_summary::{self, Summarizer};
 use crate::node::rules_file;
+use crate::node::traffic::limits::limit_dns_threads;
 use crate::node::traffic::options;
 use crate::node::view::View;
 use crate::proxy::exchange::shedding::Shedding;
@@ -384,6 +385,7 @@ impl Serving {
         let activator = Activator::start(node, disk, state, fallback, active_at, activated)
             .map_err(NodeError::Thread)?;
         let shedding = options.traffic.ceilings.shedding();
+        limit_dns_threads();
         Ok(Serving {
             routes,
             published,

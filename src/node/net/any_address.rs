@@ -8,13 +8,14 @@ use std::pin::Pin;
 
 use tokio::net::TcpStream;
 
+use crate::dns;
 use crate::proxy::upstream::happy_eyeballs;
 
 /// Resolves a host name or an address literal. Returns the addresses in random order, so that a
 /// fleet spreads its connections over them.
 pub(crate) async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let found = tokio::net::lookup_host((host, port)).await?;
-    let addresses: Vec<IpAddr> = found.map(|address| address.ip()).collect();
+    let found = dns::system::look_up(host, port).await?;
+    let addresses: Vec<IpAddr> = found.iter().map(|address| address.ip()).collect();
     let ordered = happy_eyeballs::order(&addresses, rand::random_range(0..1 << 16));
     Ok(ordered.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::dns;
 use crate::engine::port::Input;
 use crate::model::ids::PeerAddr;
 use crate::node::message::Message;
@@ -55,48 +56,47 @@ pub(crate) fn literals(urls: &[String]) -> Vec<PeerAddr> {
 
 /// Asks the system's resolver.
 pub(crate) async fn look_up(authority: String) -> Lookup {
-    Ok(tokio::net::lookup_host(authority).await?.collect())
+    let (host, port) = authority.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+    dns::system::look_up(host, port.parse().map_err(io::Error::other)?).await
 }
 
 impl Names {
     /// Resolves the names until the node ends. Returns at once if there are only literals.
     pub(crate) async fn run<F: Future<Output = Lookup> + Send + 'static>(
         self,
-        look_up: impl Fn(String) -> F,
+        look_up: impl Fn(String) -> F + Clone + Send + 'static,
         outputs: Outputs,
         mut ended: watch::Receiver<bool>,
     ) {
         let urls = self.seeds.iter().chain(&self.fixed);
-        let names: Vec<&String> = urls.filter(|url| PeerAddr::parse(url).is_none()).collect();
-        if names.is_empty() {
-            return;
+        let (tx, mut results) = mpsc::channel(1);
+        // Each name has a task of its own, so that one without an answer delays no other.
+        let mut tasks = JoinSet::new();
+        for url in urls.filter(|url| PeerAddr::parse(url).is_none()) {
+            tasks.spawn(keep_resolving(url.clone(), look_up.clone(), tx.clone()));
         }
-        let (mut known, mut sent) = (BTreeMap::new(), BTreeMap::new());
-        let (mut failing, mut wait) = (BTreeMap::new(), FIRST_WAIT);
+        drop(tx);
+        let (mut known, mut problems, mut failing) =
+            (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         loop {
-            let mut problems = BTreeMap::new();
-            for (url, found) in look_up_all(&names, &look_up).await {
-                match found {
-                    Ok(addresses) => {
-                        known.insert(url, addresses);
-                    }
-                    Err(why) => {
-                        problems.insert(url, why);
-                    }
-                }
-            }
-            outputs.report_failures(problems, &mut failing);
-            if known != sent {
-                sent.clone_from(&known);
-                if outputs.send(self.resolved(&known)).await.is_err() {
-                    return;
-                }
-            }
-            let all = names.iter().all(|url| known.contains_key(*url));
-            wait = if all { REFRESH_INTERVAL } else { (wait * 2).min(LONGEST_WAIT) };
-            tokio::select! {
-                () = tokio::time::sleep(wait.mul_f64(rand::random_range(0.8..1.2))) => {}
+            let result = tokio::select! {
+                result = results.recv() => result,
                 _ = ended.wait_for(|ended| *ended) => return,
+            };
+            let Some((url, found)) = result else { return };
+            let has_changed = match found {
+                Ok(addresses) => {
+                    problems.remove(&url);
+                    known.insert(url, addresses.clone()) != Some(addresses)
+                }
+                Err(why) => {
+                    problems.insert(url, why);
+                    false
+                }
+            };
+            outputs.report_failures(problems.clone(), &mut failing);
+            if has_changed && outputs.send(self.resolved(&known)).await.is_err() {
+                return;
             }
         }
     }
@@ -144,25 +144,27 @@ impl Outputs {
     }
 }
 
-async fn look_up_all<F: Future<Output = Lookup> + Send + 'static>(
-    names: &[&String],
-    look_up: &impl Fn(String) -> F,
-) -> Vec<(String, Result<Vec<PeerAddr>, String>)> {
-    let mut lookups = JoinSet::new();
-    for url in names {
-        let answer = look_up(authority(url).unwrap_or_default().to_string());
-        let url = (*url).clone();
-        lookups.spawn(async move {
-            let answer = tokio::time::timeout(LOOKUP_TIMEOUT, answer).await;
-            (url, answer.map_err(|_| "the resolver did not answer in time".to_string()))
-        });
+/// Resolves the name in a URL again and again, and sends each result with the URL.
+async fn keep_resolving<F: Future<Output = Lookup>>(
+    url: String,
+    look_up: impl Fn(String) -> F,
+    results: mpsc::Sender<(String, Result<Vec<PeerAddr>, String>)>,
+) {
+    let (mut wait, mut is_known) = (FIRST_WAIT, false);
+    loop {
+        let lookup = look_up(authority(&url).unwrap_or_default().to_string());
+        let found = match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
+            Ok(found) => found.map_err(|error| error.to_string()).and_then(addresses),
+            Err(_) => Err("the resolver did not answer in time".to_string()),
+        };
+        is_known |= found.is_ok();
+        if results.send((url.clone(), found)).await.is_err() {
+            return;
+        }
+        wait = if is_known { REFRESH_INTERVAL } else { (wait * 2).min(LONGEST_WAIT) };
+        let jittered = wait.mul_f64(rand::random_range(0.8..1.2));
+        tokio::time::sleep(jittered).await;
     }
-    let answers = lookups.join_all().await;
-    let results = answers.into_iter().map(|(url, answer)| {
-        let found = answer.and_then(|found| found.map_err(|error| error.to_string()));
-        (url, found.and_then(addresses))
-    });
-    results.collect()
 }
 
 /// Keeps the IPv4 addresses, or the IPv6 addresses if there are no others: a dual-stack host is one
@@ -183,7 +185,7 @@ fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
 /// Wait before retrying a failed lookup; doubled up to the longest.
 const FIRST_WAIT: Duration = Duration::from_millis(250);
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
-/// Wait while all names are resolved: addresses may change.
+/// Wait once a name is resolved: its addresses may change.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a name fails before it is logged.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
@@ -270,6 +272,15 @@ mod tests {
         assert_eq!(fixture.unresolved.load().len(), 1, "the failure is reported");
         fixture.ended.send_replace(true);
         assert!(fixture.mailbox.recv().await.is_none(), "the task ends with the node");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_name_without_an_answer_delays_no_other_peer() {
+        let begun = Instant::now();
+        let mut fixture = start(&["http://silent.example:7500", "http://a.example:7500"]);
+        fixture.zone.lock().unwrap().insert("a.example:7500".into(), vec!["10.0.0.2:7500"]);
+        assert_eq!(fixture.seeds().await, ["http://10.0.0.2:7500"]);
+        assert_eq!(begun.elapsed(), Duration::ZERO);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::memory_pressure::MemoryPressure;
+use crate::dns;
 use crate::model::limits::REGEX_NODE_BYTES;
 use crate::proxy::exchange::bounds::{Bounds, KEEP_ALIVE};
 use crate::proxy::exchange::shedding::{self, Shedding};
@@ -124,27 +125,51 @@ pub(crate) fn resident() -> Option<u64> {
     kib(&read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 
-/// The lowest memory limit of the process's control groups (cgroups(7), both versions), or the
-/// machine's memory, in bytes.
+/// Limits the DNS lookups that run at once. Each takes a thread and a descriptor, and they must leave
+/// enough of both for the rest of the process.
+pub(crate) fn limit_dns_threads() {
+    let tasks = cgroup_limit(&TASKS).and_then(|tasks| usize::try_from(tasks).ok());
+    dns::system::limit_threads((tasks.unwrap_or(usize::MAX) / 2).min(descriptors().0 / 4));
+}
+
+/// The memory limit of the process's control groups, or the machine's memory, in bytes.
 fn available() -> Option<u64> {
     let all = kib(&read_to_string("/proc/meminfo").ok()?, "MemTotal:")?;
+    Some(cgroup_limit(&MEMORY).map_or(all, |limit| limit.min(all)))
+}
+
+/// Where both versions of control groups state a limit (cgroups(7)).
+struct CgroupLimit {
+    controller: &'static str,
+    file_v1: &'static str,
+    file_v2: &'static str,
+}
+
+const MEMORY: CgroupLimit =
+    CgroupLimit { controller: "memory", file_v1: "memory.limit_in_bytes", file_v2: "memory.max" };
+const TASKS: CgroupLimit =
+    CgroupLimit { controller: "pids", file_v1: "pids.max", file_v2: "pids.max" };
+
+/// The lowest value of a limit among the process's control groups.
+fn cgroup_limit(limit: &CgroupLimit) -> Option<u64> {
     let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = limit_files(&groups).into_iter();
+    let files = limit_files(&groups, limit).into_iter();
     // A group without a limit has a word in the file instead of a number.
-    let limits = limits.filter_map(|path| read_to_string(path).ok()?.trim().parse().ok());
-    Some(limits.fold(all, u64::min))
+    files.filter_map(|path| read_to_string(path).ok()?.trim().parse().ok()).min()
 }
 
 /// The limit files of the process's control groups and of their parents. Inside a container the
 /// process's own group is the root.
-fn limit_files(groups: &str) -> Vec<String> {
+fn limit_files(groups: &str, limit: &CgroupLimit) -> Vec<String> {
     let mut files = Vec::new();
     for line in groups.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
         let (root, name) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+            "" => ("/sys/fs/cgroup".to_string(), limit.file_v2),
+            _ if controllers == limit.controller => {
+                (format!("/sys/fs/cgroup/{controllers}"), limit.file_v1)
+            }
             _ => continue,
         };
         let mut path = path.trim_end_matches('/');
@@ -179,22 +204,23 @@ mod tests {
     #[test]
     fn limits_come_from_the_own_group_and_its_parents() {
         assert_eq!(
-            limit_files("0::/system.slice/edge.service\n"),
+            limit_files("0::/system.slice/edge.service\n", &MEMORY),
             [
                 "/sys/fs/cgroup/system.slice/edge.service/memory.max",
                 "/sys/fs/cgroup/system.slice/memory.max",
                 "/sys/fs/cgroup/memory.max",
             ]
         );
-        assert_eq!(limit_files("0::/\n"), ["/sys/fs/cgroup/memory.max"]);
+        assert_eq!(limit_files("0::/\n", &MEMORY), ["/sys/fs/cgroup/memory.max"]);
         assert_eq!(
-            limit_files("4:memory:/a\n3:cpu,cpuacct:/a\n"),
+            limit_files("4:memory:/a\n3:cpu,cpuacct:/a\n", &MEMORY),
             [
                 "/sys/fs/cgroup/memory/a/memory.limit_in_bytes",
                 "/sys/fs/cgroup/memory/memory.limit_in_bytes",
             ]
         );
-        assert!(limit_files("odd").is_empty());
+        assert_eq!(limit_files("4:memory:/\n3:pids:/\n", &TASKS), ["/sys/fs/cgroup/pids/pids.max"]);
+        assert!(limit_files("odd", &MEMORY).is_empty());
     }
 
     #[test]

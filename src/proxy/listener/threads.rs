@@ -211,10 +211,7 @@ struct Reactor {
 
 impl Reactor {
     fn new(sockets: Vec<std::net::TcpListener>) -> std::io::Result<Reactor> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .max_blocking_threads(LOOKUPS_MAX)
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut reactor = Reactor { runtime: Some(runtime), listeners: Vec::new(), http3: None };
         let context = reactor.runtime.as_ref().map(tokio::runtime::Runtime::enter);
         let listeners = sockets.into_iter().map(TcpListener::from_std).collect::<Result<_, _>>();
@@ -279,7 +276,7 @@ fn run(config: &ProxyConfig, mut reactor: Reactor, phase: watch::Receiver<Phase>
         }
     });
     drop(local);
-    // Does not wait for DNS look-ups, whose results are not needed any more.
+    // Does not wait for blocking tasks, whose results are not needed any more.
     runtime.shutdown_background();
 }
 
@@ -379,5 +376,3 @@ async fn accept(
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long the threads may take to end.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
-/// Concurrent DNS look-ups per traffic thread; more wait.
-const LOOKUPS_MAX: usize = 8;

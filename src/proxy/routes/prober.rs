@@ -56,9 +56,6 @@ impl Prober {
         thread.spawn(move || {
             let local = LocalSet::new();
             local.block_on(&runtime, self.run(last_served));
-            drop(local);
-            // Does not wait for DNS look-ups, whose results are not needed any more.
-            runtime.shutdown_background();
         })?;
         Ok(())
     }

@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use crate::dns;
 use crate::model::network::Network;
 use crate::model::rule::TargetAddress;
 use crate::proxy::transport::failure::Failure;
@@ -42,7 +43,7 @@ pub(crate) struct AddressPolicy {
 pub(crate) type LocalTargets = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
 
 /// The host names of a traffic thread, cached for a short time. There is at most one query per name
-/// at a time: a name whose DNS servers do not respond blocks one resolver thread, not all of them.
+/// at a time.
 pub(crate) struct Resolver {
     policy: Arc<AddressPolicy>,
     names: Rc<RefCell<HashMap<String, Name>>>,
@@ -310,8 +311,8 @@ impl Drop for Attempt<'_> {
 }
 
 async fn system_query(name: String) -> io::Result<Vec<IpAddr>> {
-    let found = tokio::net::lookup_host((name, 0)).await?;
-    Ok(found.map(|address| address.ip()).take(ADDRESSES_MAX).collect())
+    let found = dns::system::look_up(&name, 0).await?;
+    Ok(found.iter().map(|address| address.ip()).take(ADDRESSES_MAX).collect())
 }
 
 /// How long a response is used without a new query.
