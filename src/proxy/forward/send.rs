@@ -103,6 +103,7 @@ impl TargetAttempt<'_> {
             *waited += ended - begun;
             match result {
                 Some(Ok(head)) => {
+                    lease.responded(ended - begun);
                     if head.body().www_authenticate && connection_auth::is_offered(head.headers()) {
                         self.keep_for_client(&mut lease, exchange);
                     }

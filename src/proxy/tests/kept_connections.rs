@@ -227,3 +227,27 @@ fn a_connection_is_used_again_only_within_the_time_that_its_target_gives() {
         assert!(pool.kept(&to, false, true, after(4_001)).is_none(), "a request may meet its end");
     });
 }
+
+#[test]
+fn a_request_that_cannot_be_repeated_waits_for_proof_that_the_target_keeps_connections() {
+    run(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        leads_to(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);
+        let (pool, to) = pool(Scheme::Http, port(&listener));
+        let mut lease = open(&pool, &to).await;
+        // As behind a tunnel: the handshake is local, and responses take a long way.
+        lease.responded(Duration::from_millis(200));
+        lease.give_back();
+        let idle_since = Instant::now();
+        let after = |ms| idle_since + Duration::from_millis(ms);
+        assert!(pool.kept(&to, false, false, after(400)).is_none(), "it may arrive too late");
+        assert!(
+            pool.kept(&to, false, false, after(40_000)).is_none(),
+            "nothing proves so long a time"
+        );
+        assert!(
+            pool.kept(&to, false, false, after(400)).is_some(),
+            "but it has survived for longer than this"
+        );
+    });
+}

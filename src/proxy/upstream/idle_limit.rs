@@ -4,7 +4,7 @@
 //! again therefore uses only connections that have been idle for less time than others have survived.
 //! What survives shows while connections are kept, so that a restart of the target is forgotten soon.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 /// What is known of one target; shared by all traffic threads.
@@ -14,6 +14,18 @@ pub(crate) struct IdleLimit {
     survived: AtomicU32,
     /// What a rule says, in ms; 0 where none does.
     stated: AtomicU32,
+    /// Whether the target has closed a connection sooner than every target is expected to.
+    closes_early: AtomicBool,
+}
+
+/// The round trip of a connection. For the target, a connection is idle that much longer than for
+/// this node: from when it sends a response until the next request arrives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoundTrip {
+    /// The time of the TCP handshake. It misses the distance behind a tunnel or a TCP proxy.
+    pub(crate) connect: Duration,
+    /// The shortest time until a response, which includes that distance.
+    fastest_response: Duration,
 }
 
 impl IdleLimit {
@@ -22,14 +34,20 @@ impl IdleLimit {
         self.stated.store(limit.map_or(0, millis), Relaxed);
     }
 
-    /// Whether a request may use a connection that was idle for so long; it arrives a round trip after
-    /// the last response was sent and that much later. `repeatable`: it may be sent again.
-    pub(crate) fn allows(&self, idle: Duration, rtt: Duration, repeatable: bool) -> bool {
-        let arrives = millis(idle + rtt);
-        match self.stated.load(Relaxed) {
-            0 => repeatable || arrives <= UNPROVEN.max(self.survived.load(Relaxed) / 10 * 9),
-            stated => arrives + MARGIN.min(stated / 2) < stated,
+    /// Whether a request may use a connection that was idle for so long. `repeatable`: it may be
+    /// sent again.
+    pub(crate) fn allows(&self, idle: Duration, round_trip: RoundTrip, repeatable: bool) -> bool {
+        let stated = self.stated.load(Relaxed);
+        if stated > 0 {
+            return millis(idle + round_trip.connect) + MARGIN.min(stated / 2) < stated;
         }
+        if repeatable {
+            return true;
+        }
+        let arrives = millis(idle + round_trip.longest());
+        let is_expected_open = millis(idle) <= BUSY_IDLE || arrives <= UNPROVEN;
+        is_expected_open && !self.closes_early.load(Relaxed)
+            || arrives <= self.survived.load(Relaxed) / 10 * 9
     }
 
     /// A connection is still open after this idle time.
@@ -44,9 +62,29 @@ impl IdleLimit {
     /// The target has closed a connection within this idle time.
     pub(crate) fn closed(&self, idle: Duration) {
         let idle = millis(idle);
-        if idle < self.survived.load(Relaxed) {
+        if idle <= self.survived.load(Relaxed) {
             self.survived.fetch_min(idle / 2, Relaxed);
         }
+        if idle <= UNPROVEN {
+            self.closes_early.store(true, Relaxed);
+        }
+    }
+}
+
+impl RoundTrip {
+    /// The round trip of a connection whose TCP handshake took this long.
+    pub(crate) fn new(connect: Duration) -> RoundTrip {
+        RoundTrip { connect, fastest_response: MAX_HIDDEN_ROUND_TRIP }
+    }
+
+    /// Records the time from a request to the head of its response.
+    pub(crate) fn responded(&mut self, after: Duration) {
+        self.fastest_response = self.fastest_response.min(after);
+    }
+
+    /// The longest that the round trip to the target may be.
+    fn longest(self) -> Duration {
+        self.connect.max(self.fastest_response)
     }
 }
 
@@ -54,10 +92,15 @@ fn millis(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// What every target is expected to keep, in ms: the shortest usual limit is a second.
-const UNPROVEN: u32 = 500;
+/// What every target is expected to keep, in ms: a quarter of the shortest usual limit.
+const UNPROVEN: u32 = 250;
+/// The idle time in ms that is expected to be safe at any distance, so that a busy client of a far
+/// or slow target needs no new connections.
+const BUSY_IDLE: u32 = 100;
 /// How long before a stated limit the last request arrives, in ms; half of a shorter limit.
 const MARGIN: u32 = 1_000;
+/// A response that takes longer than this shows a slow target, not a distant one.
+const MAX_HIDDEN_ROUND_TRIP: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
@@ -65,11 +108,17 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
+    fn round_trip(connect: u32, response: u32) -> RoundTrip {
+        let mut round_trip = RoundTrip::new(connect * MS);
+        round_trip.responded(response * MS);
+        round_trip
+    }
+
     #[test]
     fn only_what_may_be_repeated_uses_connections_that_may_be_closed() {
-        let (limit, near) = (IdleLimit::default(), MS);
-        assert!(limit.allows(400 * MS, near, false) && !limit.allows(600 * MS, near, false));
-        assert!(!limit.allows(400 * MS, 200 * MS, false), "it arrives too late");
+        let (limit, near) = (IdleLimit::default(), round_trip(1, 1));
+        assert!(limit.allows(200 * MS, near, false) && !limit.allows(300 * MS, near, false));
+        assert!(!limit.allows(200 * MS, round_trip(200, 200), false), "it arrives too late");
         assert!(limit.allows(50_000 * MS, near, true));
         limit.survived(5_000 * MS);
         assert!(limit.allows(4_000 * MS, near, false) && !limit.allows(4_600 * MS, near, false));
@@ -80,13 +129,41 @@ mod tests {
     }
 
     #[test]
-    fn a_stated_limit_holds_for_all_requests() {
+    fn the_distance_behind_a_tcp_proxy_shows_in_the_response_time() {
         let limit = IdleLimit::default();
+        limit.survived(500 * MS);
+        assert!(limit.allows(400 * MS, round_trip(0, 1), false));
+        assert!(!limit.allows(400 * MS, round_trip(0, 200), false));
+        assert!(limit.allows(200 * MS, round_trip(0, 200), false));
+    }
+
+    #[test]
+    fn connections_to_a_slow_target_are_reused() {
+        let (limit, slow) = (IdleLimit::default(), round_trip(1, 20_000));
+        assert!(limit.allows(50 * MS, slow, false) && !limit.allows(1_000 * MS, slow, false));
+        limit.survived(2_000 * MS);
+        assert!(limit.allows(1_000 * MS, slow, false));
+    }
+
+    #[test]
+    fn a_target_that_has_closed_early_is_trusted_only_as_far_as_connections_survive() {
+        let (limit, far) = (IdleLimit::default(), round_trip(100, 100));
+        assert!(limit.allows(80 * MS, far, false));
+        limit.survived(80 * MS);
+        limit.closed(80 * MS);
+        assert!(!limit.allows(80 * MS, far, false) && limit.allows(80 * MS, far, true));
+        limit.survived(300 * MS);
+        assert!(limit.allows(80 * MS, far, false), "it was a restart");
+    }
+
+    #[test]
+    fn a_stated_limit_holds_for_all_requests() {
+        let (limit, near) = (IdleLimit::default(), round_trip(1, 20_000));
         limit.state(Some(5_000 * MS));
-        assert!(limit.allows(3_900 * MS, MS, false) && !limit.allows(4_000 * MS, MS, true));
+        assert!(limit.allows(3_900 * MS, near, false) && !limit.allows(4_000 * MS, near, true));
         limit.state(Some(1_000 * MS));
-        assert!(limit.allows(400 * MS, MS, false) && !limit.allows(500 * MS, MS, true));
+        assert!(limit.allows(400 * MS, near, false) && !limit.allows(500 * MS, near, true));
         limit.state(None);
-        assert!(limit.allows(9_000 * MS, MS, true));
+        assert!(limit.allows(9_000 * MS, near, true));
     }
 }

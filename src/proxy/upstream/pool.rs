@@ -35,20 +35,16 @@ use crate::proxy::upstream::http1::connection::Connection;
 use crate::proxy::upstream::http1::request::BodyFraming;
 use crate::proxy::upstream::http1::upload::Upload;
 use crate::proxy::upstream::http2::connection::{Exchange, Multiplexed};
+use crate::proxy::upstream::idle_connection::{IDLE_AGE, IdleConnection};
 use crate::proxy::upstream::known_addresses::KnownAddress;
 use crate::proxy::upstream::stream::Stream;
 
 /// The connections of a traffic thread to its targets.
 pub(crate) struct Pool {
-    idle: RefCell<ByEndpoint<Vec<Idle>>>,
+    idle: RefCell<ByEndpoint<Vec<IdleConnection>>>,
     /// Connections of targets that may speak HTTP/2.
     shared: RefCell<ByEndpoint<SharedState>>,
     dialer: Dialer,
-}
-
-struct Idle {
-    connection: Box<Connection>,
-    since: Instant,
 }
 
 /// The state of a target that may speak HTTP/2.
@@ -106,28 +102,23 @@ impl Pool {
             return Some(self.lease(Carrier::http2(connection), true, to));
         }
         let limit = &to.learned.idle_limit;
-        loop {
-            let mut kept = self.idle.borrow_mut();
-            let kept = kept.get_mut(to)?;
-            let newest = kept.last()?;
-            let waited = now.saturating_duration_since(newest.since);
-            let is_known = newest.connection.has_announced_limit();
-            if !is_known && !limit.allows(waited, newest.connection.rtt, repeatable) {
-                // Those before it have been idle for longer.
-                return None;
-            }
-            let mut idle = kept.pop()?;
-            if waited < IDLE_AGE
-                && idle.connection.may_be_reused(now)
-                && !self.avoids(to, &idle.connection.remote)
-                && idle.connection.is_ready()
-            {
-                limit.survived(waited);
+        let mut kept = self.idle.borrow_mut();
+        let kept = kept.get_mut(to)?;
+        if !kept.last()?.is_safe(limit, repeatable, now) {
+            // The oldest connection that is still open may prove that the target keeps them longer.
+            let oldest_open = kept.iter_mut().position(|idle| idle.check(limit, now));
+            kept.drain(..oldest_open.unwrap_or(kept.len()));
+        }
+        // If the newest is not safe, none is: those before it have been idle for longer.
+        while let Some(mut idle) = kept.pop_if(|idle| idle.is_safe(limit, repeatable, now)) {
+            if !self.avoids(to, &idle.connection.remote) && idle.check(limit, now) {
+                let idle_time = idle.idle_time(now);
                 let mut lease = self.lease(Carrier::Http1(idle.connection), true, to);
-                lease.idle = waited;
+                lease.idle = idle_time;
                 return Some(lease);
             }
         }
+        None
     }
 
     /// Returns a connection that belongs to this client, if it has one to the target.
@@ -304,7 +295,7 @@ impl Pool {
 
     fn put(&self, to: &Endpoint, connection: Box<Connection>) {
         let mut idle = self.idle.borrow_mut();
-        let new = Idle { connection, since: Instant::now() };
+        let new = IdleConnection::new(connection);
         match idle.get_mut(to) {
             Some(kept) if kept.len() < IDLE_MAX => kept.push(new),
             Some(_) => {}
@@ -323,18 +314,7 @@ impl Pool {
             self.dialer.resolver.refresh();
             let now = Instant::now();
             self.idle.borrow_mut().retain(|to, kept| {
-                kept.retain_mut(|idle| {
-                    let waited = now.saturating_duration_since(idle.since);
-                    let is_usable = waited < IDLE_AGE && idle.connection.may_be_reused(now);
-                    if is_usable && idle.connection.is_ready() {
-                        to.learned.idle_limit.survived(waited);
-                        return true;
-                    }
-                    if is_usable {
-                        to.learned.idle_limit.closed(waited);
-                    }
-                    false
-                });
+                kept.retain_mut(|idle| idle.check(&to.learned.idle_limit, now));
                 !kept.is_empty()
             });
             self.shared.borrow_mut().retain(|to, known| {
@@ -493,6 +473,13 @@ impl Lease {
         self.owner = Some(client.clone());
     }
 
+    /// Records the time from the request to the head of its response.
+    pub(crate) fn responded(&mut self, after: Duration) {
+        if let Carrier::Http1(connection) = &mut self.carrier {
+            connection.round_trip.responded(after);
+        }
+    }
+
     /// The target has closed the connection while it was idle, or is assumed to have.
     pub(crate) fn closed_while_idle(&self) {
         self.endpoint.learned.idle_limit.closed(self.idle);
@@ -559,9 +546,7 @@ impl Lease {
 const IDLE_MAX: usize = 128;
 /// How long a burst waits for a target's settings before it opens more connections.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a connection may be idle: less than the keep-alive timeout of common servers.
-const IDLE_AGE: Duration = Duration::from_secs(55);
-/// The same for relays, which keep connections of nodes for a little longer.
+/// How long a connection to a relay may be idle; relays keep it for a little longer.
 const RELAY_IDLE_AGE: Duration = Duration::from_secs(570);
 /// Time for other threads to close their idle connections.
 const CLOSE_WAIT: Duration = Duration::from_millis(10);

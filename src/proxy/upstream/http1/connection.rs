@@ -26,6 +26,7 @@ use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::headers::RESPONSE_HEAD_BYTES;
 use crate::proxy::upstream::addresses::Remote;
+use crate::proxy::upstream::idle_limit::RoundTrip;
 pub(crate) use crate::proxy::upstream::stream::Stream;
 
 /// An HTTP/1.1 connection to a target.
@@ -46,7 +47,7 @@ pub(crate) struct Connection<B = RequestBody> {
     /// How long and how often the connection may be reused.
     reuse_limits: ReuseLimits,
     /// The round trip to the target.
-    pub(crate) rtt: Duration,
+    pub(crate) round_trip: RoundTrip,
     /// What a 103 (Early Hints) has said, until it is passed on.
     pub(crate) hints: Option<Box<HeaderMap>>,
     pub(crate) remote: Remote,
@@ -77,7 +78,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             to_head: false,
             keeps: true,
             reuse_limits: ReuseLimits::UNLIMITED,
-            rtt,
+            round_trip: RoundTrip::new(rtt),
             hints: None,
             remote,
             read_size: READ_SIZE_MIN,
@@ -231,7 +232,11 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                 }
                 Parsed::Head(head) => {
                     (self.keeps, self.decoder, self.scanned) = (head.keeps, head.body, 0);
-                    self.reuse_limits.response(head.keep_alive, self.rtt, Instant::now);
+                    self.reuse_limits.response(
+                        head.keep_alive,
+                        self.round_trip.connect,
+                        Instant::now,
+                    );
                     return Ok(Some(head.response));
                 }
             }
