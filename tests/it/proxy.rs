@@ -154,6 +154,8 @@ fn a_connection_to_a_target_is_used_again() {
 fn what_two_parsers_could_read_differently_is_refused() {
     let origin = Origin::start(hello);
     let proxy = Proxy::to(origin.address, "");
+    let passes = "cdn-loop: tradewind-edge\r\n".repeat(5);
+    let looping = format!("GET / HTTP/1.1\r\nhost: a\r\n{passes}\r\n");
     let cases = [
         ("GET / HTTP/1.1\r\n\r\n", 400, "RFC 9112 3.2: no Host"),
         ("GET / HTTP/1.1\r\nhost: a\r\nhost: b\r\n\r\n", 400, "RFC 9112 3.2: two Hosts"),
@@ -179,7 +181,7 @@ fn what_two_parsers_could_read_differently_is_refused() {
             400,
             "RFC 9112 6.3: two lengths",
         ),
-        ("GET / HTTP/1.1\r\nhost: a\r\ncdn-loop: tradewind-edge\r\n\r\n", 508, "RFC 8586: a loop"),
+        (&looping, 508, "RFC 8586: a loop"),
         ("GET ftp://a/ HTTP/1.1\r\nhost: a\r\n\r\n", 400, "another scheme"),
     ];
     for (bytes, expected, what) in cases {

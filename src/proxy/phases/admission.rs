@@ -7,7 +7,7 @@ use http::{Method, Version};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::url::{self, BadRequest, StoredUrl};
 use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers;
+use crate::proxy::transport::{headers, loops};
 
 /// Refuses a request that is malformed or that this node cannot take, and parses the URL of any other.
 pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
@@ -35,7 +35,7 @@ pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
     }
     let path = url::path(&parts.uri, &parts.method).map_err(bad)?;
     let been_passed_on = presence.via || presence.cdn_loop;
-    if been_passed_on && headers::loops(&parts.headers, worker.own.as_bytes()) {
+    if been_passed_on && loops::is_loop(&parts.headers, worker.own.as_bytes()) {
         return Err(Failure::Loop);
     }
     exchange.stored_url = StoredUrl::new(&authority, &path, &parts.uri);

@@ -15,7 +15,7 @@ use crate::proxy::exchange::url::split_port;
 pub(crate) struct AltSvc(RefCell<Option<(u16, HeaderValue)>>);
 
 impl AltSvc {
-    /// Adds the field to the response to a request, unless a rule or the target has set it.
+    /// Adds the field to the response to a request, unless a rule has set it.
     pub(crate) fn announce(&self, exchange: &Exchange, response: &mut Response<ProxyBody>) {
         let parts = &exchange.parts;
         let response = response.headers_mut();

@@ -34,6 +34,7 @@ mod kept_connections;
 mod limits;
 mod lingering;
 mod local_responses;
+mod loops;
 mod malformed_responses;
 mod metrics;
 mod passwords;

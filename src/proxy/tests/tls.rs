@@ -140,8 +140,12 @@ fn requests_over_tls_are_served_like_others() {
 }
 
 #[test]
-fn clients_learn_of_http3_where_it_is_served() {
-    let origin = Origin::start(ok);
+fn clients_learn_of_http3_where_it_is_served_whatever_the_target_announces() {
+    fn announcing(_: &str, stream: &mut TcpStream) -> bool {
+        let fields = "Alt-Svc: h3=\":9443\"\r\nalt-svc: h2=\":9443\"\r\ncontent-length: 0";
+        write!(stream, "HTTP/1.1 200 OK\r\n{fields}\r\n\r\n").is_ok()
+    }
+    let origin = Origin::start(announcing);
     let wardrobe = Wardrobe::new();
     let with = super::http3::bed(&origin, &wardrobe, 1);
     for (bed, offered) in [(&with, true), (&wardrobe.bed(&origin), false)] {
@@ -150,6 +154,7 @@ fn clients_learn_of_http3_where_it_is_served() {
             let head = exchange(&mut stream, host);
             let said = format!("h3=\":{port}\"; ma=3600");
             assert_eq!(field(&head, "alt-svc"), offered.then_some(&*said), "{head}");
+            assert!(!head.contains("9443"), "{head}");
         }
     }
 }

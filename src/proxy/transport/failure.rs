@@ -157,7 +157,7 @@ impl Failure {
             Failure::Misdirected => "the certificate of this connection does not cover the host",
             Failure::MethodRefused => "this method is not supported",
             Failure::NoRoute => "no rule matches the request",
-            Failure::Loop => "the request has passed this proxy before",
+            Failure::Loop => "the request has passed this proxy, or other proxies, too often",
             Failure::NoTarget => "no target is available",
             Failure::NoRelay => "no node of the target's region passes requests on",
             Failure::NameUnknown => "the target's host name has no address",

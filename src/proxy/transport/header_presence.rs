@@ -2,8 +2,8 @@
 //! names instead of one look-up per field. Does not evaluate their values.
 
 use http::header::{
-    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_LOCATION, COOKIE, HeaderMap,
-    IF_MATCH, IF_NONE_MATCH, LOCATION, SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE, VIA,
+    ACCEPT, ALT_SVC, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_LOCATION, COOKIE,
+    HeaderMap, IF_MATCH, IF_NONE_MATCH, LOCATION, SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE, VIA,
     WWW_AUTHENTICATE,
 };
 use http::{Version, request};
@@ -14,6 +14,7 @@ use crate::proxy::transport::headers::{self, CDN_LOOP, REQUEST_ID};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HeaderPresence {
     pub(crate) accept: bool,
+    pub(crate) alt_svc: bool,
     pub(crate) authorization: bool,
     pub(crate) cdn_loop: bool,
     pub(crate) connection: bool,
@@ -52,6 +53,7 @@ impl HeaderPresence {
         for name in fields.keys() {
             match *name {
                 ACCEPT => presence.accept = true,
+                ALT_SVC => presence.alt_svc = true,
                 AUTHORIZATION => presence.authorization = true,
                 CONTENT_LENGTH => presence.content_length = true,
                 COOKIE => presence.cookie = true,
@@ -93,6 +95,7 @@ mod tests {
         let cases = [
             ("x-other", none),
             ("accept", HeaderPresence { accept: true, ..none }),
+            ("alt-svc", HeaderPresence { alt_svc: true, ..none }),
             ("authorization", HeaderPresence { authorization: true, ..none }),
             ("cdn-loop", HeaderPresence { cdn_loop: true, ..none }),
             ("Connection", HeaderPresence { connection: true, ..hop }),

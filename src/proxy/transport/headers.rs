@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, COOKIE, DATE, FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue,
-    RETRY_AFTER, TRAILER, TRANSFER_ENCODING, VIA,
+    ALT_SVC, CONNECTION, CONTENT_LENGTH, COOKIE, DATE, FORWARDED, HOST, HeaderMap, HeaderName,
+    HeaderValue, RETRY_AFTER, TRAILER, TRANSFER_ENCODING, VIA,
 };
 
 use crate::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
@@ -103,21 +103,6 @@ fn remove_matching(headers: &mut HeaderMap, matches: impl Fn(&HeaderName) -> boo
     while let Some(name) = headers.keys().find(|name| matches(name)).cloned() {
         headers.remove(name);
     }
-}
-
-/// Hops in Via after which a request counts as looping.
-const HOPS_MAX: usize = 16;
-
-/// Whether a request has passed this node before, or too many proxies.
-pub(crate) fn loops(headers: &HeaderMap, own: &[u8]) -> bool {
-    // A member of CDN-Loop is an id with parameters, one of Via a protocol followed by a name.
-    let mut cdn = members(headers, &CDN_LOOP).filter_map(|hop| hop.split(|b| *b == b';').next());
-    let mut hops = 0;
-    let mut via = members(headers, &VIA).filter_map(|hop| {
-        hops += 1;
-        hop.split(|b| *b == b' ').filter(|word| !word.is_empty()).nth(1)
-    });
-    cdn.any(|hop| hop.trim_ascii() == own) || via.any(|hop| hop == own) || hops >= HOPS_MAX
 }
 
 /// Whether a list field contains this token.
@@ -411,8 +396,8 @@ pub(crate) fn retry_after(status: StatusCode, headers: &HeaderMap) -> Option<Dur
     Some(until.duration_since(now).unwrap_or_default())
 }
 
-/// Removes from a response the hop-by-hop fields, including those that Connection names, and fields
-/// of its framing that do not hold for the client.
+/// Removes from a response the hop-by-hop fields, including those that Connection names, the
+/// target's Alt-Svc, and fields of its framing that do not hold for the client.
 pub(crate) fn for_client(
     headers: &mut HeaderMap,
     presence: HeaderPresence,
@@ -422,6 +407,10 @@ pub(crate) fn for_client(
     // Connection cannot remove the length, which hyper needs for the framing.
     for name in named.iter().filter(|name| **name != CONTENT_LENGTH) {
         headers.remove(name);
+    }
+    if presence.alt_svc {
+        // It names ports of the target, which a client would look for at this node (RFC 7838).
+        headers.remove(ALT_SVC);
     }
     if presence.hop_by_hop {
         let trailers =
@@ -555,16 +544,5 @@ mod tests {
         assert_eq!(trailers, map(&[("x-checksum", "7")]));
         let announced = map(&[("trailer", "X-Forwarded-For, X-Checksum, Via")]);
         assert_eq!(names_of_trailers(&announced), ["x-checksum"]);
-    }
-
-    #[test]
-    fn a_request_that_has_passed_this_node_is_a_loop() {
-        assert!(loops(&map(&[("cdn-loop", "a, fra1; x=1")]), b"fra1"));
-        assert!(!loops(&map(&[("cdn-loop", "fra10")]), b"fra1"));
-        assert!(loops(&map(&[("via", "1.1 a, 1.1  fra1 (x)")]), b"fra1"));
-        assert!(!loops(&map(&[("via", "1.1 a (fra1), 1.1 fra10")]), b"fra1"));
-        let many = "1.1 a, 1.1 b, 1.1 c, 1.1 d, 1.1 e, 1.1 f, 1.1 g, 1.1 h";
-        assert!(loops(&map(&[("via", many), ("via", many)]), b"fra1"));
-        assert!(!loops(&map(&[("via", many)]), b"fra1"));
     }
 }
