@@ -40,8 +40,8 @@ async fn discard<T: AsyncRead + Unpin>(stream: &mut T) -> bool {
     .await
 }
 
-/// How long the client may send nothing before the connection is closed.
-const SILENCE: Duration = Duration::from_secs(5);
+/// How long a client that has its response may send nothing before the node stops reading.
+pub(super) const SILENCE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

@@ -13,3 +13,4 @@ pub(super) mod http3;
 pub(super) mod lingering;
 pub(super) mod service;
 mod streams;
+mod unread_upload;

@@ -58,4 +58,5 @@ mod tls;
 mod translated_sites;
 mod trusted_proxies;
 mod tunnels;
+mod unread_uploads;
 mod unusual_heads;

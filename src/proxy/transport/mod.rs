@@ -11,6 +11,7 @@ pub(in crate::proxy) mod header_presence;
 pub(in crate::proxy) mod headers;
 pub(in crate::proxy) mod http2_frames;
 pub(in crate::proxy) mod http3;
+pub(in crate::proxy) mod lent;
 pub(in crate::proxy) mod loops;
 pub(crate) mod node_identity;
 pub(in crate::proxy) mod read_ahead;

@@ -13,10 +13,11 @@ use http_body::{Frame, SizeHint};
 
 use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::headers;
+use crate::proxy::transport::lent::Lent;
 
 /// A request body on its way from a client of HTTP/2.
 pub(crate) struct ReceivedStream {
-    stream: RecvStream,
+    stream: Lent<RecvStream>,
     /// What is left of the announced length.
     left: Option<u64>,
     /// Whether only trailers may follow.
@@ -70,7 +71,7 @@ impl Interim {
 impl ReceivedStream {
     /// The body of a request with this head.
     pub(crate) fn new(
-        stream: RecvStream,
+        stream: Lent<RecvStream>,
         head: &HeaderMap,
         meter: Rc<Meter>,
         interim: Rc<Interim>,

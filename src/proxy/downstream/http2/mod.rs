@@ -6,6 +6,7 @@
 
 mod stream;
 mod tunnel;
+mod upload;
 mod windows;
 
 use std::future::{Future, poll_fn};

@@ -16,12 +16,14 @@ use http_body::Body;
 use tokio::time::Instant;
 
 use super::tunnel::StreamIo;
+use super::upload::Upload;
 use crate::proxy::downstream::date;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::downstream::streams::OpenStream;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::body::tunnel::Tunnel;
 use crate::proxy::transport::client_body::ClientBody;
+use crate::proxy::transport::lent::Lent;
 use crate::proxy::transport::received_stream::{Interim, Meter, ReceivedStream};
 use crate::proxy::transport::stall::WriteTimeout;
 
@@ -36,10 +38,19 @@ pub(super) fn serve(
 ) -> impl Future<Output = ()> + use<> {
     let (parts, stream) = request.into_parts();
     let interim = Rc::<Interim>::default();
+    let mut upload = None;
     // A stream that may become a tunnel has no request body.
     let (body, from_client) = if parts.method == Method::CONNECT {
         (ClientBody::Empty, Some(stream))
     } else {
+        // Another node copes with a stopped stream, and its bytes would cross regions in vain.
+        let stream = if stream.is_end_stream() || service.client.node().is_some() {
+            Lent::for_good(stream)
+        } else {
+            let (stream, returned) = Lent::new(stream);
+            upload = Some(Upload::new(returned, &parts.headers, &service.pipeline.worker.bounds));
+            stream
+        };
         let body = ReceivedStream::new(stream, &parts.headers, meter, interim.clone());
         (ClientBody::Http2(body), None)
     };
@@ -74,7 +85,15 @@ pub(super) fn serve(
                     Box::pin(carry(*tunnel, from, to, stalled)).await;
                 }
             }
-            (body, _) => send(&mut respond, head, body, stalled).await,
+            (body, _) => {
+                let status = head.status();
+                let sending = pin!(send(&mut respond, head, body, stalled));
+                match upload {
+                    None => _ = sending.await,
+                    // Boxed, as most requests have no body.
+                    Some(upload) => Box::pin(upload.respond(status, sending)).await,
+                }
+            }
         }
     }
 }
@@ -92,45 +111,49 @@ fn begin(
     sent.ok()
 }
 
-/// Sends a response. Returning before its end resets the stream.
+/// Sends a response; false where it did not come to its end, so that the stream has to be reset.
 async fn send(
     respond: &mut SendResponse<Bytes>,
     mut head: Response<()>,
     mut body: ProxyBody,
     stalled: Duration,
-) {
+) -> bool {
     let ends = body.is_end_stream();
     if !ends && let Some(length) = body.size_hint().exact() {
         let length = || HeaderValue::from(length);
         head.headers_mut().entry(CONTENT_LENGTH).or_insert_with(length);
     }
-    let Some(mut to) = begin(respond, head, ends).filter(|_| !ends) else { return };
+    let Some(mut to) = begin(respond, head, ends) else { return false };
+    if ends {
+        return true;
+    }
     loop {
         let frame = poll_fn(|cx| match to.poll_reset(cx) {
             Poll::Pending => Pin::new(&mut body).poll_frame(cx).map(Ok),
             Poll::Ready(_) => Poll::Ready(Err(())),
         });
-        let Ok(frame) = frame.await else { return };
+        let Ok(frame) = frame.await else { return false };
         let frame = match frame {
-            None => return drop(to.send_data(Bytes::new(), true)),
-            Some(Err(_)) => return to.send_reset(Reason::INTERNAL_ERROR),
+            None => return to.send_data(Bytes::new(), true).is_ok(),
+            Some(Err(_)) => {
+                to.send_reset(Reason::INTERNAL_ERROR);
+                return false;
+            }
             Some(Ok(frame)) => frame,
         };
         match frame.into_data() {
             Ok(data) => {
                 let last = body.is_end_stream();
                 if !data.is_empty() && !has_room(&mut to, stalled, body.until()).await {
-                    return;
+                    return false;
                 }
-                if to.send_data(data, last).is_err() || last {
-                    return;
+                let is_sent = to.send_data(data, last).is_ok();
+                if !is_sent || last {
+                    return is_sent;
                 }
             }
             Err(frame) => {
-                if let Ok(trailers) = frame.into_trailers() {
-                    let _ = to.send_trailers(trailers);
-                }
-                return;
+                return frame.into_trailers().is_ok_and(|fields| to.send_trailers(fields).is_ok());
             }
         }
     }

@@ -19,6 +19,7 @@ use super::tunnel::StreamIo;
 use crate::proxy::downstream::date;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::downstream::streams::OpenStream;
+use crate::proxy::downstream::unread_upload::{Discarded, discard, discard_while};
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::headers;
@@ -28,6 +29,7 @@ use crate::proxy::transport::http3::frames::{DATA, Frame};
 use crate::proxy::transport::http3::request_stream::{RequestStream, StreamEnd};
 use crate::proxy::transport::http3::upload::Upload;
 use crate::proxy::transport::http3::varint;
+use crate::proxy::transport::lent::{Lent, Returned};
 use crate::proxy::transport::received_stream::Interim;
 use crate::proxy::transport::stall::WriteTimeout;
 
@@ -42,12 +44,14 @@ pub(super) async fn serve(
         timeout(service.pipeline.worker.bounds.head_transfer, read_head(&service, &mut from));
     let parts = match reading.await {
         Ok(Ok(parts)) => parts,
-        Ok(Err(Unreadable::TooLarge)) => return refuse(&service, &mut to, &mut open).await,
+        Ok(Err(Unreadable::TooLarge)) => {
+            return Box::pin(refuse(&service, from, &mut to, &mut open)).await;
+        }
         Ok(Err(Unreadable::Malformed)) => return to.reset(codes::MESSAGE_ERROR),
         Ok(Err(Unreadable::Incomplete)) | Err(_) => return to.reset(codes::REQUEST_INCOMPLETE),
     };
     let interim = Rc::<Interim>::default();
-    let (body, from_client) = match take_body(from, &parts, &interim).await {
+    let (body, rest) = match take_body(from, &parts, &interim).await {
         Ok(taken) => taken,
         Err(()) => return to.reset(codes::MESSAGE_ERROR),
     };
@@ -59,10 +63,10 @@ pub(super) async fn serve(
     open.answered();
     let (mut head, body) = response.into_parts();
     head.headers.entry(DATE).or_insert_with(date::now);
-    match (body, from_client) {
+    match (body, rest) {
         (ProxyBody::Refused, _) => return to.reset(codes::REQUEST_REJECTED),
         (ProxyBody::Closed, _) => return to.reset(codes::REQUEST_CANCELLED),
-        (ProxyBody::Tunnel(tunnel), Some(from)) => {
+        (ProxyBody::Tunnel(tunnel), Rest::Tunnel(from)) => {
             let mut written = BytesMut::new();
             write_section(Some(head.status), &head.headers, &mut written);
             if to.write(&mut [written.freeze()], stalled, None).await {
@@ -71,15 +75,40 @@ pub(super) async fn serve(
             }
             return;
         }
-        (body, _) => {
+        (body, rest) => {
             let response = Response::from_parts(head, body);
-            if !send(response, &mut to, stopped.as_mut(), stalled).await {
+            let sending = pin!(send(response, &mut to, stopped.as_mut(), stalled));
+            let is_complete = if let Rest::Upload { upload, has_length } = rest {
+                let lingering = service.pipeline.worker.bounds.lingering;
+                // Boxed, as most requests have no body.
+                let discarded = Box::pin(discard_while(sending, upload, lingering)).await;
+                if discarded == Some(Discarded::UpToLimit) && has_length {
+                    // Chromium notices that its upload was stopped only when the connection ends.
+                    open.close_connection();
+                }
+                discarded.is_some()
+            } else {
+                sending.await
+            };
+            if !is_complete {
                 return;
             }
         }
     }
     // The connection counts as in use until then: closing it would discard what was not received.
     stopped.await;
+}
+
+/// What a client may send behind the head of its request.
+enum Rest {
+    Nothing,
+    /// A body, whose stream is returned when nothing reads it any more.
+    Upload {
+        upload: Returned<RequestStream>,
+        has_length: bool,
+    },
+    /// The bytes of a tunnel, if the response opens one.
+    Tunnel(RequestStream),
 }
 
 /// Why there is no head.
@@ -118,9 +147,9 @@ async fn take_body(
     mut from: RequestStream,
     parts: &request::Parts,
     interim: &Rc<Interim>,
-) -> Result<(ClientBody, Option<RequestStream>), ()> {
+) -> Result<(ClientBody, Rest), ()> {
     if parts.method == Method::CONNECT {
-        return Ok((ClientBody::Empty, Some(from)));
+        return Ok((ClientBody::Empty, Rest::Tunnel(from)));
     }
     // Most requests end with their head, in one datagram.
     let first = poll_fn(|cx| Poll::Ready(from.poll_next(cx))).await;
@@ -131,10 +160,16 @@ async fn take_body(
     };
     if first.is_none() && from.has_ended() {
         let announced = headers::content_length(&parts.headers);
-        return if announced.unwrap_or(0) == 0 { Ok((ClientBody::Empty, None)) } else { Err(()) };
+        return if announced.unwrap_or(0) == 0 {
+            Ok((ClientBody::Empty, Rest::Nothing))
+        } else {
+            Err(())
+        };
     }
+    let (from, returned) = Lent::new(from);
     let upload = Upload::new(from, first, &parts.headers, interim.clone());
-    Ok((ClientBody::Http3(Box::new(upload)), None))
+    let has_length = upload.size_hint().exact().is_some();
+    Ok((ClientBody::Http3(Box::new(upload)), Rest::Upload { upload: returned, has_length }))
 }
 
 /// Waits for the response, and sends interim ones meanwhile; none once the client does not wait any more.
@@ -230,7 +265,12 @@ async fn send(
 }
 
 /// Responds to a request whose head is too large to be read.
-async fn refuse(service: &ConnectionService, to: &mut ResponseStream, open: &mut OpenStream) {
+async fn refuse(
+    service: &ConnectionService,
+    from: RequestStream,
+    to: &mut ResponseStream,
+    open: &mut OpenStream,
+) {
     let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
     service.record_unreadable(status.as_u16());
     open.answered();
@@ -240,6 +280,7 @@ async fn refuse(service: &ConnectionService, to: &mut ResponseStream, open: &mut
     write_section(Some(status), &headers, &mut written);
     if to.write(&mut [written.freeze()], service.pipeline.worker.bounds.stalled, None).await {
         to.finish();
+        discard(from, service.pipeline.worker.bounds.lingering).await;
     }
 }
 

@@ -77,6 +77,14 @@ impl RequestStream {
         Poll::Ready(Ok(None))
     }
 
+    /// Skips received bytes without decoding them, and returns their number; none once the stream
+    /// has ended. No frame can be read afterwards.
+    pub(crate) fn poll_skip(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
+        let chunk = ready!(pin!(self.stream.read_chunk(usize::MAX, true)).poll(cx)).ok().flatten();
+        self.ended = chunk.is_none();
+        Poll::Ready(chunk.map(|chunk| chunk.bytes.len()))
+    }
+
     /// Whether the client is known to have sent everything.
     pub(crate) fn has_ended(&self) -> bool {
         self.ended

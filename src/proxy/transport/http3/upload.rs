@@ -14,11 +14,12 @@ use super::frames::Frame;
 use super::request_stream::{RequestStream, StreamEnd};
 use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::headers;
+use crate::proxy::transport::lent::Lent;
 use crate::proxy::transport::received_stream::Interim;
 
 /// A request body on its way from a client of HTTP/3.
 pub(crate) struct Upload {
-    stream: RequestStream,
+    stream: Lent<RequestStream>,
     /// What was received ahead, to find out whether there is more.
     ahead: Option<Result<Frame, StreamEnd>>,
     /// What is left of the announced length.
@@ -33,7 +34,7 @@ pub(crate) struct Upload {
 impl Upload {
     /// The body of a request with this head, whose stream was read up to `ahead`.
     pub(crate) fn new(
-        stream: RequestStream,
+        stream: Lent<RequestStream>,
         ahead: Option<Frame>,
         head: &HeaderMap,
         interim: Rc<Interim>,

@@ -1,0 +1,165 @@
+//! Discards the rest of an upload over HTTP/2 or HTTP/3 that no target reads.
+//!
+//! A server that has responded may stop the stream (RFC 9113, section 8.1; RFC 9114, section 4.1),
+//! but common clients then lose the response: curl 7 reports an error, and Chromium waits for ever
+//! over HTTP/3. So the stream is stopped only beyond limits of time and size. `lingering` does the
+//! same for HTTP/1.1.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use h2::RecvStream;
+use tokio::time::{Instant, timeout_at};
+
+use crate::proxy::downstream::lingering::SILENCE;
+use crate::proxy::transport::http3::request_stream::RequestStream;
+use crate::proxy::transport::lent::Returned;
+
+/// Bytes that are discarded of one upload: what 70 Mbit/s transfer within `Bounds::lingering`.
+const MAX_BYTES: u64 = 256 << 20;
+
+/// The receiving side of a request's stream. Dropping it before its end stops the stream.
+pub(super) trait UploadStream {
+    /// Whether nothing is left to be received.
+    fn has_ended(&self) -> bool;
+
+    /// Discards received bytes and returns their number; `None` once the stream has ended.
+    fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>>;
+}
+
+/// How discarding has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Discarded {
+    /// The client has finished or reset its stream, or has sent nothing for `SILENCE`.
+    All,
+    /// The client was still sending when a limit was reached.
+    UpToLimit,
+}
+
+/// Sends a response, and discards the upload as soon as nothing else reads it: some clients read
+/// nothing before they have sent everything. `sending` returns whether the response is complete; if
+/// it is not, the stream is dropped at once and the result is `None`.
+pub(super) async fn discard_while<S: UploadStream>(
+    sending: impl Future<Output = bool>,
+    upload: Returned<S>,
+    timeout: Duration,
+) -> Option<Discarded> {
+    let mut sending = pin!(sending);
+    let mut discarding = pin!(async {
+        let Ok(stream) = upload.await else { return Discarded::All };
+        discard(stream, timeout).await
+    });
+    tokio::select! {
+        biased;
+        is_complete = sending.as_mut() => if is_complete { Some(discarding.await) } else { None },
+        discarded = discarding.as_mut() => sending.await.then_some(discarded),
+    }
+}
+
+/// Reads a stream to its end: `MAX_BYTES` and for `timeout` at the most, and for `SILENCE` without
+/// a byte.
+pub(super) async fn discard(mut stream: impl UploadStream, timeout: Duration) -> Discarded {
+    if stream.has_ended() {
+        return Discarded::All;
+    }
+    let end = Instant::now() + timeout;
+    let mut discarded = 0;
+    while discarded <= MAX_BYTES && Instant::now() < end {
+        let deadline = end.min(Instant::now() + SILENCE);
+        match timeout_at(deadline, poll_fn(|cx| stream.poll_discard(cx))).await {
+            Ok(Some(bytes)) => discarded += bytes as u64,
+            Err(_) if deadline == end => break,
+            Ok(None) | Err(_) => return Discarded::All,
+        }
+    }
+    Discarded::UpToLimit
+}
+
+impl UploadStream for RecvStream {
+    fn has_ended(&self) -> bool {
+        self.is_end_stream()
+    }
+
+    fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
+        let Some(Ok(data)) = ready!(self.poll_data(cx)) else { return Poll::Ready(None) };
+        // Fails only for more than was received.
+        let _ = self.flow_control().release_capacity(data.len());
+        Poll::Ready(Some(data.len()))
+    }
+}
+
+impl UploadStream for RequestStream {
+    fn has_ended(&self) -> bool {
+        RequestStream::has_ended(self)
+    }
+
+    fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
+        self.poll_skip(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::proxy::transport::lent::Lent;
+
+    const TIMEOUT: Duration = Duration::from_secs(30);
+
+    impl UploadStream for mpsc::Receiver<usize> {
+        fn has_ended(&self) -> bool {
+            false
+        }
+
+        fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
+            self.poll_recv(cx)
+        }
+    }
+
+    /// A client that sends so many pieces of this size, each after a pause in seconds.
+    fn upload(pieces: u32, size: u64, pause: u64) -> mpsc::Receiver<usize> {
+        let (tx, rx) = mpsc::channel(1);
+        tokio::spawn(async move {
+            for _ in 0..pieces {
+                tokio::time::sleep(Duration::from_secs(pause)).await;
+                let _ = tx.send(size as usize).await;
+            }
+        });
+        rx
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn discarding_ends_with_the_upload_or_at_a_limit() {
+        for (stream, seconds, expected, why) in [
+            ((3, 1, 1), 3, Discarded::All, "the upload is complete"),
+            ((99, 1, 4), 30, Discarded::UpToLimit, "the time is over"),
+            ((99, 1, 6), 5, Discarded::All, "the client is silent"),
+            ((99, MAX_BYTES / 8, 1), 9, Discarded::UpToLimit, "the upload is too large"),
+        ] {
+            let ((pieces, size, pause), begun) = (stream, Instant::now());
+            assert_eq!(discard(upload(pieces, size, pause), TIMEOUT).await, expected, "{why}");
+            assert_eq!(begun.elapsed().as_secs(), seconds, "{why}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_may_wait_for_the_upload_and_a_broken_one_does_not() {
+        let (tx, rx) = mpsc::channel(1);
+        let (_, returned) = Lent::new(rx);
+        let read_after_the_upload = async move {
+            for _ in 0..10 {
+                tx.send(1).await.unwrap();
+            }
+            true
+        };
+        assert!(discard_while(read_after_the_upload, returned, TIMEOUT).await.is_some());
+
+        let (_, returned) = Lent::new(upload(99, 1, 1));
+        let begun = Instant::now();
+        assert_eq!(discard_while(async { false }, returned, TIMEOUT).await, None);
+        assert_eq!(begun.elapsed(), Duration::ZERO);
+    }
+}
