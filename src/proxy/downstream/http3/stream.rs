@@ -76,14 +76,16 @@ pub(super) async fn serve(
             return;
         }
         (body, rest) => {
+            let is_refusal = head.status.is_client_error() || head.status.is_server_error();
             let response = Response::from_parts(head, body);
             let sending = pin!(send(response, &mut to, stopped.as_mut(), stalled));
             let is_complete = if let Rest::Upload { upload, has_length } = rest {
                 let lingering = service.pipeline.worker.bounds.lingering;
                 // Boxed, as most requests have no body.
                 let discarded = Box::pin(discard_while(sending, upload, lingering)).await;
-                if discarded == Some(Discarded::UpToLimit) && has_length {
+                if discarded == Some(Discarded::UpToLimit) && has_length && is_refusal {
                     // Chromium notices that its upload was stopped only when the connection ends.
+                    // It then sends the request again, which must not repeat a success.
                     open.close_connection();
                 }
                 discarded.is_some()
