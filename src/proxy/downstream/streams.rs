@@ -75,11 +75,6 @@ impl OpenStream {
         OpenStream { streams: streams.clone(), answered: false, opened: Instant::now() }
     }
 
-    /// Closes the connection in order: requests in progress are finished first.
-    pub(crate) fn close_connection(&self) {
-        self.streams.shutdown.notify_one();
-    }
-
     /// There is a response. Where the connection is to be closed, that begins with the last one.
     pub(crate) fn answered(&mut self) {
         self.answered = true;

@@ -17,7 +17,7 @@ use crate::proxy::downstream::lingering::SILENCE;
 use crate::proxy::transport::http3::request_stream::RequestStream;
 use crate::proxy::transport::lent::Returned;
 
-/// Bytes that are discarded of one upload: what 70 Mbit/s transfer within `Bounds::lingering`.
+/// The most bytes that are discarded of one upload.
 const MAX_BYTES: u64 = 256 << 20;
 
 /// The receiving side of a request's stream. Dropping it before its end stops the stream.
@@ -29,52 +29,45 @@ pub(super) trait UploadStream {
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>>;
 }
 
-/// How discarding has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Discarded {
-    /// The client has finished or reset its stream, or has sent nothing for `SILENCE`.
-    All,
-    /// The client was still sending when a limit was reached.
-    UpToLimit,
-}
-
 /// Sends a response, and discards the upload as soon as nothing else reads it: some clients read
 /// nothing before they have sent everything. `sending` returns whether the response is complete; if
-/// it is not, the stream is dropped at once and the result is `None`.
+/// it is not, the stream is dropped at once and the result is false.
 pub(super) async fn discard_while<S: UploadStream>(
     sending: impl Future<Output = bool>,
     upload: Returned<S>,
     timeout: Duration,
-) -> Option<Discarded> {
+) -> bool {
     let mut sending = pin!(sending);
     let mut discarding = pin!(async {
-        let Ok(stream) = upload.await else { return Discarded::All };
-        discard(stream, timeout).await
+        if let Ok(stream) = upload.await {
+            discard(stream, timeout).await;
+        }
     });
-    tokio::select! {
+    let is_complete = tokio::select! {
         biased;
-        is_complete = sending.as_mut() => if is_complete { Some(discarding.await) } else { None },
-        discarded = discarding.as_mut() => sending.await.then_some(discarded),
+        is_complete = sending.as_mut() => is_complete,
+        () = discarding.as_mut() => return sending.await,
+    };
+    if is_complete {
+        discarding.await;
     }
+    is_complete
 }
 
 /// Reads a stream to its end: `MAX_BYTES` and for `timeout` at the most, and for `SILENCE` without
 /// a byte.
-pub(super) async fn discard(mut stream: impl UploadStream, timeout: Duration) -> Discarded {
+pub(super) async fn discard(mut stream: impl UploadStream, timeout: Duration) {
     if stream.has_ended() {
-        return Discarded::All;
+        return;
     }
     let end = Instant::now() + timeout;
     let mut discarded = 0;
     while discarded <= MAX_BYTES && Instant::now() < end {
         let deadline = end.min(Instant::now() + SILENCE);
-        match timeout_at(deadline, poll_fn(|cx| stream.poll_discard(cx))).await {
-            Ok(Some(bytes)) => discarded += bytes as u64,
-            Err(_) if deadline == end => break,
-            Ok(None) | Err(_) => return Discarded::All,
-        }
+        let received = timeout_at(deadline, poll_fn(|cx| stream.poll_discard(cx))).await;
+        let Ok(Some(bytes)) = received else { return };
+        discarded += bytes as u64;
     }
-    Discarded::UpToLimit
 }
 
 impl UploadStream for RecvStream {
@@ -133,14 +126,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn discarding_ends_with_the_upload_or_at_a_limit() {
-        for (stream, seconds, expected, why) in [
-            ((3, 1, 1), 3, Discarded::All, "the upload is complete"),
-            ((99, 1, 4), 30, Discarded::UpToLimit, "the time is over"),
-            ((99, 1, 6), 5, Discarded::All, "the client is silent"),
-            ((99, MAX_BYTES / 8, 1), 9, Discarded::UpToLimit, "the upload is too large"),
+        for (stream, seconds, why) in [
+            ((3, 1, 1), 3, "the upload is complete"),
+            ((99, 1, 4), 30, "the time is over"),
+            ((99, 1, 6), 5, "the client is silent"),
+            ((99, MAX_BYTES / 8, 1), 9, "the upload is too large"),
         ] {
             let ((pieces, size, pause), begun) = (stream, Instant::now());
-            assert_eq!(discard(upload(pieces, size, pause), TIMEOUT).await, expected, "{why}");
+            discard(upload(pieces, size, pause), TIMEOUT).await;
             assert_eq!(begun.elapsed().as_secs(), seconds, "{why}");
         }
     }
@@ -155,11 +148,11 @@ mod tests {
             }
             true
         };
-        assert!(discard_while(read_after_the_upload, returned, TIMEOUT).await.is_some());
+        assert!(discard_while(read_after_the_upload, returned, TIMEOUT).await);
 
         let (_, returned) = Lent::new(upload(99, 1, 1));
         let begun = Instant::now();
-        assert_eq!(discard_while(async { false }, returned, TIMEOUT).await, None);
+        assert!(!discard_while(async { false }, returned, TIMEOUT).await);
         assert_eq!(begun.elapsed(), Duration::ZERO);
     }
 }

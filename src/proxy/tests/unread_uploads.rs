@@ -84,12 +84,13 @@ fn an_http3_client_that_reads_only_after_its_upload_gets_the_response() {
 #[test]
 fn an_endless_upload_over_http3_gets_its_response_at_once_and_is_stopped_later() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let bounds = Bounds { lingering: Duration::from_millis(200), ..Bounds::default() };
+    let bounds = Bounds { lingering: Duration::from_millis(10), ..Bounds::default() };
     let mut bed = http3::bed_within(&origin, &wardrobe, 1, bounds);
     bed.put("one", responding(401));
     run(async {
         let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
-        let mut stream = client.sender.clone().send_request(post("https", None)).await.unwrap();
+        let request = post("https", Some(1 << 30));
+        let mut stream = client.sender.clone().send_request(request).await.unwrap();
         let response = timeout(PATIENCE, stream.recv_response()).await.unwrap();
         assert_eq!(response.unwrap().status(), 401);
         let sending = async {
@@ -102,6 +103,8 @@ fn an_endless_upload_over_http3_gets_its_response_at_once_and_is_stopped_later()
         let error = timeout(PATIENCE, sending).await.expect("the upload is stopped");
         let StreamError::RemoteTerminate { code, .. } = error else { panic!("{error}") };
         assert_eq!(code, Code::H3_NO_ERROR);
+        let next = client.ask(post("https", Some(0)), &[]).await;
+        assert!(next.is_ok(), "Chromium would repeat the upload if the connection were closed");
     });
 }
 

@@ -19,7 +19,7 @@ use super::tunnel::StreamIo;
 use crate::proxy::downstream::date;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::downstream::streams::OpenStream;
-use crate::proxy::downstream::unread_upload::{Discarded, discard, discard_while};
+use crate::proxy::downstream::unread_upload::{discard, discard_while};
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::headers;
@@ -32,6 +32,11 @@ use crate::proxy::transport::http3::varint;
 use crate::proxy::transport::lent::{Lent, Returned};
 use crate::proxy::transport::received_stream::Interim;
 use crate::proxy::transport::stall::WriteTimeout;
+
+/// An unread upload is discarded for this many times as long as over HTTP/1.1, because Chromium
+/// shows the response only after it has sent everything. Closing the connection is no way out: Chromium
+/// would send the request again, and a target would get the same POST three times.
+const LINGERING_FACTOR: u32 = 20;
 
 /// Serves a stream, until the client has all of the response.
 pub(super) async fn serve(
@@ -76,19 +81,12 @@ pub(super) async fn serve(
             return;
         }
         (body, rest) => {
-            let is_refusal = head.status.is_client_error() || head.status.is_server_error();
             let response = Response::from_parts(head, body);
             let sending = pin!(send(response, &mut to, stopped.as_mut(), stalled));
-            let is_complete = if let Rest::Upload { upload, has_length } = rest {
-                let lingering = service.pipeline.worker.bounds.lingering;
+            let is_complete = if let Rest::Upload(upload) = rest {
+                let timeout = service.pipeline.worker.bounds.lingering * LINGERING_FACTOR;
                 // Boxed, as most requests have no body.
-                let discarded = Box::pin(discard_while(sending, upload, lingering)).await;
-                if discarded == Some(Discarded::UpToLimit) && has_length && is_refusal {
-                    // Chromium notices that its upload was stopped only when the connection ends.
-                    // It then sends the request again, which must not repeat a success.
-                    open.close_connection();
-                }
-                discarded.is_some()
+                Box::pin(discard_while(sending, upload, timeout)).await
             } else {
                 sending.await
             };
@@ -105,10 +103,7 @@ pub(super) async fn serve(
 enum Rest {
     Nothing,
     /// A body, whose stream is returned when nothing reads it any more.
-    Upload {
-        upload: Returned<RequestStream>,
-        has_length: bool,
-    },
+    Upload(Returned<RequestStream>),
     /// The bytes of a tunnel, if the response opens one.
     Tunnel(RequestStream),
 }
@@ -170,8 +165,7 @@ async fn take_body(
     }
     let (from, returned) = Lent::new(from);
     let upload = Upload::new(from, first, &parts.headers, interim.clone());
-    let has_length = upload.size_hint().exact().is_some();
-    Ok((ClientBody::Http3(Box::new(upload)), Rest::Upload { upload: returned, has_length }))
+    Ok((ClientBody::Http3(Box::new(upload)), Rest::Upload(returned)))
 }
 
 /// Waits for the response, and sends interim ones meanwhile; none once the client does not wait any more.
