@@ -44,6 +44,8 @@ pub(crate) struct ActiveFilters {
     pub(crate) own_errors: Stage<dyn EditHead>,
     /// Edit the head of every response, the proxy's own errors included: the first that applies.
     pub(crate) cors: Stage<dyn CrossOrigin>,
+    /// Whether `Origin` decides if a `cors` filter applies, so that every response depends on it.
+    pub(crate) cors_depends_on_origin: bool,
     /// Replace errors: the first that applies and has a page.
     pub(crate) errors: Stage<dyn ReplaceError>,
     /// Compress responses: the first that applies.
@@ -132,6 +134,8 @@ pub(super) struct Activation<'a> {
     filters: &'a mut ActiveFilters,
     /// The rule that has it.
     pub(super) rule: &'a RuleId,
+    /// Its `when`, and the number of that; empty and none if it always applies.
+    conditions: &'a [Alternative],
     when: Option<usize>,
     order: usize,
 }
@@ -140,7 +144,7 @@ impl ActiveFilters {
     /// Those of a rule; `kinds` is what each kind does, in the order in which requests pass them.
     pub(super) fn of(rule: &RuleId, filters: &[Filter], kinds: &[Activate]) -> ActiveFilters {
         let mut active = ActiveFilters::default();
-        let numbered: Vec<(&Filter, Option<usize>)> = filters
+        let numbered: Vec<(&Filter, &[Alternative], Option<usize>)> = filters
             .iter()
             .map(|filter| {
                 let (filter, when) = filter.parts();
@@ -148,12 +152,13 @@ impl ActiveFilters {
                     active.conditions.push(Arc::new(When::of(filter, when)));
                     active.conditions.len() - 1
                 });
-                (filter, number)
+                (filter, when, number)
             })
             .collect();
         for (order, activate) in kinds.iter().enumerate() {
-            for (filter, when) in &numbered {
-                let mut activation = Activation { filters: &mut active, rule, when: *when, order };
+            for &(filter, conditions, when) in &numbered {
+                let mut activation =
+                    Activation { filters: &mut active, rule, conditions, when, order };
                 activate(filter, &mut activation);
             }
         }
@@ -252,6 +257,7 @@ impl Activation<'_> {
 
     /// It sets the CORS headers of all responses.
     pub(super) fn cors(&mut self, does: Arc<impl CrossOrigin + 'static>) {
+        self.filters.cors_depends_on_origin |= self.conditions.iter().any(reads_origin);
         self.filters.cors.0.push(Step { when: self.when, order: self.order, does });
     }
 
@@ -264,6 +270,14 @@ impl Activation<'_> {
     pub(super) fn replace_error(&mut self, does: Arc<impl ReplaceError + 'static>) {
         self.filters.errors.0.push(Step { when: self.when, order: self.order, does });
     }
+}
+
+fn reads_origin(alternative: &Alternative) -> bool {
+    let in_further = alternative.further.as_ref().is_some_and(|further| {
+        further.headers.iter().any(|header| header.name == "origin")
+            || further.not.iter().any(reads_origin)
+    });
+    in_further || alternative.headers.iter().any(|(name, _)| name == "origin")
 }
 
 impl<T: ?Sized> Stage<T> {

@@ -43,6 +43,7 @@ impl ActiveFilters {
             request: edits(&levels, |filters| &filters.request),
             response: edits(&levels, |filters| &filters.response),
             cors: most_specific_first(&levels, |filters| &filters.cors),
+            cors_depends_on_origin: levels.iter().any(|it| it.filters.cors_depends_on_origin),
             own_errors: edits(of_sites, |filters| &filters.response),
             errors: most_specific_first(&levels, |filters| &filters.errors),
             compression: most_specific_first(&levels, |filters| &filters.compression),

@@ -1,7 +1,9 @@
 //! Applies the filters that edit the headers of a response.
 
 use http::Response;
+use http::header::ORIGIN;
 
+use crate::filters::vary_by;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::transport::failure::Failure;
@@ -18,5 +20,8 @@ pub(crate) fn apply(
     }
     if let Some(cors) = filters.cors.applying(&exchange.input).next() {
         cors.edit(response.headers_mut(), &exchange.parts.headers);
+    }
+    if filters.cors_depends_on_origin {
+        vary_by(response.headers_mut(), &ORIGIN);
     }
 }

@@ -79,6 +79,23 @@ fn a_response_without_an_origin_can_be_stored_for_pages_with_one() {
 }
 
 #[test]
+fn every_response_varies_by_the_origin_if_that_selects_the_filter() {
+    let mut api = Api::start();
+    for (when, vary) in [
+        (json!({ "headers": { "origin": "https://a" } }), Some("origin")),
+        (
+            json!({ "not": [{ "headerText": [{ "name": "origin", "exact": "b" }] }] }),
+            Some("origin"),
+        ),
+        (json!({ "path": { "prefix": "/fonts" } }), None),
+    ] {
+        api.put_site(json!([{ "cors": { "origins": ["*"] }, "when": [when] }]));
+        api.put("api", json!({}), json!([]));
+        assert_eq!(field(&api.request("GET", ""), "vary"), vary, "{when}");
+    }
+}
+
+#[test]
 fn the_exposed_headers_of_the_target_stay_unless_the_rule_lists_its_own() {
     let mut api = Api::start();
     let exposing = |name| json!({ "cors": { "origins": ["app://a"], "exposedHeaders": [name] } });
