@@ -162,6 +162,7 @@ async fn a_file_that_is_rewritten_in_place_is_not_used_while_it_is_empty() {
     let (source, publisher) = Source::new();
     tokio::spawn(files::follow(path.clone(), publisher, files::users));
     let users = async || source.content().await.unwrap().len();
+    assert_eq!(users().await, 1);
     // The writes begin at each point of the polling interval.
     for count in 1..40 {
         std::fs::write(&path, "").unwrap();
@@ -189,7 +190,7 @@ async fn a_key_file_is_read_again_on_request_and_must_be_a_file() {
     let not_a_file = (AuthFault::UnusableFile, "it is not a regular file".to_owned());
     assert_eq!(source.fault(), Some(not_a_file));
     std::fs::remove_dir(&path).unwrap();
-    std::fs::write(&path, key_set("a")).unwrap();
+    std::fs::write(&path, format!("\u{feff}{}", key_set("a"))).unwrap();
     let started = Instant::now();
     assert!(source.reload().await.unwrap().has_key("a"));
     assert!(started.elapsed() < SECOND / 2);

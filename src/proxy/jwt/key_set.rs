@@ -35,6 +35,8 @@ struct Token<'t> {
 impl KeySet {
     /// Reads a JWKS document. Keys of other kinds are ignored.
     pub(crate) fn read(text: &[u8]) -> Result<KeySet, KeySetError> {
+        // Some editors and servers on Windows begin with a byte order mark.
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let document: Value = serde_json::from_slice(text).map_err(|_| KeySetError::Malformed)?;
         let listed = document["keys"].as_array().ok_or(KeySetError::Malformed)?;
         let keys: Vec<PublicKey> = listed.iter().filter_map(PublicKey::read).collect();

@@ -1,5 +1,6 @@
 //! The content of a `usersFile`: one user in each line. A bad line affects no other.
 
+use crate::filters::kinds::hash_cost::{HashCost, HashKind};
 use crate::filters::kinds::passwords::read_line;
 use crate::model::login::User;
 
@@ -14,12 +15,26 @@ pub(crate) fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
         }
         let number = index + 1;
         match std::str::from_utf8(line).map(read_line) {
-            Ok(Ok(user)) => users.push(user),
+            Ok(Ok(user)) if is_complete(&user.hash) => users.push(user),
+            Ok(Ok(_)) => faults.push(format!("line {number}: the hash is cut off or too long")),
             Ok(Err(flaw)) => faults.push(format!("line {number}: {}", flaw.detail)),
             Err(_) => faults.push(format!("line {number}: it is not UTF-8")),
         }
     }
     (users, faults)
+}
+
+/// Whether the last field has the length that this kind of hash gives it. Otherwise the right
+/// password would be logged as a wrong one.
+fn is_complete(hash: &str) -> bool {
+    let length = match HashCost::of(hash).map(|cost| cost.kind) {
+        Some(HashKind::Bcrypt) => 53,
+        Some(HashKind::Apr1 { .. }) => 22,
+        Some(HashKind::Sha256 { .. }) => 43,
+        Some(HashKind::Sha512 { .. }) => 86,
+        None => return false,
+    };
+    hash.rsplit('$').next().is_some_and(|last| last.len() == length)
 }
 
 #[cfg(test)]
@@ -28,11 +43,31 @@ mod tests {
 
     #[test]
     fn a_bad_line_of_a_file_affects_no_other() {
-        let content =
-            b"\xef\xbb\xbfanna:$apr1$a$b\r\n\n# caf\xe9\nsecret\nren\xe9:$apr1$a$b\nben:$5$a$b";
-        let (users, faults) = read(content);
+        let lines: [&[u8]; 6] = [
+            b"\xef\xbb\xbfanna:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.\r",
+            b"",
+            b"# caf\xe9",
+            b"secret",
+            b"ren\xe9:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.",
+            b"ben:$2b$10$kZ9kUjOq0S8yIUKBVwcwXuTjdvxbj2JqUMJlQmzA2yC8fWTDGAgLe",
+        ];
+        let (users, faults) = read(&lines.join(&b'\n'));
         let names: Vec<&str> = users.iter().map(|user| user.name.as_str()).collect();
         assert_eq!(names, ["anna", "ben"]);
         assert_eq!(faults, ["line 4: a user is NAME:HASH", "line 5: it is not UTF-8"]);
+    }
+
+    #[test]
+    fn a_hash_of_the_wrong_length_is_named() {
+        for (start, length) in
+            [("$2y$05$", 53), ("$apr1$s$", 22), ("$5$s$", 43), ("$6$rounds=5000$s$", 86)]
+        {
+            let hash = format!("{start}{}", "a".repeat(length));
+            let short = &hash[..hash.len() - 1];
+            let content = format!("a:{hash}:Anna\nb:{short}\nc:{hash} # Carl\nd:{hash}e:{hash}");
+            let (users, faults) = read(content.as_bytes());
+            assert_eq!((users.len(), faults.len()), (1, 3), "{start}: {faults:?}");
+            assert_eq!(faults[0], "line 2: the hash is cut off or too long");
+        }
     }
 }
