@@ -7,7 +7,7 @@ use http::Request;
 use serde_json::{Value, json};
 
 use super::access_log::Logged;
-use super::auth_bed::{AuthBed, forward_auth, protected, variable};
+use super::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth, protected, variable};
 use super::bed::{Origin, block_on, closed_port, field, status};
 use super::http2;
 use crate::wire::rules::document::rule_data_from_json;
@@ -169,4 +169,33 @@ fn the_access_log_distinguishes_a_refusal_from_a_failure_of_the_service() {
     assert_eq!(reason(&logged, "/"), Value::Null);
     assert_eq!(reason(&logged, "/redirect"), "service_refused");
     assert_eq!(reason(&logged, "/500"), "service_unavailable");
+}
+
+#[test]
+fn the_service_of_a_site_sees_the_session_that_the_rules_service_has_renewed() {
+    let mut bed = start(json!({}), &[]);
+    bed.set_site(&[forward_auth(json!({ "copyHeaders": ["remote-user"] }))]);
+    assert_eq!(bed.status("GET /", "cookie: session=1\r\n"), 200);
+    assert_eq!(field(&bed.service.next().1, "cookie"), Some("session=1"));
+    assert_eq!(field(&bed.service.next().1, "cookie"), Some("session=2; internal=1"));
+}
+
+#[test]
+fn a_response_that_depends_on_the_user_is_private() {
+    let cacheable = |_: &str, stream: &mut TcpStream| {
+        let head = "HTTP/1.1 200 OK\r\ncache-control: max-age=60\r\ncdn-cache-control: max-age=9";
+        stream.write_all(format!("{head}\r\ncontent-length: 0\r\n\r\n").as_bytes()).is_ok()
+    };
+    for (header, expected) in [
+        ("x-user", [Some("private, max-age=60"), None]),
+        ("x-language", [Some("max-age=60"), Some("max-age=9")]),
+    ] {
+        let rewrite = json!({ "rewrite": { "pathTemplate": format!("/of/{{header.{header}}}") } });
+        let filters = [basic_auth(json!({ "userHeader": "x-user" })), rewrite];
+        let bed = AuthBed::with_target(&filters, Origin::start(cacheable));
+        let head = "GET / HTTP/1.1\r\nhost: shop\r\nconnection: close\r\nx-language: de";
+        let response = bed.bed.raw(&format!("{head}\r\n{ANNA}\r\n"));
+        let found = ["cache-control", "cdn-cache-control"].map(|name| field(&response, name));
+        assert_eq!(found, expected, "{response}");
+    }
 }

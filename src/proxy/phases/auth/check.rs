@@ -5,7 +5,7 @@ use http::Response;
 use http::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
 
 use super::state::AuthState;
-use super::{basic, forward, identity, jwt, service_cookies, token_source};
+use super::{basic, forward, identity, jwt, service_cookies, shared_caches, token_source};
 use crate::filters::AuthMethod;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
@@ -77,13 +77,17 @@ fn withholds_authorization(methods: &[&AuthMethod]) -> bool {
     is_password && !is_forwarded
 }
 
-/// Adds the challenge of a refusal, and the cookies of auth services. This follows the filters, so
-/// none can remove them.
+/// Adds the challenge of a refusal and the cookies of auth services, and marks a response for one user
+/// as private. This follows the filters, so none can undo it.
 pub(crate) fn add_response_headers(exchange: &Exchange, response: &mut Response<ProxyBody>) {
     if let Some(challenge) = &exchange.challenge {
         response.headers_mut().insert(WWW_AUTHENTICATE, challenge.clone());
     }
     if !exchange.auth_cookies.is_empty() {
         service_cookies::add(&exchange.auth_cookies, response.headers_mut());
+    }
+    let identity = &exchange.added_headers;
+    if !identity.is_empty() && shared_caches::varies_by(identity, response.headers()) {
+        shared_caches::make_private(response.headers_mut());
     }
 }

@@ -4,6 +4,7 @@
 //! - `basic` reads the credentials, and `password` checks them.
 //! - `jwt` finds the token with `token_source`, and verifies it with `proxy/jwt/`.
 //! - `forward` sends a `service_request`, remembers the `approval`, and passes on `service_cookies`.
+//! - `shared_caches` marks responses that are meant for one user.
 
 mod approval;
 mod basic;
@@ -15,6 +16,7 @@ mod password;
 mod results;
 mod service_cookies;
 mod service_request;
+mod shared_caches;
 pub(crate) mod state;
 mod token_source;
 pub(crate) mod users_file;

@@ -3,8 +3,9 @@
 //! Invariant: only the client whose request the service has seen gets them. They are no part of a
 //! remembered approval, and shared caches are told not to store the response.
 
-use http::header::{CACHE_CONTROL, HeaderMap, HeaderValue, SET_COOKIE};
+use http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
 
+use super::shared_caches;
 use crate::filters::ForwardAuth;
 
 /// The values of `Set-Cookie` in the service's response that the client gets.
@@ -13,9 +14,9 @@ pub(super) fn selected<'r>(
     response: &'r HeaderMap,
 ) -> impl Iterator<Item = HeaderValue> {
     let is_selected = |cookie: &&HeaderValue| {
-        let name = cookie.as_bytes().split(|byte| *byte == b'=').next().unwrap_or_default();
+        let name = name(cookie.as_bytes());
         settings.copied_cookies.is_empty()
-            || settings.copied_cookies.iter().any(|known| known.as_bytes() == name.trim_ascii())
+            || settings.copied_cookies.iter().any(|known| known.as_bytes() == name)
     };
     response.get_all(SET_COOKIE).iter().filter(is_selected).cloned()
 }
@@ -28,24 +29,35 @@ pub(super) fn add(cookies: &[HeaderValue], response: &mut HeaderMap) {
     for cookie in cookies.iter().cloned().chain(of_target) {
         response.append(SET_COOKIE, cookie);
     }
-    make_private(response);
+    // `Set-Cookie` alone does not keep a shared cache from storing it (RFC 9111, section 7.3).
+    shared_caches::make_private(response);
 }
 
-/// `Set-Cookie` alone does not keep a shared cache from storing a response (RFC 9111, section 7.3).
-fn make_private(response: &mut HeaderMap) {
-    let fields = response.get_all(CACHE_CONTROL).iter();
-    let directives = fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b','));
-    let is_kept = |directive: &&[u8]| {
-        let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();
-        let is = |text: &[u8], known: &str| text.eq_ignore_ascii_case(known.as_bytes());
-        !(name.is_empty() || is(name, "public") || is(name, "s-maxage") || is(directive, "private"))
-    };
-    let mut kept: Vec<&[u8]> = vec![b"private"];
-    kept.extend(directives.map(<[u8]>::trim_ascii).filter(is_kept));
-    // Parts of valid values make a valid value.
-    if let Ok(value) = HeaderValue::from_bytes(&kept.join(&b", "[..])) {
-        response.insert(CACHE_CONTROL, value);
+/// Gives a request the cookies that the client will have after this response. A second auth service
+/// must see a renewed session, or it would use the same refresh token again.
+pub(super) fn renew(cookies: &[HeaderValue], request: &mut HeaderMap) {
+    if cookies.is_empty() {
+        return;
     }
+    let fields = request.get_all(COOKIE).iter();
+    let pairs = fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';'));
+    let mut pairs: Vec<&[u8]> = pairs.map(<[u8]>::trim_ascii).collect();
+    for cookie in cookies {
+        let pair = cookie.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
+        pairs.retain(|earlier| name(earlier) != name(pair));
+        // Services delete a cookie by sending it without a value.
+        if pair.trim_ascii().len() > name(pair).len() + 1 {
+            pairs.push(pair.trim_ascii());
+        }
+    }
+    let renewed = HeaderValue::from_bytes(&pairs.join(&b"; "[..])).ok();
+    request.remove(COOKIE);
+    request.extend(renewed.filter(|renewed| !renewed.is_empty()).map(|renewed| (COOKIE, renewed)));
+}
+
+/// The name in `NAME=VALUE`.
+fn name(cookie: &[u8]) -> &[u8] {
+    cookie.split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii()
 }
 
 #[cfg(test)]
@@ -53,17 +65,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_browser_may_store_a_response_with_these_cookies() {
-        for (sent, expected) in [
-            (&[][..], "private"),
-            (&["Public, max-age=60", "s-maxage=600"], "private, max-age=60"),
-            (&["no-store"], "private, no-store"),
-            (&["max-age=0,private"], "private, max-age=0"),
-        ] {
-            let mut response = HeaderMap::new();
-            response.extend(sent.iter().map(|it| (CACHE_CONTROL, HeaderValue::from_static(it))));
-            add(&[HeaderValue::from_static("session=2")], &mut response);
-            assert_eq!(response.get_all(CACHE_CONTROL).iter().collect::<Vec<_>>(), [expected]);
-        }
+    fn a_later_service_sees_renewed_new_and_deleted_cookies() {
+        let sent = ["session=1; cart=7", "session_1=old"];
+        let mut request =
+            HeaderMap::from_iter(sent.map(|it| (COOKIE, HeaderValue::from_static(it))));
+        let set = ["session=2=; Path=/", "session_1=; Max-Age=0", "csrf=x"];
+        renew(&set.map(HeaderValue::from_static), &mut request);
+        assert_eq!(Vec::from_iter(request.get_all(COOKIE)), ["cart=7; session=2=; csrf=x"]);
     }
 }

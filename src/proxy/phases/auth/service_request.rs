@@ -13,6 +13,7 @@ use http::header::{
 use http::{Method, Version, request};
 
 use super::identity::{Identity, remove_all};
+use super::service_cookies;
 use crate::filters::header_spelling::is_read_as;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::routes::active::ActiveRoute;
@@ -44,6 +45,7 @@ impl ServiceRequest {
             parts.headers.remove(name);
         }
         remove_all(&mut parts.headers, describes_request);
+        service_cookies::renew(&exchange.auth_cookies, &mut parts.headers);
 
         // Every service checks the client's own `Authorization`, not one that is for the target.
         let mut identity = exchange.added_headers.clone();

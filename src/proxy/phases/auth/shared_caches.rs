@@ -1,0 +1,61 @@
+//! Keeps a response that is meant for one user out of shared caches, such as a CDN.
+
+use http::header::{CACHE_CONTROL, HeaderMap, HeaderValue, VARY};
+
+use super::identity::Identity;
+use crate::filters::header_spelling::is_read_as;
+use crate::proxy::transport::headers;
+
+/// Headers that take precedence over `Cache-Control` in a CDN (RFC 9213) or in nginx.
+const CDN_HEADERS: [&str; 4] =
+    ["cdn-cache-control", "cloudflare-cdn-cache-control", "surrogate-control", "x-accel-expires"];
+
+/// Whether `Vary` names a header that authentication has set. A cache in front of this node never
+/// sees that header, so it would take the responses of all users for the same.
+pub(super) fn varies_by(identity: &Identity, response: &HeaderMap) -> bool {
+    let mut names = headers::members(response, &VARY).filter_map(|it| str::from_utf8(it).ok());
+    names.any(|name| {
+        let name = name.to_ascii_lowercase();
+        identity.iter().any(|(set, _)| is_read_as(&name, set.as_str()))
+    })
+}
+
+/// Forbids shared caches to store the response. Browsers may still store it.
+pub(super) fn make_private(response: &mut HeaderMap) {
+    for name in CDN_HEADERS {
+        response.remove(name);
+    }
+    let fields = response.get_all(CACHE_CONTROL).iter();
+    let directives = fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b','));
+    let is_kept = |directive: &&[u8]| {
+        let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();
+        let is = |text: &[u8], known: &str| text.eq_ignore_ascii_case(known.as_bytes());
+        !(name.is_empty() || is(name, "public") || is(name, "s-maxage") || is(directive, "private"))
+    };
+    let mut kept: Vec<&[u8]> = vec![b"private"];
+    kept.extend(directives.map(<[u8]>::trim_ascii).filter(is_kept));
+    // Parts of valid values make a valid value.
+    if let Ok(value) = HeaderValue::from_bytes(&kept.join(&b", "[..])) {
+        response.insert(CACHE_CONTROL, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_browser_may_store_a_private_response() {
+        for (sent, expected) in [
+            (&[][..], "private"),
+            (&["Public, max-age=60", "s-maxage=600"], "private, max-age=60"),
+            (&["no-store"], "private, no-store"),
+            (&["max-age=0,private"], "private, max-age=0"),
+        ] {
+            let mut response = HeaderMap::new();
+            response.extend(sent.iter().map(|it| (CACHE_CONTROL, HeaderValue::from_static(it))));
+            make_private(&mut response);
+            assert_eq!(response.get_all(CACHE_CONTROL).iter().collect::<Vec<_>>(), [expected]);
+        }
+    }
+}
