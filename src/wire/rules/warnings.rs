@@ -4,6 +4,8 @@
 //! Looks at what the rule gives, not at defaults that its author may not know, and only when it
 //! is asked to: nodes read rules without it.
 
+mod authentication;
+
 use std::time::Duration;
 
 use prost::Message;
@@ -26,30 +28,8 @@ pub(crate) fn warnings(data: &[u8]) -> Vec<Problem> {
     for (index, alternative) in data.r#match.iter().flat_map(|it| &it.any).enumerate() {
         get_without_head(index, &alternative.methods, &mut warnings);
     }
-    for (index, filter) in data.filters.iter().enumerate() {
-        if let Some(jwt) = &filter.jwt {
-            unchecked_claims(index, jwt, &mut warnings);
-        }
-    }
+    authentication::check(&data.filters, &mut warnings);
     warnings
-}
-
-/// Identity providers sign the tokens of many applications, and some those of all tenants, with the
-/// same keys (RFC 8725, sections 3.8 and 3.9).
-fn unchecked_claims(index: usize, jwt: &proto::Jwt, warnings: &mut Vec<Problem>) {
-    let mut warn = |detail: &str, hint: &str| {
-        let problem = warning(&format!("filters/{index}/jwt"), detail, Some(hint));
-        warnings.push(Problem { code: ProblemCode::Permissive, ..problem });
-    };
-    if jwt.issuer.is_empty() && !jwt.claims.contains_key("iss") {
-        let detail = "has no issuer, so it accepts tokens of every tenant that shares these keys";
-        warn(detail, "set issuer to the claim iss of your tokens");
-    }
-    if jwt.audience.is_empty() && !jwt.claims.contains_key("aud") {
-        let detail =
-            "has no audience, so it accepts tokens that were issued for other applications";
-        warn(detail, "set audience to the claim aud of your tokens");
-    }
 }
 
 /// Health checks, caches and `curl -I` send HEAD, which another rule takes then, or none.
@@ -176,26 +156,6 @@ mod tests {
             ("/data/match/any/1/methods", ProblemCode::NarrowMatch)
         );
         assert!(found("GET, HEAD").is_empty() && found("POST").is_empty());
-    }
-
-    #[test]
-    fn jwt_without_issuer_or_audience_is_reported() {
-        for (settings, missing) in [
-            ("", vec!["issuer", "audience"]),
-            ("issuer: a", vec!["audience"]),
-            ("audience: [a]", vec!["issuer"]),
-            ("issuer: a, audience: [a]", vec![]),
-            ("claims: { iss: a, aud: a }", vec![]),
-        ] {
-            let filters =
-                format!("filters: [compression: {{}}, jwt: {{ keysFile: a, {settings} }}]");
-            let found = warnings(&rule(&filters).data);
-            assert_eq!(found.len(), missing.len(), "{settings}");
-            for (warning, name) in found.iter().zip(missing) {
-                assert_eq!(warning.pointer, "/data/filters/1/jwt");
-                assert!(warning.detail.starts_with(&format!("has no {name}")), "{warning}");
-            }
-        }
     }
 
     #[test]
