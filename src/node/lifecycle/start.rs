@@ -4,7 +4,6 @@
 //! rules file are active, so no request reaches a node without its rules. Traffic also waits,
 //! up to a limit, for the password files, keys and first health checks of those rules.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::path::PathBuf;
@@ -120,7 +119,6 @@ impl Node {
             notes: messages.clone(),
             routes: serving.routes,
             auth_sources: serving.auth_sources,
-            was_loaded: AtomicBool::new(false),
             page: FleetPage::new(&options, view.clone(), serving.published.clone(), clock),
             published: serving.published,
             activator: serving.activator.clone(),
@@ -146,8 +144,7 @@ impl Node {
         });
         read_for_traffic(&options, &server, &proxy, &clients, &over);
         let peers = peer_server::serve(listener, server.clone(), over.clone());
-        let fleet = serving.policy.fleet.clone();
-        let file_read = start_tasks(&options, &server, fleet, clients.peers.clone(), over);
+        let file_read = start_tasks(&options, &server, &serving.policy, &clients.peers, over);
         let driver = Driver {
             engine,
             clock,
@@ -226,8 +223,8 @@ fn follow_certificates(
 fn start_tasks(
     options: &NodeOptions,
     server: &peer_server::PeerState,
-    fleet: Arc<ArcSwap<BTreeSet<SocketAddr>>>,
-    peers: PeerClient,
+    targets: &AddressPolicy,
+    peers: &PeerClient,
     over: watch::Receiver<bool>,
 ) -> oneshot::Receiver<()> {
     let (read, file_read) = oneshot::channel();
@@ -248,7 +245,7 @@ fn start_tasks(
         orchestrators: server.orchestrators.clone(),
         peers: server.policy.clone(),
         view: server.view.clone(),
-        excluded: fleet,
+        excluded: targets.fleet.clone(),
     };
     background::spawn(addresses.run(over.clone()));
     let (view, routes) = (server.view.clone(), server.routes.clone());
@@ -264,7 +261,7 @@ fn start_tasks(
     background::spawn(page.run(orchestrators, peers.clone(), over.clone()));
     let limits = server.shared_limits.clone();
     background::spawn(limit_reports::run(limits, peers.clone(), messages.clone(), over.clone()));
-    background::spawn(priors::run(view, routes, peers, clock, active, over.clone()));
+    background::spawn(priors::run(view, routes, peers.clone(), clock, active, over.clone()));
     let counters = (server.published.clone(), server.requests.clone());
     let limiter = server.shared_limits.limiter.clone();
     let own = options.joined.as_ref().map(|joined| joined.tls.clone());

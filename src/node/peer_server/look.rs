@@ -153,9 +153,7 @@ pub(super) async fn readyz(
     let missing = view.rules_missing.as_deref();
     let loaded = !waits && (status.active.is_some() || status.rule_set.ledger.is_none());
     let has_rules = loaded && missing.is_none();
-    // The slow issuer of a later rule must not take all nodes out of service.
-    let has_sources = server.was_loaded.load(Relaxed) || !server.auth_sources.is_loading();
-    server.was_loaded.fetch_or(has_rules && has_sources, Relaxed);
+    let has_sources = !has_rules || server.auth_sources.has_started();
     let checks = [
         ("rules", has_rules, missing.unwrap_or("a first rule set is active")),
         ("authentication", has_sources, "the first load of password files and keys has ended"),

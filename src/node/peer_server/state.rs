@@ -43,8 +43,6 @@ pub(crate) struct PeerState {
     pub(crate) routes: Arc<Mutex<RoutesState>>,
     pub(crate) published: Arc<ArcSwap<Routes>>,
     pub(crate) auth_sources: Arc<AuthSources>,
-    /// Whether the first rules have been active with their password files and keys.
-    pub(crate) was_loaded: AtomicBool,
     pub(crate) activator: Activator,
     pub(crate) active: watch::Receiver<Option<Position>>,
     pub(crate) clock: Clock,

@@ -34,6 +34,7 @@ pub(crate) enum NewSource {
 struct Registry {
     dependencies: BTreeMap<Name, Weak<Dependency>>,
     loader: Option<mpsc::UnboundedSender<NewSource>>,
+    has_started: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,13 +81,19 @@ impl AuthSources {
         }
     }
 
-    /// Whether `first_loads` would wait.
-    pub(crate) fn is_loading(&self) -> bool {
-        self.in_use().iter().any(|dependency| match &**dependency {
+    /// Whether the sources of a node's first rules are loaded. Once true it stays true, because the
+    /// slow issuer of a later rule must not take all nodes out of service.
+    pub(crate) fn has_started(&self) -> bool {
+        if self.lock().has_started {
+            return true;
+        }
+        let is_loading = self.in_use().iter().any(|dependency| match &**dependency {
             Dependency::Users(_, source) => source.is_loading(),
             Dependency::Keys(_, source) => source.is_loading(),
             Dependency::Service(_) => false,
-        })
+        });
+        self.lock().has_started |= !is_loading;
+        !is_loading
     }
 
     /// What is wrong with the sources of these rules, the worst first. The rules are searched only
