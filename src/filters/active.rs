@@ -6,6 +6,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, Response, StatusCode};
 
 use super::active_limit::ActiveLimit;
@@ -13,6 +14,7 @@ use super::auth::AuthMethod;
 use super::coding::CompressResponse;
 use super::error_response::ReplaceError;
 use super::filter_input::FilterInput;
+use super::header_spelling::is_read_as;
 use super::received_request::ReceivedRequest;
 use super::vary::{headers_in, vary_by};
 use crate::model::ids::RuleId;
@@ -294,6 +296,15 @@ impl<T: ?Sized> Stage<T> {
     /// Those that apply to the request.
     pub(crate) fn applying<'s>(&'s self, input: &'s FilterInput) -> impl Iterator<Item = &'s T> {
         self.0.iter().filter(|step| input.includes(step.when)).map(|step| &*step.does)
+    }
+}
+
+impl Stage<AuthMethod> {
+    /// Whether one of the methods can set this header in any spelling, so that the client's own value
+    /// must not be used. `Authorization` is not reserved, because it carries the client's credentials.
+    pub(crate) fn reserves(&self, name: &HeaderName) -> bool {
+        let mut set = self.all().flat_map(AuthMethod::headers);
+        *name != AUTHORIZATION && set.any(|header| is_read_as(name.as_str(), header.as_str()))
     }
 }
 

@@ -41,7 +41,9 @@ pub(crate) use kind::{Reading, RuleMatch};
 pub(crate) use kinds::header_edits::fixed_headers;
 pub(crate) use kinds::redirect::read_redirect;
 pub(crate) use origin::is_app_origin;
-pub(crate) use received_request::{ReceivedRequest, TemplateHeaders, cookie, cookies};
+pub(crate) use received_request::{
+    ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies,
+};
 pub(crate) use template::{has_named_value, show as shown};
 pub(crate) use vary::{vary_by, vary_by_templates};
 

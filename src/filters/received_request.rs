@@ -61,10 +61,14 @@ pub(crate) fn cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h [u8]>
 
 /// All cookies of this name, in the order in which they were sent.
 pub(crate) fn cookies<'h>(headers: &'h HeaderMap, name: &str) -> impl Iterator<Item = &'h [u8]> {
-    let fields = headers.get_all(COOKIE).iter();
-    fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';')).filter_map(move |crumb| {
-        let crumb = crumb.trim_ascii();
+    cookie_pairs(headers).filter_map(move |crumb| {
         let at = crumb.iter().position(|byte| *byte == b'=')?;
         (crumb[..at] == *name.as_bytes()).then(|| &crumb[at + 1..])
     })
+}
+
+/// Each `NAME=VALUE` in the `Cookie` headers of a request.
+pub(crate) fn cookie_pairs(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    let fields = headers.get_all(COOKIE).iter();
+    fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';')).map(<[u8]>::trim_ascii)
 }

@@ -32,8 +32,9 @@ struct Snapshot {
     metadata: Option<Metadata>,
 }
 
-#[derive(PartialEq, Eq)]
-struct Metadata {
+/// What changes when a file is written, replaced or given other permissions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Metadata {
     device: u64,
     inode: u64,
     size: u64,
@@ -98,7 +99,7 @@ impl Snapshot {
 
 impl Metadata {
     /// Follows symbolic links.
-    fn read(path: &Path) -> Option<Metadata> {
+    pub(crate) fn read(path: &Path) -> Option<Metadata> {
         let metadata = std::fs::metadata(path).ok()?;
         let seconds = u64::try_from(metadata.ctime()).unwrap_or(0);
         let nanoseconds = u32::try_from(metadata.ctime_nsec()).unwrap_or(0);

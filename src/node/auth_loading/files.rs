@@ -5,7 +5,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use crate::model::login::{AuthFault, User};
 use crate::proxy::jwt::key_set::KeySet;
 use crate::proxy::phases::auth::users_file;
 use crate::proxy::routes::source::Publisher;
+use crate::tls::file_watch::Metadata;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A changed file is used once it has stayed the same for this time. `htpasswd` and editors empty or
@@ -28,8 +28,8 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 /// The most bad lines of a password file that one message names.
 const MAX_NAMED_LINES: usize = 10;
 
-/// What changes when a file is written, replaced or given other permissions; `None` for no file.
-type Stamp = Option<(u64, u64, u64, i64, i64)>;
+/// The metadata of a file; `None` if there is no file.
+type Stamp = Option<Metadata>;
 
 /// Publishes the content of the file whenever it changes, until no rule uses it.
 pub(super) async fn follow<T: Send + Sync + 'static>(
@@ -118,6 +118,6 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Follows symbolic links, which Kubernetes changes to update a mounted secret.
 async fn stamp(path: &Path) -> Stamp {
-    let file = tokio::fs::metadata(path).await.ok()?;
-    Some((file.dev(), file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
+    let path = path.to_owned();
+    spawn_blocking(move || Metadata::read(&path)).await.ok()?
 }

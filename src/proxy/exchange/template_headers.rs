@@ -3,7 +3,7 @@
 //! Invariant: a template never reads a value that the proxy keeps from targets or auth services because
 //! the client could have forged it. That holds in every phase, also before authentication has run.
 
-use http::header::{AUTHORIZATION, CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue};
+use http::header::{CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue};
 
 use crate::filters::header_spelling::is_read_as;
 use crate::filters::{AuthMethod, Stage};
@@ -36,10 +36,7 @@ impl<'e> HeaderSources<'e> {
     }
 
     fn is_withheld(&self, name: &HeaderName) -> bool {
-        let methods = self.auth.into_iter().flat_map(Stage::all);
-        let mut reserved = methods.flat_map(AuthMethod::headers);
-        let is_identity =
-            *name != AUTHORIZATION && reserved.any(|it| is_read_as(name.as_str(), it.as_str()));
+        let is_identity = self.auth.is_some_and(|methods| methods.reserves(name));
         let is_forwarding =
             *name == FORWARDED || headers::is_forwarding_header(name.as_str().as_bytes());
         is_identity

@@ -63,7 +63,7 @@ impl KeySet {
         let has_id = |key: &PublicKey| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
         let mut keys = self.0.iter().filter(|key| has_id(key) && key.is_for(algorithm)).peekable();
         if keys.peek().is_none() {
-            let is_unknown = key_id(text).is_some_and(|id| !self.has_key(&id));
+            let is_unknown = id.is_some_and(|id| !self.has_key(id));
             return Err(if is_unknown {
                 AuthFailure::UnknownKey
             } else {

@@ -4,7 +4,7 @@
 //! in any spelling, in the head or in trailers, whether or not the filter applies to the request.
 //! `Authorization` is the exception, because it carries credentials: `check` decides about it.
 
-use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, TRAILER};
+use http::header::{HeaderMap, HeaderName, HeaderValue, TRAILER};
 
 use crate::filters::header_spelling::is_read_as;
 use crate::filters::{AuthMethod, Stage};
@@ -16,14 +16,10 @@ pub(super) type Identity = Vec<(HeaderName, HeaderValue)>;
 /// Removes the client's own values of the headers that these methods can set. Trailers arrive
 /// later, so only their announcement is removed here (see `attempts::request_body`).
 pub(super) fn remove_from_client(methods: &Stage<AuthMethod>, received: &mut HeaderMap) {
-    let is_reserved = |name: &HeaderName| {
-        let mut reserved = methods.all().flat_map(AuthMethod::headers);
-        *name != AUTHORIZATION && reserved.any(|it| is_read_as(name.as_str(), it.as_str()))
-    };
-    remove_all(received, is_reserved);
+    remove_all(received, |name| methods.reserves(name));
     if received.contains_key(TRAILER) {
         let mut announced = headers::names_of_trailers(received);
-        announced.retain(|name| !is_reserved(name));
+        announced.retain(|name| !methods.reserves(name));
         received.remove(TRAILER);
         received.extend(headers::announcement(&announced).map(|names| (TRAILER, names)));
     }

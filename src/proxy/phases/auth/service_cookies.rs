@@ -6,7 +6,7 @@
 use http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
 
 use super::shared_caches;
-use crate::filters::ForwardAuth;
+use crate::filters::{ForwardAuth, cookie_pairs};
 
 /// The values of `Set-Cookie` in the service's response that the client gets.
 pub(super) fn selected<'r>(
@@ -39,9 +39,7 @@ pub(super) fn renew(cookies: &[HeaderValue], request: &mut HeaderMap) {
     if cookies.is_empty() {
         return;
     }
-    let fields = request.get_all(COOKIE).iter();
-    let pairs = fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';'));
-    let mut pairs: Vec<&[u8]> = pairs.map(<[u8]>::trim_ascii).collect();
+    let mut pairs: Vec<&[u8]> = cookie_pairs(request).collect();
     for cookie in cookies {
         let pair = cookie.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
         pairs.retain(|earlier| name(earlier) != name(pair));

@@ -25,15 +25,13 @@ pub(super) fn make_private(response: &mut HeaderMap) {
     for name in CDN_HEADERS {
         response.remove(name);
     }
-    let fields = response.get_all(CACHE_CONTROL).iter();
-    let directives = fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b','));
     let is_kept = |directive: &&[u8]| {
         let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();
         let is = |text: &[u8], known: &str| text.eq_ignore_ascii_case(known.as_bytes());
         !(name.is_empty() || is(name, "public") || is(name, "s-maxage") || is(directive, "private"))
     };
     let mut kept: Vec<&[u8]> = vec![b"private"];
-    kept.extend(directives.map(<[u8]>::trim_ascii).filter(is_kept));
+    kept.extend(headers::members(response, &CACHE_CONTROL).filter(is_kept));
     // Parts of valid values make a valid value.
     if let Ok(value) = HeaderValue::from_bytes(&kept.join(&b", "[..])) {
         response.insert(CACHE_CONTROL, value);

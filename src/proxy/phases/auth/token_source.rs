@@ -6,7 +6,7 @@ use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
 
 use super::identity::remove_all;
 use crate::filters::header_spelling::is_misread_as;
-use crate::filters::{TokenSource, cookies};
+use crate::filters::{TokenSource, cookie_pairs, cookies};
 
 /// The token of a request. The header takes precedence over the cookie.
 pub(super) fn find<'h>(source: &TokenSource, headers: &'h HeaderMap) -> Option<&'h [u8]> {
@@ -38,9 +38,7 @@ pub(super) fn remove_unverified(source: &TokenSource, headers: &mut HeaderMap) {
         let value = pair.strip_prefix(name.as_bytes()).and_then(|rest| rest.strip_prefix(b"="));
         value.is_none_or(|value| unquoted(value) == verified)
     };
-    let fields = headers.get_all(COOKIE).iter();
-    let pairs = fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';'));
-    let kept: Vec<&[u8]> = pairs.map(<[u8]>::trim_ascii).filter(is_kept).collect();
+    let kept: Vec<&[u8]> = cookie_pairs(headers).filter(is_kept).collect();
     let kept = HeaderValue::from_bytes(&kept.join(&b"; "[..])).ok();
     headers.remove(COOKIE);
     headers.extend(kept.filter(|kept| !kept.is_empty()).map(|kept| (COOKIE, kept)));
