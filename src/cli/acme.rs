@@ -25,7 +25,8 @@ pub(crate) struct AcmeArguments {
         value_delimiter = ','
     )]
     contacts: Vec<String>,
-    /// Order certificates for each host of a rule that leads to the fleet, too
+    /// Also order a certificate for each host of a rule that resolves to the fleet. Always on for
+    /// `serve`
     #[arg(long, env = "TRADEWIND_ACME_RULES")]
     acme_rules: bool,
     /// Order certificates for names that clients connect with, if this application agrees: it is asked

@@ -398,8 +398,9 @@ pub(crate) struct OrchestratorArguments {
     pub(crate) keys: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) etcd: EtcdArguments,
-    /// Roll out new versions of rules whose ids begin so, unless `apply` says --now; the longest prefix
-    /// decides (repeatable; in the variable separated by ;)
+    /// Use a rollout for rules whose ids begin with PREFIX, unless `apply` has --now. The longest
+    /// prefix applies. Separate several by ; in the variable, and write them as the table [rollout]
+    /// in the settings file (repeatable)
     #[arg(
         long = "rollout",
         env = "TRADEWIND_ROLLOUT",

@@ -43,7 +43,8 @@ pub(crate) struct NodeArguments {
         value_parser = listener
     )]
     pub(crate) peer_listen: Option<SocketAddr>,
-    /// An orchestrator's gRPC port (repeatable)
+    /// An orchestrator's gRPC port, as http://HOST:7400 (repeatable). The node learns the other
+    /// orchestrators from it
     #[arg(
         long = "orchestrator",
         env = "TRADEWIND_ORCHESTRATOR",
@@ -63,13 +64,13 @@ pub(crate) struct NodeArguments {
         value_delimiter = ','
     )]
     pub(crate) relays: Vec<String>,
-    /// A fixed topology: exactly these neighbours
+    /// Use exactly these nodes as neighbours [default: the node chooses them]
     #[arg(long, env = "TRADEWIND_NEIGHBOURS", value_name = "URL,…", value_delimiter = ',')]
     pub(crate) neighbours: Vec<String>,
-    /// Closest neighbours to keep
+    /// How many of the closest nodes to keep as neighbours; at most 16 together with --far
     #[arg(long, env = "TRADEWIND_NEAR", default_value_t = NEAR)]
     pub(crate) near: usize,
-    /// Random neighbours to keep
+    /// How many random nodes to keep as neighbours
     #[arg(long, env = "TRADEWIND_FAR", default_value_t = FAR)]
     pub(crate) far: usize,
     /// The directory of the rules and the key of the node
@@ -105,7 +106,7 @@ pub(crate) struct NodeArguments {
 /// The flags that `tradewind serve` has, too.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArguments {
-    /// The region of the node
+    /// The region of the node, such as fra. `serve` keeps the region of its last start
     #[arg(long, env = "TRADEWIND_REGION", default_value = "")]
     pub(crate) region: String,
     /// A label, by which rules select nodes (repeatable)

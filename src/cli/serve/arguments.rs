@@ -29,16 +29,19 @@ pub(crate) struct ServeArguments {
     /// The hosts whose requests go to --to [default: every host]
     #[arg(long, env = "TRADEWIND_FROM", value_name = "HOST,…")]
     from: Vec<String>,
-    /// The targets, each as HOST:PORT or as a URL
+    /// The targets for all hosts of --from, each as HOST:PORT, as :PORT on this machine, or as a
+    /// URL
     #[arg(long, env = "TRADEWIND_TO", value_name = "TARGET,…")]
     to: Vec<String>,
     /// A rules file, applied again when it changes
     #[arg(long, env = "TRADEWIND_RULES", value_name = "FILE")]
     rules: Option<PathBuf>,
-    /// The directory of rules, keys and certificates [default: ~/.local/share/tradewind]
+    /// The directory of rules, keys and certificates [default: $XDG_DATA_HOME/tradewind, or
+    /// ~/.local/share/tradewind]
     #[arg(long, env = "TRADEWIND_DATA", value_name = "DIRECTORY")]
     data: Option<PathBuf>,
-    /// The node's name, at the first start: [a-z0-9-]{1,63} [default: the name of this machine]
+    /// The node's name: [a-z0-9-]{1,63}. It cannot be changed after the first start [default: the
+    /// name of this machine]
     #[arg(long, env = "TRADEWIND_ID")]
     id: Option<String>,
     /// An address for HTTP from clients (repeatable). With --acme or --certificate, HTTPS is served on
