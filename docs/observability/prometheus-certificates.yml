@@ -14,7 +14,7 @@ scrape_configs:
   # The peer port of every node. The alerts and the dashboard use the name of this job.
   - job_name: tradewind-nodes
     scheme: https
-    # The certificates are of the cluster's own authority and name no host.
+    # The certificates are of the cluster's own CA and name no host.
     tls_config: { insecure_skip_verify: true }
     authorization: { credentials_file: /etc/prometheus/tradewind.token }
     static_configs:

@@ -12,12 +12,12 @@ use crate::orchestrator::AcmeSettings;
 
 #[derive(Debug, Args)]
 pub(crate) struct AcmeArguments {
-    /// Order certificates for the fleet at this authority: letsencrypt, letsencrypt-staging, zerossl, or the
-    /// URL of a directory (RFC 8555). You agree to its terms of service. An orchestrator needs
-    /// --advertise for it; see `tradewind certificate`
+    /// Order certificates for the fleet from this certificate authority (CA): letsencrypt,
+    /// letsencrypt-staging, zerossl, or the URL of an ACME directory. You agree to its terms of
+    /// service. `tradewind orchestrator` also needs --advertise
     #[arg(long, env = "TRADEWIND_ACME", value_name = "AUTHORITY")]
     acme: Option<String>,
-    /// A mail address for the authority (repeatable)
+    /// An email address at which the CA can contact you (repeatable)
     #[arg(
         long = "acme-contact",
         env = "TRADEWIND_ACME_CONTACT",
@@ -29,42 +29,43 @@ pub(crate) struct AcmeArguments {
     /// `serve`
     #[arg(long, env = "TRADEWIND_ACME_RULES")]
     acme_rules: bool,
-    /// Order certificates for names that clients connect with, if this application agrees: it is asked
-    /// URL?domain=NAME over http:// or https://, and answers 200 or 404
+    /// Order certificates on demand, for names that clients connect with. The application at this
+    /// URL receives URL?domain=NAME, and allows the order with any 2xx status
     #[arg(long, env = "TRADEWIND_ACME_ASK", value_name = "URL")]
     acme_ask: Option<String>,
-    /// Verify the application of --acme-ask with the CAs in this PEM file [default: the public ones]
+    /// Verify the application of --acme-ask with the CAs in this PEM file [default: the public CAs]
     #[arg(long, env = "TRADEWIND_ACME_ASK_CA", value_name = "FILE")]
     acme_ask_ca: Option<PathBuf>,
-    /// A program that changes DNS, for wildcards: it is run as PROGRAM present|cleanup NAME VALUE, and adds
-    /// or removes that TXT record
+    /// A program that adds and removes the TXT records for wildcard certificates. It is run as
+    /// PROGRAM present|cleanup NAME VALUE
     #[arg(long, env = "TRADEWIND_ACME_DNS_HOOK", value_name = "PROGRAM")]
     acme_dns_hook: Option<PathBuf>,
-    /// The kind of certificate, where the authority offers several: shortlived, tlsserver, …
+    /// The certificate profile, such as shortlived or tlsserver [default: the CA chooses]
     #[arg(long, env = "TRADEWIND_ACME_PROFILE", value_name = "NAME")]
     acme_profile: Option<String>,
-    /// The key id of an account that you have with the authority; needs --acme-account-key-file
+    /// The key id of your account with the CA (external account binding); needs
+    /// --acme-account-key-file
     #[arg(long, env = "TRADEWIND_ACME_ACCOUNT", value_name = "ID")]
     acme_account: Option<String>,
-    /// A file with the key of that account, in base64 as the authority shows it
+    /// A file with the key for --acme-account, in base64 as the CA shows it
     #[arg(long, env = "TRADEWIND_ACME_ACCOUNT_KEY_FILE", value_name = "FILE")]
     acme_account_key_file: Option<PathBuf>,
-    /// Trust an authority whose own certificate these signed: a PEM file [default: the public ones]
+    /// Verify the ACME server with the CAs in this PEM file [default: the public CAs]
     #[arg(long, env = "TRADEWIND_ACME_CA", value_name = "FILE")]
     acme_ca: Option<PathBuf>,
-    /// Order at once, without asking the addresses of a new name first: for an orchestrator that does not
-    /// reach them as the authority does
+    /// Skip the check that a new name resolves to the fleet. Use this if the orchestrator cannot
+    /// reach the nodes at their public addresses
     #[arg(long, env = "TRADEWIND_ACME_UNCHECKED")]
     acme_unchecked: bool,
 }
 
 impl AcmeArguments {
-    /// None without an authority.
+    /// None without `--acme`.
     pub(crate) fn settings(&self) -> Result<Option<AcmeSettings>, Failure> {
         let Some(acme) = self.acme.as_deref().filter(|acme| !acme.is_empty()) else {
             return if self.has_others() {
                 let cause = "--acme-… has no effect without --acme";
-                Err(Failure::configuration(cause).next("name the authority: --acme letsencrypt"))
+                Err(Failure::configuration(cause).next("name the CA: --acme letsencrypt"))
             } else {
                 Ok(None)
             };

@@ -14,6 +14,7 @@ use crate::console::confirm::confirm;
 use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
+use crate::model::plural::plural;
 use crate::schema::quantity::parse_duration;
 use crate::wire::rules::document::{ParsedRule, rule_data_to_json};
 
@@ -121,7 +122,7 @@ async fn apply_at(
     let answer = node.json_with(Method::POST, &path, Some(&body), headers).await?;
     let format = arguments.what.client.fleet.output;
     if format == Format::Table && arguments.dry_run {
-        say!("{} rules are valid there", rules.len());
+        say!("the node would accept {}", plural(rules.len(), "rule"));
         let differences = HeldRules::of_node(node).await?.changed_by(rules);
         differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
         return Ok(());

@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a whole fleet on this machine, to try things on
+    /// Run a demo fleet on this machine
     Demo(DemoArguments),
     /// Run an orchestrator and a node in one process: one machine with automatic HTTPS
     Serve(Box<ServeArguments>),
@@ -57,9 +57,9 @@ pub(crate) enum Command {
     Validate(RulePaths),
     /// Print the JSON Schema of rule files, for editors
     Schema,
-    /// Print rules that do what files of Traefik, Compose or Kubernetes say
+    /// Translate files of Traefik, Compose or Kubernetes into rules, and print them
     Import(ImportArguments),
-    /// Keep rules equal to running containers, or to the routes of a Kubernetes cluster
+    /// Keep rules in sync with running containers, or with the routes of a Kubernetes cluster
     #[command(subcommand)]
     Sync(SyncCommand),
     /// Show which rule and which target a request gets, and why
@@ -69,19 +69,19 @@ pub(crate) enum Command {
     Rule(RuleCommand),
     /// Undo a commit, or return all rules to an earlier revision
     Rollback(RollbackArguments),
-    /// Show and stop rollouts: new versions that take over the fleet in stages
+    /// Show and control rollouts, which apply new versions of rules in stages
     #[command(subcommand)]
     Rollout(RolloutCommand),
     /// Answer all requests for a host with a maintenance response, whatever its rules
     #[command(subcommand)]
     Maintenance(MaintenanceCommand),
-    /// Certificates that the orchestrator orders for the whole fleet
+    /// Manage the certificates that the orchestrator orders by ACME
     #[command(subcommand)]
     Certificate(CertificateCommand),
     /// Show one rule (short for `rule get`)
     #[command(disable_version_flag = true)]
     Get(GetArguments),
-    /// Show the fleet, a row per node
+    /// Show the state of each node
     Status(ClientArguments),
     /// Show how many nodes have the newest commit, or the newest version of a rule
     Propagation {
@@ -103,24 +103,24 @@ pub(crate) enum Command {
     },
     /// Check the fleet; exit code 3 if something does not work
     Check(ClientArguments),
-    /// Show the traffic of the fleet, renewed each second
+    /// Show the traffic of the fleet, updated each second
     Top(ClientArguments),
-    /// Show requests as they pass, a few each second, without their queries, cookies and credentials
+    /// Show a live sample of requests, without their queries, cookies and credentials
     Tap(TapArguments),
-    /// Take a node out of service: load balancers see it as not ready, and it serves on
+    /// Take a node out of service: it keeps serving, but reports that it is not ready
     Drain(NodeNameArguments),
     /// Put a drained node back in service
     Undrain(NodeNameArguments),
-    /// Remove a node that does not come back from the fleet table
+    /// Remove a node that is gone for good from the list of nodes
     Forget(NodeNameArguments),
-    /// Measure this machine, the proxy and other proxies
+    /// Run benchmarks, also against other proxies
     #[command(subcommand)]
     Bench(BenchCommand),
     /// Make a token for a person or a program, or the cluster token; --show prints yours
     Token(TokenArguments),
     /// Make a token with which a node joins the cluster: `tradewind node --join TOKEN`
     JoinToken(JoinTokenArguments),
-    /// Log in to a cluster with a token of `tradewind token`; commands use that cluster then
+    /// Log in to a cluster with a token from `tradewind token`, and make it the current cluster
     Login(LoginArguments),
     /// Forget a cluster and its token
     Logout {
@@ -130,13 +130,13 @@ pub(crate) enum Command {
     /// List the clusters that you know, and choose the one that commands use
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Refuse what was issued to a node, a person or a program until now
+    /// Revoke all certificates and tokens that a node, a person or a program has now
     Revoke(RevokeArguments),
     /// Show the keys of the cluster, and replace them
     Keys(KeysArguments),
-    /// Make a line for the users of the filter basicAuth; asks for the password
+    /// Ask for a password, and print a line with its hash for the filter basicAuth
     Password {
-        /// The name that the user gives
+        /// The user name
         name: String,
     },
     /// Check that a node or an orchestrator is ready; for containers
@@ -150,7 +150,7 @@ pub(crate) enum Command {
     },
     /// Print completions for a shell
     Completion {
-        /// Which shell
+        /// The shell
         shell: clap_complete::Shell,
     },
     /// Print the version
@@ -226,7 +226,7 @@ pub(crate) struct GetArguments {
     /// An earlier version, from the orchestrator's history
     #[arg(long, value_name = "VERSION")]
     pub(crate) version: Option<u64>,
-    /// What applies to its requests: together with the sites of its hosts, and where each part comes from
+    /// Include the settings of the sites that apply to the rule, and show where each comes from
     #[arg(long, conflicts_with = "version")]
     pub(crate) effective: bool,
 }
@@ -268,7 +268,7 @@ pub(crate) enum RuleCommand {
     },
     /// List the stored versions of a rule, or the changes of all rules in the last hour
     History {
-        /// The rule; default: all of them
+        /// The rule [default: all rules]
         #[arg(add = completion::rules())]
         id: Option<String>,
         #[command(flatten)]
@@ -279,7 +279,7 @@ pub(crate) enum RuleCommand {
         /// The rule
         #[arg(add = completion::rules())]
         id: String,
-        /// The version to write again; default: the newest one with other contents
+        /// The version to write again [default: the newest one with other contents]
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
         #[command(flatten)]
@@ -287,7 +287,7 @@ pub(crate) enum RuleCommand {
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// List versions that lost against others in a recovery
+    /// List the versions that a recovery has replaced with conflicting ones
     Archived {
         /// Only versions of this rule
         #[arg(default_value = "", add = completion::rules())]
@@ -300,7 +300,7 @@ pub(crate) enum RuleCommand {
         /// The rule
         #[arg(add = completion::rules())]
         id: String,
-        /// Its number in `rule archived`; default: the last one
+        /// Its number in `rule archived` [default: the last one]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         number: u64,
         #[command(flatten)]
@@ -313,7 +313,7 @@ pub(crate) enum RuleCommand {
         /// The rule
         #[arg(add = completion::rules())]
         id: String,
-        /// Its number in `rule archived`; default: all of the rule
+        /// Its number in `rule archived` [default: all archived versions of the rule]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         number: u64,
         #[command(flatten)]
@@ -321,8 +321,8 @@ pub(crate) enum RuleCommand {
     },
     /// List pairs of rules that match the same requests: the older rule gets them
     ///
-    /// Of two sites with the same host, the protection of both applies, and the other settings of the
-    /// older one.
+    /// If two sites have the same host, the protection of both applies. All other settings come
+    /// from the older site.
     Conflicts(FleetOnlyArguments),
     /// Print every change from now on
     Watch {
@@ -344,7 +344,7 @@ pub(crate) struct ExplainArguments {
     /// A header, as NAME: VALUE
     #[arg(short = 'H', long)]
     pub(crate) header: Vec<String>,
-    /// The address of its client, for rules that ask for it
+    /// The address of its client, for rules that depend on it
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) from: Option<String>,
     #[command(flatten)]
@@ -366,7 +366,8 @@ pub(crate) struct OrchestratorArguments {
         value_parser = listener
     )]
     pub(crate) grpc_listen: Option<SocketAddr>,
-    /// The HTTP port: page, JSON, metrics, health [default: 127.0.0.1:7401; with --advertise :7401]
+    /// The HTTP port, for the dashboard, JSON, metrics and health checks [default: 127.0.0.1:7401;
+    /// with --advertise :7401]
     #[arg(
         long,
         env = "TRADEWIND_HTTP_LISTEN",
@@ -384,12 +385,12 @@ pub(crate) struct OrchestratorArguments {
     /// The name of the cluster, for display
     #[arg(long, env = "TRADEWIND_CLUSTER", default_value = "tradewind")]
     pub(crate) cluster: String,
-    /// A file with one token for the whole cluster: in place of certificates (--advertise), without
-    /// encryption, for a network that you trust
+    /// A file with one token that the whole cluster shares, in place of certificates (--advertise).
+    /// Nothing is encrypted, so use it only in a network that you trust
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// An etcd that orchestrators share: etcd://HOST:PORT,HOST:PORT/PREFIX, or etcds:// with TLS
-    /// [default: the directory of --data]
+    /// Keep the rules in an etcd that several orchestrators share:
+    /// etcd://HOST:PORT,HOST:PORT/PREFIX, or etcds:// for TLS [default: the directory of --data]
     #[arg(long, env = "TRADEWIND_STORE", value_name = "URL")]
     pub(crate) store: Option<String>,
     /// The directory of cluster.key and authority.key, which orchestrators of one cluster have in
@@ -447,13 +448,14 @@ pub(crate) struct RecoverArguments {
     /// The directory of a stopped orchestrator
     #[arg(long)]
     pub(crate) data: Option<PathBuf>,
-    /// Start without rules if no node has any; a node with rules stops writes again
+    /// Start without rules if no node has any. If a node with rules connects later, writes stop
+    /// again
     #[arg(long)]
     pub(crate) new_fleet: bool,
     /// Continue although nodes may have newer rules that they have not sent
     #[arg(long)]
     pub(crate) yes: bool,
-    /// Show the nodes and the changes, and recover nothing
+    /// Show the nodes and the changes, without recovering
     #[arg(long, conflicts_with = "data")]
     pub(crate) dry_run: bool,
     #[command(flatten)]

@@ -9,10 +9,10 @@ use crate::wire::commit_note::note_headers;
 /// For commands that write rules.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct NoteArguments {
-    /// Why the rules change, for `rule history`; 1,024 bytes are kept
+    /// The reason for the change, for `rule history`; the first 1,024 bytes are kept
     #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     message: String,
-    /// Who changes them; default: your login and this machine, such as anna@laptop
+    /// The author of the change [default: your user name and this machine, such as anna@laptop]
     #[arg(long, env = "TRADEWIND_AUTHOR", value_name = "NAME")]
     author: Option<String>,
 }
@@ -20,7 +20,8 @@ pub(crate) struct NoteArguments {
 /// For commands that may write protecting rules.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WriteArguments {
-    /// Write protecting rules and sites although the release of a node is too old for them
+    /// Write rules and sites with authentication or other protection even if a node is too old to
+    /// enforce it
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -13,7 +13,7 @@ use crate::schema::quantity::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {
-    /// Order certificates for names that lead to the fleet, and renew them from then on
+    /// Order certificates for names that resolve to the fleet, and keep renewing them
     Add(AddArguments),
     /// List the names, their certificates, and what went wrong
     List(FleetArguments),
@@ -47,7 +47,7 @@ pub(crate) struct NameArguments {
 
 #[derive(Debug, Args)]
 struct WaitArguments {
-    /// How long to wait for the certificates; 0s: not at all
+    /// How long to wait for the certificates; 0s returns at once
     #[arg(long, default_value = "2m")]
     timeout: String,
     #[command(flatten)]

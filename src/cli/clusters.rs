@@ -17,13 +17,13 @@ use crate::identity::grant::{self, BadToken, Grant};
 
 #[derive(Debug, Args)]
 pub(crate) struct LoginArguments {
-    /// The token; without it, it is read from standard input
+    /// The token [default: read from standard input]
     token: Option<String>,
     /// What to call the cluster [default: the host of its orchestrator]
     #[arg(long)]
     name: Option<String>,
-    /// For the token that a whole cluster shares: its orchestrator (repeatable); a personal token names
-    /// its own [default: http://127.0.0.1:7400]
+    /// The orchestrator, if the token is one that the whole cluster shares. A personal token
+    /// contains that address (repeatable) [default: http://127.0.0.1:7400]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     orchestrator: Vec<String>,
 }
@@ -32,7 +32,7 @@ pub(crate) struct LoginArguments {
 pub(crate) enum ClusterCommand {
     /// List the clusters; the current one, which commands use, has a *
     List {
-        /// How to print
+        /// The output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },

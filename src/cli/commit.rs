@@ -10,6 +10,7 @@ use crate::console::client::{Applied, Client, Propagation, Staging, Started, Wri
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::propagation_text;
+use crate::model::plural::plural;
 
 /// How a commit is made and shown.
 pub(super) struct Options {
@@ -165,7 +166,8 @@ impl Wait {
                 .next("tradewind status"));
         }
         let names: Vec<&str> = refusing.into_iter().collect();
-        Err(Failure::not_met(format!("{} of {} nodes reject it", names.len(), state.connected))
+        let all = plural(state.connected, "node");
+        Err(Failure::not_met(format!("rejected by {} of {all}", names.len()))
             .evidence(format!("rejected at: {}", names.join(", ")))
             .next("tradewind check"))
     }
@@ -193,7 +195,7 @@ mod tests {
             ..Propagation::default()
         };
         let failure = wait(1.0).enough(&state).unwrap_err().to_string();
-        assert!(failure.contains("1 of 3 nodes reject it"), "{failure}");
+        assert!(failure.contains("rejected by 1 of 3 nodes"), "{failure}");
         assert!(wait(0.6).enough(&state).is_ok());
         let nobody = Propagation { connected: 0, ..Propagation::default() };
         assert!(wait(1.0).enough(&nobody).is_err());

@@ -22,14 +22,14 @@ use crate::model::ids::NodeId;
 /// For commands that talk to an orchestrator only.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FleetArguments {
-    /// The orchestrator's gRPC port, of several (repeatable) the first that answers; or a name from
-    /// `tradewind cluster list` [default: the current cluster]
+    /// The URL of an orchestrator's gRPC port, or a name from `tradewind cluster list`. Of several
+    /// URLs, the first that answers is used (repeatable) [default: the current cluster]
     #[arg(long, env = "TRADEWIND_ORCHESTRATOR", value_name = "URL|CLUSTER", value_delimiter = ',')]
     orchestrator: Vec<String>,
-    /// A file with a token: one's own, or the cluster's
+    /// A file with a personal token, or with the token that the cluster shares
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// How to print
+    /// The output format
     #[arg(short, long, value_enum, default_value_t)]
     pub(crate) output: Format,
 }
@@ -55,7 +55,8 @@ pub(crate) struct ClientArguments {
 struct ClientFlags {
     #[command(flatten)]
     fleet: FleetArguments,
-    /// A node instead of the orchestrator: the URL of its peer port, or its name
+    /// Send the command to this node instead of the orchestrator: the URL of its peer port, or its
+    /// name
     #[arg(long, env = "TRADEWIND_NODE", add = completion::nodes())]
     node: Option<String>,
 }
@@ -238,9 +239,8 @@ impl ClientArguments {
     pub(crate) async fn connect_or_name_nodes(&self, command: &str) -> Result<Client, Failure> {
         self.connect().await.map_err(|failure| match failure.is_usage() {
             true => failure,
-            false => failure.next(format!(
-                "any node tells what it knows: tradewind {command} --node http://HOST:7500"
-            )),
+            false => failure
+                .next(format!("ask any node instead: tradewind {command} --node http://HOST:7500")),
         })
     }
 

@@ -15,6 +15,7 @@ use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
+use crate::model::plural::plural;
 use crate::wire::rules::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 use crate::wire::rules::secrets::{hide_json, is_hidden};
 use crate::wire::rules::yaml::to_yaml;
@@ -56,7 +57,7 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     if format != Format::Table {
         output::print(format, &json!({ "differences": differences }), String::new)?;
     } else if differences.is_empty() {
-        say!("no differences in {} rules", rules.len());
+        say!("no differences in {}", plural(rules.len(), "rule"));
     }
     if differences.is_empty() {
         return Ok(());
@@ -65,8 +66,8 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
         differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
     }
     let prune = if gone.is_empty() { "" } else { " --prune" };
-    let all = rules.len() + gone.len();
-    Err(Failure::not_met(format!("{} of {all} rules differ", differences.len()))
+    let all = plural(rules.len() + gone.len(), "rule");
+    Err(Failure::not_met(format!("differences in {} of {all}", differences.len()))
         .next(format!("tradewind apply -f {}{prune}", paths.join(" -f "))))
 }
 

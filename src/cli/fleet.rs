@@ -8,6 +8,7 @@ use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::{ago, propagation_text};
+use crate::model::plural::plural;
 use crate::wire::rules::yaml::to_yaml;
 
 /// `tradewind status`.
@@ -71,7 +72,10 @@ fn fleet_text(fleet: &Fleet) -> String {
         "SEEN",
     ];
     let mut text = output::table(&heading, rows.collect());
-    text.push_str(&format!("\n\nepoch {} revision {}", fleet.epoch, fleet.revision));
+    text.push_str(&format!("\n\nthe rules are at revision {}", fleet.revision));
+    if fleet.epoch > 1 {
+        text.push_str(&format!(" of epoch {}", fleet.epoch));
+    }
     if !fleet.fenced.is_empty() {
         text.push_str(&format!("\nFENCED: {}", one_line(&fleet.fenced)));
     }
@@ -155,7 +159,7 @@ fn summary(nodes: &[NodeRow], revision: u64, warnings: usize) -> String {
         1 => "no errors, 1 warning,".to_string(),
         more => format!("no errors, {more} warnings,"),
     };
-    format!("{} nodes, {well} at revision {revision}{apart}", nodes.len())
+    format!("{}, {well} at revision {revision}{apart}", plural(nodes.len(), "node"))
 }
 
 /// Nodes report once a second.

@@ -14,6 +14,7 @@ use crate::console::failure::Failure;
 use crate::console::output::{self, say};
 use crate::console::token;
 use crate::identity::grant::Grant;
+use crate::model::plural::plural;
 use crate::schema::quantity::parse_duration;
 use crate::storage::private_file;
 
@@ -25,7 +26,7 @@ pub(crate) struct JoinTokenArguments {
     /// Its region
     #[arg(long, default_value = "")]
     region: String,
-    /// Only rules whose ids begin so can be written at the node (repeatable)
+    /// Allow only rules whose ids start with this to be written at the node (repeatable)
     #[arg(long = "write", value_name = "PREFIX")]
     write: Vec<String>,
     /// How long the token is valid; it is used once
@@ -45,21 +46,22 @@ pub(crate) struct TokenArguments {
     /// reader, writer or operator
     #[arg(long, default_value = "reader")]
     role: String,
-    /// Only rules whose ids begin so can be written (repeatable)
+    /// The token can write only rules whose ids start with this (repeatable)
     #[arg(long, value_name = "PREFIX")]
     prefix: Vec<String>,
-    /// Only rules for these hosts can be written, such as '*.shop.example.com' (repeatable); '*' allows all,
-    /// also maintenance and rules without hosts. Default with --prefix: hosts for which nobody else has rules
+    /// The token can write only rules for these hosts, such as '*.shop.example.com' (repeatable).
+    /// '*' also allows maintenance rules and rules without hosts. With --prefix alone, the token
+    /// can use any host that no rule outside the prefix names
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
     /// How long the token is valid, up to a year
     #[arg(long, default_value = "90d")]
     valid: String,
-    /// The file to write the token to, for its owner only; without a name it gets a cluster token,
-    /// unless it has one
+    /// Write the token to this file, which only its owner can read. Without NAME, create a shared
+    /// cluster token there, unless the file already has one
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Make no token, but print the one that commands use here, for curl, grpcurl or the dashboard
+    /// Print the token that commands use here, for curl, grpcurl or the dashboard
     #[arg(long, conflicts_with_all = ["name", "out", "role", "prefix", "host", "valid"])]
     show: bool,
     #[command(flatten)]
@@ -151,8 +153,9 @@ pub(crate) async fn revoke(arguments: RevokeArguments) -> Result<(), Failure> {
     }
     if certificates > 0 {
         say!(
-            "{certificates} certificates of the fleet are replaced: the node had their keys; see `tradewind \
-             certificate list`"
+            "replacing {} of the fleet, because the node had the keys; see `tradewind \
+             certificate list`",
+            plural(certificates, "certificate")
         );
     }
     if name == "local" {

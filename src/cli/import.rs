@@ -19,8 +19,9 @@ use crate::wire::rules::other_proxies::OtherProxy;
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {
-    /// Traefik's dynamic files, Compose files with its labels, manifests of Kubernetes, directories
-    /// of them, or - for standard input; those that refer to each other together
+    /// Traefik's dynamic configuration, Compose files with Traefik labels, Kubernetes manifests,
+    /// directories of these, or - for standard input. Give files that refer to each other in one
+    /// command
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
     /// What the ids of the rules begin with

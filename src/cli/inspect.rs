@@ -56,7 +56,7 @@ fn sites_text(value: &Value) -> String {
         return String::new();
     }
     let settings = settings_table(list(&value["settings"]));
-    format!("\nwithin {}\n{settings}", one_line(&sites.join(", ")))
+    format!("\nsites that apply: {}\n{settings}", one_line(&sites.join(", ")))
 }
 
 /// Settings, each with the rule or the site that says it.
@@ -77,8 +77,11 @@ fn found_text(value: &Value) -> String {
         let why = "would protect the request, but this node rejects it and responds with 503";
         return format!("rule {} {why}", one_line(rule));
     }
-    let (version, alternative) = (&value["version"], &value["alternative"]);
-    let mut text = format!("rule {} v{version}, alternative {alternative}", one_line(rule));
+    let mut text = format!("rule {} v{} takes the request", one_line(rule), value["version"]);
+    // A rule without `match.any` reports entry 0, too, so only later entries are named.
+    if let Some(entry @ 1..) = value["alternative"].as_u64() {
+        text.push_str(&format!(", because it matches match.any[{entry}]"));
+    }
     if let Some(response) = own_response(value) {
         return format!("{text}\n{response}");
     }

@@ -22,7 +22,7 @@ pub(crate) struct KeysArguments {
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
-    /// Replace the cluster key and the certificate authority, where an orchestrator has its keys
+    /// Replace the cluster key and the cluster's CA; run it on the machine of an orchestrator
     Rotate {
         /// Directory of cluster.key and authority.key: --keys, or else --data, of the orchestrator
         /// [default: that of the orchestrator on this machine]
@@ -31,7 +31,7 @@ enum KeysCommand {
     },
     /// Refuse everything that former keys have certified
     Retire {
-        /// Also while somebody uses such a certificate or token
+        /// Retire them even if such a certificate or token is still in use
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -94,9 +94,9 @@ async fn retire(client: &FleetArguments, yes: bool) -> Result<(), Failure> {
         ));
     }
     match connected.retire_keys().await? {
-        0 => say!("there is no former key that still counts"),
-        1 => say!("retired a former key: nothing that it signed counts any more"),
-        count => say!("retired {count} former keys: nothing that they signed counts any more"),
+        0 => say!("there is no former key that is still valid"),
+        1 => say!("retired a former key: nothing that it signed is valid any more"),
+        count => say!("retired {count} former keys: nothing that they signed is valid any more"),
     }
     Ok(())
 }

@@ -17,9 +17,9 @@ pub(crate) struct NodeArguments {
     /// The node's name: [a-z0-9-]{1,63}; required unless the node has joined with a token
     #[arg(long, env = "TRADEWIND_ID", default_value = "", hide_default_value = true)]
     pub(crate) id: String,
-    /// A token of `tradewind join-token`, a file with it, or - for standard input: gives the node its
-    /// name, its region, a certificate and its orchestrator, and opens the peer port on all interfaces.
-    /// Ignored once the node has joined
+    /// A token from `tradewind join-token`, a file that contains it, or - for standard input. The
+    /// token gives the node its name, region, certificate and orchestrator. It is ignored once the
+    /// node has joined
     #[arg(long, env = "TRADEWIND_JOIN", value_name = "TOKEN", hide_env_values = true)]
     pub(crate) join: Option<String>,
     /// An address for HTTP from clients; :8080 stands for all interfaces (repeatable)
@@ -34,7 +34,7 @@ pub(crate) struct NodeArguments {
     pub(crate) listen: Vec<SocketAddr>,
     #[command(flatten)]
     pub(crate) common: CommonArguments,
-    /// The peer port: other nodes, this command line, metrics [default: 127.0.0.1:7500; :7500 for a
+    /// The peer port, for other nodes, commands and metrics [default: 127.0.0.1:7500; :7500 for a
     /// node that joined with a token]
     #[arg(
         long,
@@ -52,7 +52,7 @@ pub(crate) struct NodeArguments {
         value_delimiter = ','
     )]
     pub(crate) orchestrators: Vec<String>,
-    /// The peer port of another node, to join the fleet (repeatable)
+    /// The peer port of another node, through which this node finds the fleet (repeatable)
     #[arg(long = "seed", env = "TRADEWIND_SEED", value_name = "URL", value_delimiter = ',')]
     pub(crate) seeds: Vec<String>,
     /// The --relay-listen port of a node in another region, besides those that an orchestrator names
@@ -79,21 +79,23 @@ pub(crate) struct NodeArguments {
     /// A rules file, reloaded when it changes; rules from elsewhere take precedence
     #[arg(long, env = "TRADEWIND_RULES")]
     pub(crate) rules: Option<PathBuf>,
-    /// A trusted cluster key, 64 hexadecimal digits (repeatable); default: the first one seen
+    /// A trusted cluster key, as 64 hexadecimal digits (repeatable) [default: the first key that
+    /// the node sees]
     #[arg(long = "trust", env = "TRADEWIND_TRUST", value_delimiter = ',')]
     pub(crate) trust: Vec<String>,
     /// A Unix socket over which a new process takes over the sockets of the running one
     #[arg(long, env = "TRADEWIND_HAND_OVER", value_name = "PATH")]
     pub(crate) hand_over: Option<PathBuf>,
-    /// Simulated distances between regions; for demonstrations only
+    /// A file with simulated distances between regions; for demonstrations only
     #[arg(long, env = "TRADEWIND_SIMULATE")]
     pub(crate) simulate: Option<PathBuf>,
-    /// A file with one token for the whole cluster: in place of certificates (--join), without
-    /// encryption, for a network that you trust
+    /// A file with one token that the whole cluster shares, in place of certificates (--join).
+    /// Nothing is encrypted, so use it only in a network that you trust
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// How nodes prove to each other that they have the token. compatible: by signatures, and by
-    /// the token itself with nodes that take no signatures. signed: by signatures only
+    /// How nodes prove to each other that they have the shared token. With signed, they only sign
+    /// their requests. With compatible, they also send the token itself to nodes that accept no
+    /// signatures
     #[arg(
         long,
         env = "TRADEWIND_PEER_AUTH",
@@ -126,16 +128,16 @@ pub(crate) struct CommonArguments {
         value_delimiter = ','
     )]
     pub(crate) allow_target: Vec<String>,
-    /// A JSON line for each request: a file, - for standard output, or off
+    /// Where to write the access log: a file, - for standard output, or off
     #[arg(long, env = "TRADEWIND_ACCESS_LOG", value_name = "FILE", default_value = "-")]
     pub(crate) access_log: PathBuf,
-    /// On shutdown: how long the node is unready before it refuses connections
+    /// On shutdown, how long the node reports that it is not ready before it refuses connections
     #[arg(long, env = "TRADEWIND_DRAIN_DELAY", default_value = "500ms")]
     pub(crate) drain_delay: String,
-    /// On shutdown: how long running requests may take to finish
+    /// On shutdown, how long running requests may take to finish
     #[arg(long, env = "TRADEWIND_DRAIN_TIMEOUT", default_value = "15s")]
     pub(crate) drain_timeout: String,
-    /// Threads that serve clients; 0: one per core
+    /// The number of threads that serve clients; 0 means one for each core
     #[arg(long, env = "TRADEWIND_TRAFFIC_THREADS", default_value_t = 0)]
     pub(crate) traffic_threads: usize,
 }

@@ -14,6 +14,7 @@ use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::token;
 use crate::model::head::Position;
+use crate::model::plural::plural;
 use crate::orchestrator::keeping::{self, RecoverFailure, RecoverOptions};
 use crate::telemetry::logs;
 
@@ -79,7 +80,8 @@ async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(),
 
 fn say_recovered(rules: u64, at: Position, left: Position) {
     say!(
-        "recovered {rules} rules: epoch {} goes on at revision {} (left epoch {} at revision {})",
+        "recovered {}: epoch {} goes on at revision {} (left epoch {} at revision {})",
+        plural(rules, "rule"),
         at.epoch.0,
         at.revision.0,
         left.epoch.0,
@@ -89,7 +91,7 @@ fn say_recovered(rules: u64, at: Position, left: Position) {
 
 fn say_details(archived: u64, failures: &[(String, String)]) {
     if archived > 0 {
-        say!("{archived} versions lost against others: tradewind rule archived");
+        say!("archived {}: tradewind rule archived", plural(archived, "conflicting version"));
     }
     let failures = failures.iter().map(|(node, why)| format!("no rules from {node}: {why}"));
     let failures = output::lines(failures);

@@ -14,15 +14,15 @@ use crate::console::output;
 pub(crate) enum RolloutCommand {
     /// Show the rollouts under way, and those that ended in the last hour
     Status {
-        /// The name of a rollout, or of one of its rules; default: all
+        /// The name of a rollout, or of one of its rules [default: all rollouts]
         #[arg(default_value = "", hide_default_value = true, add = completion::rules())]
         name: String,
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// Begin no further stage; a new version that is worse is still taken back
+    /// Do not start the next stage; a new version that is worse is still rolled back
     Pause(RolloutArguments),
-    /// Go on with a paused rollout
+    /// Continue a paused rollout
     Resume(RolloutArguments),
     /// Return to the old version at all nodes
     Abort(RolloutArguments),

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::output::{Format, say};
+use crate::model::plural::plural;
 
 /// Polls until a rollout has ended; fails unless all nodes have the new version.
 pub(super) async fn wait(
@@ -50,8 +51,8 @@ pub(super) async fn wait(
         }
         let state = format!("{} {}", rollout.state, rollout.stage);
         if format == Format::Table && state != said {
-            let nodes =
-                format!("{} of {} nodes", rollout.nodes_new, rollout.nodes_new + rollout.nodes_old);
+            let all = plural(rollout.nodes_new + rollout.nodes_old, "node");
+            let nodes = format!("{} of {all}", rollout.nodes_new);
             say!("rollout {id}   {}   {}   {nodes}", rollout.state, rollout.stage);
             said = state;
         } else if format == Format::Table && rollout.unclear && !has_explained {

@@ -10,10 +10,10 @@ use crate::console::token;
 use crate::orchestrator::etcd::address::EtcdOptions;
 use crate::orchestrator::keeping;
 
-/// How to log in to etcd.
+/// How to authenticate to etcd.
 #[derive(Debug, Args)]
 pub(crate) struct EtcdArguments {
-    /// Trust certificates of etcd that these authorities signed: a PEM file [default: the public ones]
+    /// Verify etcd with the CAs in this PEM file [default: the public CAs]
     #[arg(long, env = "TRADEWIND_ETCD_CA", value_name = "PATH")]
     etcd_ca: Option<PathBuf>,
     /// The client certificate for etcd, in the forms of a node's --certificate
@@ -57,7 +57,8 @@ pub(crate) struct MoveArguments {
     /// Copy the rules into this etcd, which orchestrators share from then on
     #[arg(long, value_name = "URL", required_unless_present = "from", conflicts_with = "from")]
     to: Option<String>,
-    /// Keep the rules in the directory only; other orchestrators of this etcd take no more writes
+    /// Move the rules from this etcd back into the directory. Other orchestrators of this etcd then
+    /// refuse writes
     #[arg(long, value_name = "URL")]
     from: Option<String>,
     /// The directory of the stopped orchestrator

@@ -11,21 +11,22 @@ use crate::wire::rules::rollout_proto::read_unclear;
 /// For `apply`.
 #[derive(Debug, Args)]
 pub(crate) struct StagingArguments {
-    /// Let new versions take over in stages, and take them back if they fail more or are slower
+    /// Apply new versions in stages, and roll them back if they fail more often or are slower
     #[arg(long)]
     rollout: bool,
-    /// The stages: node, a share such as 10%, the name of a region, or regions for one after another
-    /// [default: node,10%,regions]
+    /// The stages. Each is node (one node), a share such as 10%, the name of a region, or regions
+    /// (one region after another) [default: node,10%,regions]
     #[arg(long, value_name = "STAGE,…", value_delimiter = ',', requires = "rollout")]
     stages: Vec<String>,
-    /// After this time a stage ends with few requests, too, if these are enough to tell [default: 1m]
+    /// A stage with little traffic ends after this time, if it has had enough requests for a
+    /// decision [default: 1m]
     #[arg(long, value_name = "TIME", requires = "rollout")]
     stage_time: Option<String>,
-    /// What becomes of a stage with too few requests to tell: wait, continue=30m or revert=30m, so
-    /// long after it began [default: wait]
+    /// What to do if a stage has too few requests for a decision: wait, or continue=30m or
+    /// revert=30m to act that long after the stage began [default: wait]
     #[arg(long, value_name = "ACTION", requires = "rollout")]
     if_unclear: Option<String>,
-    /// Put new versions in force everywhere at once, whatever the orchestrator is set to
+    /// Apply new versions at all nodes at once, even if the orchestrator has --rollout for them
     #[arg(long, conflicts_with = "rollout")]
     now: bool,
 }

@@ -18,7 +18,7 @@ use crate::telemetry::logs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SyncCommand {
-    /// Keep rules equal to the labels of the running containers, as Traefik reads them
+    /// Keep rules in sync with the Traefik labels of the running containers
     Docker {
         /// The socket of the daemon
         #[arg(
@@ -28,11 +28,11 @@ pub(crate) enum SyncCommand {
             value_name = "PATH"
         )]
         socket: String,
-        /// The network whose addresses nodes reach; the label traefik.docker.network takes
-        /// precedence
+        /// The Docker network in which nodes reach the containers; the label traefik.docker.network
+        /// takes precedence
         #[arg(long, env = "TRADEWIND_DOCKER_NETWORK", value_name = "NAME")]
         network: Option<String>,
-        /// This machine, as nodes on others reach it: targets are the published ports then
+        /// Use the published ports as targets, at this name or address of the Docker host
         #[arg(
             long,
             env = "TRADEWIND_PUBLISHED_AT",
@@ -43,14 +43,13 @@ pub(crate) enum SyncCommand {
         #[command(flatten)]
         what: SyncArguments,
     },
-    /// Keep rules equal to the routes and ingresses of a Kubernetes cluster, and write their
-    /// statuses
+    /// Keep rules in sync with the routes and ingresses of a Kubernetes cluster, and update their
+    /// status
     Kubernetes {
-        /// Which cluster, and how to log in [default: the service account of this pod, or
-        /// ~/.kube/config]
+        /// The kubeconfig file [default: the service account of this pod, or ~/.kube/config]
         #[arg(long, env = "KUBECONFIG", value_name = "FILE")]
         kubeconfig: Option<PathBuf>,
-        /// The controller that classes of gateways and ingresses name
+        /// The controller name in the GatewayClass and IngressClass objects to follow
         #[arg(long, default_value = "tradewind.dev/controller", value_name = "NAME")]
         controller: String,
         #[command(flatten)]
@@ -60,14 +59,14 @@ pub(crate) enum SyncCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct SyncArguments {
-    /// What the ids of its rules begin with; all other rules with this beginning are deleted
-    /// [default: docker- or kubernetes-]
+    /// The prefix for the ids of the rules. All other rules with this prefix are deleted [default:
+    /// docker- or kubernetes-]
     #[arg(long, env = "TRADEWIND_PREFIX", value_name = "TEXT")]
     prefix: Option<String>,
-    /// Run beside others that follow the same daemon or cluster
+    /// Run as one of several replicas that follow the same daemon or cluster
     #[arg(long, env = "TRADEWIND_REPLICA")]
     replica: bool,
-    /// Take the prefix from a source that is gone
+    /// Take over a prefix from a daemon or cluster that no longer exists
     #[arg(long)]
     take_over: bool,
     #[command(flatten)]

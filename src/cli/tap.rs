@@ -22,7 +22,7 @@ pub(crate) struct TapArguments {
     /// Only responses with this status, such as 404 or 5xx
     #[arg(long)]
     status: Option<String>,
-    /// The most requests to show a second
+    /// The maximum number of requests to show each second
     #[arg(long, default_value_t = 20)]
     rate: usize,
     #[command(flatten)]

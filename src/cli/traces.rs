@@ -13,11 +13,11 @@ pub(crate) struct TraceArguments {
     /// http://127.0.0.1:4318 or https://otel.example.com:4318
     #[arg(long, env = "TRADEWIND_OTLP", value_name = "URL")]
     otlp: Option<String>,
-    /// Verify the collector of --otlp with the CAs in this PEM file [default: the public ones]
+    /// Verify the collector of --otlp with the CAs in this PEM file [default: the public CAs]
     #[arg(long, env = "TRADEWIND_OTLP_CA", value_name = "FILE")]
     otlp_ca: Option<PathBuf>,
-    /// The share of the traces begun here that is recorded, from 0 to 1; requests that bring a
-    /// traceparent follow its decision
+    /// The share of new traces that is sampled, from 0 to 1. A request with a traceparent header
+    /// keeps its sampling decision
     #[arg(long, env = "TRADEWIND_TRACE_RATIO", value_name = "SHARE", default_value_t = 0.01)]
     trace_ratio: f64,
 }

@@ -27,11 +27,11 @@ pub(crate) struct TrafficArguments {
         value_parser = listener
     )]
     listen_tls: Vec<SocketAddr>,
-    /// Serve HTTP/3 at the addresses of --listen-tls, too, over UDP; clients learn of it over HTTPS
+    /// Also serve HTTP/3 at the addresses of --listen-tls, over UDP
     #[arg(long, env = "TRADEWIND_HTTP3")]
     http3: bool,
-    /// Redirect all requests over plain HTTP to HTTPS, before any rule; with a port where clients reach
-    /// --listen-tls at another one [default: off; on for `serve` with HTTPS]
+    /// Redirect all plain HTTP requests to HTTPS, before any rule applies. Give a port if clients
+    /// reach --listen-tls through a port mapping [default: off; on for `serve` with HTTPS]
     #[arg(
         long,
         env = "TRADEWIND_REDIRECT_HTTPS",
@@ -51,10 +51,10 @@ pub(crate) struct TrafficArguments {
         value_parser = listener
     )]
     listen_relay: Vec<SocketAddr>,
-    /// A PEM file with a certificate chain and its key (or the key in a file of the same name that
-    /// ends in .key), or a directory of such files, of certbot or of a Kubernetes secret. The server
-    /// name that the client sends selects the certificate, the first one is the default. Reloaded on
-    /// changes (repeatable)
+    /// A PEM file with a certificate chain and its key, or a directory of such files, of certbot or
+    /// of a Kubernetes secret. The key can also be in a file of the same name that ends in .key.
+    /// The client's server name (SNI) selects the certificate, and the first one is the default.
+    /// Files are reloaded when they change (repeatable)
     #[arg(
         long = "certificate",
         env = "TRADEWIND_CERTIFICATE",
@@ -78,8 +78,8 @@ pub(crate) struct TrafficArguments {
         value_delimiter = ','
     )]
     trusted_proxies: Vec<String>,
-    /// A PEM file with the authorities of https targets, in place of the public ones, or a directory
-    /// of such files (repeatable)
+    /// Verify https targets with the CAs in this PEM file, or in a directory of such files
+    /// (repeatable) [default: the public CAs]
     #[arg(
         long = "target-ca",
         env = "TRADEWIND_TARGET_CA",
@@ -87,7 +87,7 @@ pub(crate) struct TrafficArguments {
         value_delimiter = ','
     )]
     target_ca: Vec<PathBuf>,
-    /// A client certificate and its key, for https targets that request one; a path as for
+    /// A client certificate and its key for https targets that request one, in the same forms as
     /// --certificate
     #[arg(long = "target-certificate", env = "TRADEWIND_TARGET_CERTIFICATE", value_name = "PATH")]
     target_certificate: Option<PathBuf>,
@@ -95,10 +95,11 @@ pub(crate) struct TrafficArguments {
     /// the idle timeout of a load balancer in front of this node
     #[arg(long, env = "TRADEWIND_KEEP_ALIVE", value_name = "DURATION", default_value = "75s")]
     keep_alive: String,
-    /// Concurrent client connections; default, or 0: what the limit of open files allows
+    /// The maximum number of client connections; 0 means the default [default: what the limit of
+    /// open files allows]
     #[arg(long, env = "TRADEWIND_MAX_CONNECTIONS", value_name = "N")]
     max_connections: Option<u32>,
-    /// Concurrent requests; further ones get a 503; 0: unlimited
+    /// The maximum number of concurrent requests; further ones get a 503. 0 means no limit
     #[arg(
         long,
         env = "TRADEWIND_MAX_REQUESTS",
@@ -106,11 +107,12 @@ pub(crate) struct TrafficArguments {
         default_value_t = shedding::REQUESTS
     )]
     max_requests: u32,
-    /// Above 90 % of this memory, requests get a 503; default: the memory limit of the system; 0:
-    /// unlimited
+    /// Requests get a 503 while the node uses more than 90 % of this memory. 0 means no limit
+    /// [default: the memory limit of the system]
     #[arg(long, env = "TRADEWIND_MAX_MEMORY", value_name = "SIZE")]
     max_memory: Option<String>,
-    /// The largest request body; a rule may set a lower limit; default, or 0: unlimited
+    /// The maximum size of a request body; a rule can set a lower one. 0 means no limit [default:
+    /// no limit]
     #[arg(long, env = "TRADEWIND_MAX_REQUEST_BODY", value_name = "SIZE")]
     max_request_body: Option<String>,
     #[command(flatten)]

@@ -16,7 +16,10 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
             state.last_node
         ));
     }
-    reached.push_str(&format!("   stream {}, peer {}", state.by_stream, state.by_peer));
+    reached.push_str(&format!(
+        "   {} from an orchestrator, {} from a neighbour",
+        state.by_stream, state.by_peer
+    ));
     let mut text = vec![reached];
     for Rejection { node, rule, why } in &state.rejections {
         text.push(format!("rejected   {rule} at {node}: {why}"));
@@ -86,7 +89,7 @@ mod tests {
         };
         let expected = [
             "reached    1000/1000  p50 43 ms  p99 140 ms  last 212 ms (sin4)",
-            "   stream 971, peer 29\n",
+            "   971 from an orchestrator, 29 from a neighbour\n",
             "2 nodes known but not reachable: gru2 (last seen 41 s ago, revision 47002), ",
             "syd9 (3 h) - they catch up on return",
         ];

@@ -7,6 +7,7 @@ use super::problems::{Problem, named};
 use crate::model::certificate::{FleetCertificate, ManagedName};
 use crate::model::ids::NodeId;
 use crate::model::moment::WallTime;
+use crate::model::plural::plural;
 
 /// A problem for each name without a certificate, or whose certificate is not renewed in time. `orders` says
 /// whether this orchestrator orders certificates.
@@ -25,8 +26,9 @@ pub fn certificate_problems<'a>(
     }
     if replaced > 0 {
         let text = format!(
-            "{replaced} certificates are still to be replaced: a revoked node, or who has a former cluster \
-             key, can know their keys"
+            "{} still to be replaced: a revoked node, or anyone with a former cluster key, may \
+             know the private keys",
+            plural(replaced, "certificate")
         );
         let next = "tradewind certificate list".to_owned();
         problems.push(Problem::new(Severity::Notice, "certificates_replaced", text, next));

@@ -24,7 +24,7 @@ pub(super) fn extract_rules(
                 let name = format!("login-{}", host.replace([':', '[', ']'], "-"));
                 let id = new_id(&name);
                 let mut service =
-                    Draft { name, source: format!("login service {url} of"), ..Draft::default() };
+                    Draft { name, source: format!("auth service {url} of"), ..Draft::default() };
                 service.hosts = vec![format!(
                     "{}.login.invalid",
                     blake3::hash(url.as_bytes()).to_hex()[..8].to_owned()

@@ -68,7 +68,7 @@ impl Missing {
                 ("names and passwords are in a Secret", "the filter basicAuth with its lines", true)
             }
             Missing::LoginService => (
-                "the login service needs a rule of its own",
+                "the auth service needs a rule of its own",
                 "the filter forwardAuth: docs/RULES.md, \"Logins\"",
                 true,
             ),
@@ -106,7 +106,7 @@ impl Missing {
             Missing::Tcp => ("rules are for HTTP only", "keep a TCP balancer for it", false),
             Missing::NoCertificateCheck => (
                 "the certificates of https:// targets are always checked",
-                "give the target a certificate of a known authority, or use http://",
+                "give the target a certificate of a known CA, or use http://",
                 false,
             ),
         }

@@ -41,6 +41,7 @@ pub mod span;
 pub mod traffic;
 pub mod writer;
 
+pub(crate) mod plural;
 pub(crate) mod words;
 
 mod former_names;

@@ -130,14 +130,13 @@ pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
     }
     let key = new_key(key_file.path())?;
     let vouched = begin_renewal(directory, cluster, &old);
-    let vouched = vouched.map_err(StoreError::io("replace the authority in", directory))?;
+    let vouched = vouched.map_err(StoreError::io("replace the CA in", directory))?;
     links.push(KeyLink::sign(&old, key.public(), (cluster, serial, Epoch(serial * EPOCHS))));
     former_account_keys.insert(serial, SealingKey::for_account(&old));
     let (public, keys) = (key.public(), ClusterKeys { key, links, vouched, former_account_keys });
     key_file.replace(&keys)?;
     let voucher = Voucher { cluster, key: &keys.key, links: &keys.links, vouched };
-    finish_renewal(directory, voucher)
-        .map_err(StoreError::io("replace the authority in", directory))?;
+    finish_renewal(directory, voucher).map_err(StoreError::io("replace the CA in", directory))?;
     Ok(public)
 }
 

@@ -224,8 +224,8 @@ impl std::fmt::Display for CertificateError {
             }
             CertificateError::UnsupportedAuthority(curve) => write!(
                 f,
-                "has only authorities with keys on the curve {curve}, which TLS here cannot \
-                 verify: use an authority with RSA, P-256, P-384 or Ed25519"
+                "has only CAs with keys on the curve {curve}, which TLS here cannot \
+                 verify: use a CA with RSA, P-256, P-384 or Ed25519"
             ),
             CertificateError::X509(why) => write!(
                 f,

@@ -50,7 +50,7 @@ impl Trust {
                     None => trusted.push(der),
                     Some(curve) => {
                         let file = path.display();
-                        tracing::warn!(%file, %curve, "skipped an authority: its key is not supported");
+                        tracing::warn!(%file, %curve, "skipped a CA: its key is not supported");
                         unsupported = Some(CertificateError::UnsupportedAuthority(curve).at(path));
                     }
                 }

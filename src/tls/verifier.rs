@@ -113,7 +113,7 @@ impl ServerCertVerifier for PrivateCaVerifier {
 /// Why a certificate is refused, for people.
 pub(crate) fn reason(why: &CertificateError) -> String {
     match why {
-        CertificateError::UnknownIssuer => "its authority is not trusted".to_string(),
+        CertificateError::UnknownIssuer => "its CA is not trusted".to_string(),
         why if is_authority(why) => "it is self-signed, and not trusted itself".to_string(),
         why => why.to_string(),
     }

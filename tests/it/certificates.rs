@@ -234,7 +234,7 @@ fn a_renewal_interrupts_no_handshake() {
 
     // A revoked node had its key.
     let revoked = fleet.ok(&["revoke", "n0"]);
-    assert!(revoked.contains("1 certificates of the fleet are replaced"), "{revoked}");
+    assert!(revoked.contains("replacing 1 certificate of the fleet"), "{revoked}");
 }
 
 #[test]

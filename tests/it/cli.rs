@@ -207,7 +207,7 @@ fn a_stopped_orchestrator_is_backed_up_and_recovered_from_its_directory() {
     assert_eq!(run(&recover).status.code(), Some(2), "nobody to ask");
     let node = format!("http://{}", fleet.nodes[0].peer);
     let said = ok(&[&recover[..], &["--from", &node]].concat());
-    assert!(said.contains("recovered 1 rules"), "{said}");
+    assert!(said.contains("recovered 1 rule:"), "{said}");
     fleet.start_orchestrator();
     let listed = ok(&["rule", "list", "--orchestrator", &fleet.url()]);
     assert!(listed.contains("demo"), "{listed}");

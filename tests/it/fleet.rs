@@ -16,7 +16,7 @@ fn a_rule_reaches_every_node_whichever_way_it_is_written() {
     let printed = ok(&["apply", "-f", &file, "--wait=all", "--orchestrator", &fleet.url()]);
     assert!(printed.contains("hello   new -> v1   revision 2   accepted"), "{printed}");
     assert!(printed.contains("reached    3/3  p50 "), "{printed}");
-    assert!(printed.contains("stream 3, peer 0"), "{printed}");
+    assert!(printed.contains("3 from an orchestrator, 0 from a neighbour"), "{printed}");
     fleet.all_serve("hello", Duration::from_secs(1));
 
     let path = "/v1/configuration/posted";
@@ -141,7 +141,7 @@ fn an_orchestrator_that_lost_its_disk_takes_everything_back_from_the_nodes() {
     let found: serde_json::Value = serde_json::from_str(&found).unwrap();
     assert!(found["nodes"].as_array().is_some_and(|nodes| !nodes.is_empty()), "{found}");
     let recovered = ok(&recover);
-    assert!(recovered.contains("recovered 1 rules: epoch 2"), "{recovered}");
+    assert!(recovered.contains("recovered 1 rule: epoch 2"), "{recovered}");
     let listed = ok(&["rule", "list", "--orchestrator", &fleet.url()]);
     assert!(listed.contains("demo"), "{listed}");
     ok(&["apply", "-f", &file, "--wait=all", "--orchestrator", &fleet.url()]);

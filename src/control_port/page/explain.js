@@ -57,7 +57,7 @@ function destinations(found) {
   const here = own.length > 0;
   if (!here && rows.length === 0) {
     return found.regions ? h("p", { class: "note" },
-      "It had no requests lately. A node's page shows which targets that node would choose.") : null;
+      "It had no requests lately. A node's dashboard shows which targets that node would choose.") : null;
   }
   return h("table", { class: "destinations" },
     h("thead", {}, h("tr", {}, [here ? "from this node to" : "from", here ? "in" : "to"]

@@ -12,7 +12,7 @@ const QUIET = new Set(["live", "shut_down", "draining", "unknown"]);
 const WORDS = {
   live: "live", silent: "silent", behind: "behind", draining: "draining", gone: "gone",
   shut_down: "shut down", rejecting: "rejects a rule", alarm: "alarm",
-  no_neighbours: "no neighbours", unknown: "not heard",
+  no_neighbours: "no neighbours", unknown: "no report",
 };
 const KINDS = { live: "good", draining: "off", shut_down: "off", unknown: "off", gone: "bad", alarm: "bad",
   rejecting: "bad" };
@@ -37,7 +37,7 @@ export function nodes(fleet, ui) {
     || order.indexOf(a.name) - order.indexOf(b.name));
   const troubled = regions.reduce((sum, region) => sum + attention(region), 0);
   return [
-    h("h2", {}, troubled === 0 ? `All ${plural(total, "node")} in order`
+    h("h2", {}, troubled === 0 ? `${plural(total, "node")}, all healthy`
       : `${plural(troubled, "node needs", "nodes need")} attention, of ${count(total)}`),
     h("div", { class: "regions" }, regions.map((region) => group(region, attention(region),
       fleet, ui))),

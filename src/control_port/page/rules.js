@@ -88,7 +88,7 @@ function does(rule, fleet) {
     return to ? ["redirects to ", name(visible(to)), h("small", {}, ` ${status}`)] : "redirects";
   }
   if (rule.action === "respond") return "responds itself";
-  if (rule.action === "site") return "settles what its rules have in common";
+  if (rule.action === "site") return "applies to all rules of its hosts";
   if (rule.action === "maintenance") return "responds that the host is in maintenance";
   const targets = targetsOf(rule, fleet);
   const total = rule.targets?.length ?? 0;

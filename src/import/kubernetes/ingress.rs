@@ -166,7 +166,7 @@ fn join_canary(canary: Path, plain: &mut [Path], all: &mut Translation) {
         return;
     }
     if weight > 0 {
-        let what = "canary-weight beside a header or a cookie: only these count";
+        let what = "canary-weight beside a header or a cookie: the weight is ignored";
         draft.note(Note::new(what, "give the targets of both rules weights"));
     }
     for alternative in &mut draft.alternatives {

@@ -113,7 +113,7 @@ impl Cluster {
         let group = group.split_once('/').map_or("", |(group, _)| group);
         if KINDS.contains(&&*object.key.0) {
             if self.objects.contains_key(&object.key) {
-                let what = "there is another object of this kind and name, which counts";
+                let what = "there is another object of this kind and name, which takes precedence";
                 return all.note(&object.source(), Note::new(what, "remove one of them"));
             }
             self.put(object);

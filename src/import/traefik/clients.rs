@@ -80,7 +80,7 @@ pub(super) fn basic_auth(mut settings: Fields, place: &str, route: &mut Route) {
     rest(settings, place, route);
 }
 
-/// `forwardAuth`: the login service becomes a rule of its own, for a host that nobody asks for.
+/// `forwardAuth`: the auth service becomes a rule of its own, for a host that nobody asks for.
 pub(super) fn forward_auth(mut settings: Fields, place: &str, route: &mut Route) {
     let address = settings.text("address").unwrap_or_default();
     let (url, path) = split_url(&address);

@@ -32,7 +32,7 @@ pub(super) fn apply(mut headers: Fields, place: &str, route: &mut Route) {
     if !headers.list("sslProxyHeaders").is_empty() || !headers.list("hostsProxyHeaders").is_empty()
     {
         let what =
-            format!("{place}, headers of a proxy in front: nodes are told its network instead");
+            format!("{place}, headers of a proxy in front: nodes trust a proxy by its address");
         route.draft.note(Note::new(what, "start nodes with --trusted-proxies"));
     }
     headers.ignore(&["isDevelopment", "sslForceHost"]);

@@ -174,7 +174,7 @@ fn answer_of_proxy(service: &str, route: &mut Route) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{service} is a part of Traefik; the page of Tradewind is at the orchestrator's HTTP port"
+        "{service} is a part of Traefik; the dashboard of Tradewind is at the orchestrator's HTTP port"
     ))
 }
 

@@ -48,7 +48,7 @@ pub(crate) enum BenchCommand {
     Changes(ChangesArguments),
     /// All kinds of load for half an hour; exit code 1 if memory, files or threads grow
     Soak(SoakArguments),
-    /// What a large fleet costs its orchestrator: memory, the time of a write, and its page
+    /// What a large fleet costs its orchestrator: memory, the time of a write, and the dashboard
     Page(PageArguments),
     /// Run the origin server of the measurements
     #[command(hide = true)]

@@ -19,11 +19,11 @@ use crate::lab::load::{AnyError, Clients, Requests, request};
 pub(super) enum Work {
     /// Requests over kept connections, as fast as they are answered
     Keepalive,
-    /// The same of all proxies at the same time, which share a processor: tells small differences
+    /// Keepalive for all proxies at the same time on one core, which shows small differences
     Together,
-    /// The same at a fixed rate, each counted from when it was due
+    /// Requests at a fixed rate, each measured from when it was due
     Rate,
-    /// The same at that rate on average, at random moments (a Poisson process)
+    /// Requests at the same average rate, at random moments (a Poisson process)
     Random,
     /// Answers of 100 KiB
     Large,
@@ -37,10 +37,9 @@ pub(super) enum Work {
     Handshake,
     /// Memory per connection that has nothing to do
     Idle,
-    /// Our node alone: keepalive with few rules and with many, told apart by host and by path; all
-    /// of them asked for, or few
+    /// Tradewind only: keepalive with few and with many rules, matched by host and by path
     Rules,
-    /// Our node alone: together with the access log off and on
+    /// Tradewind only: the access log off and on, at the same time
     Log,
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct PageArguments {
     /// Rules
     #[arg(long, default_value_t = 50)]
     rules: usize,
-    /// Keep the fleet until a signal arrives, to look at its page
+    /// Keep the fleet running until a signal arrives, so that you can open its dashboard
     #[arg(long)]
     keep: bool,
 }
@@ -60,7 +60,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     let empty = orchestrator.resident_kib();
     let begun = Instant::now();
     let mut followers = Followers::start(&url, nodes, Some(Sizes { regions, rules: count }));
-    say!("nodes      {nodes} in {regions} regions, {count} rules; the page: http://{http}/");
+    say!("nodes      {nodes} in {regions} regions, {count} rules; the dashboard: http://{http}/");
     let [.., last] = followers.wait_for(1, begun).await?;
     say!("all have all rules after {:.1} s", last / 1e3);
     tokio::time::sleep(SETTLING).await;
@@ -79,7 +79,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     say!("a write is answered after {:.1} ms (median of {WRITES})", median(&mut answered));
-    for (what, is_read) in [("without a reader of the page", false), ("with one", true)] {
+    for (what, is_read) in [("without an open dashboard", false), ("with one", true)] {
         let share = share(&orchestrator, &page, is_read).await;
         say!("orchestrator {what:30} {share:5.1} % of a core");
     }

@@ -22,7 +22,7 @@ use crate::lab::load::{AnyError, Arrivals, Load};
 
 #[derive(Debug, Args)]
 pub(crate) struct ProxyArguments {
-    /// What is measured (repeatable); default: keepalive and rate
+    /// What is measured (repeatable) [default: keepalive and rate]
     #[arg(long, value_enum, value_delimiter = ',')]
     work: Vec<Work>,
     /// Connections at a time
@@ -34,23 +34,23 @@ pub(crate) struct ProxyArguments {
     /// Rounds of each
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// How often all are started anew for so many rounds: where a process happens to lie in memory
-    /// makes up to a hundredth
+    /// How often to restart all proxies and repeat the rounds; the memory layout of a process
+    /// changes results by up to 1 %
     #[arg(long, default_value_t = NonZeroUsize::MIN)]
     starts: NonZeroUsize,
     /// Bytes of a response
     #[arg(long, default_value_t = 1024)]
     size: usize,
-    /// Connections that stay idle, for the work idle
+    /// Idle connections, for --work idle
     #[arg(long, default_value_t = 5_000)]
     idle: usize,
-    /// Numbers of rules, for the work rules; ratios are to the first
+    /// Numbers of rules, for --work rules; ratios refer to the first
     #[arg(long, value_delimiter = ',', default_values_t = [10, 10_000, 100_000])]
     rules: Vec<usize>,
-    /// Requests a second for the works rate and random; default: half of what ours can do
+    /// Requests a second, for --work rate and random [default: half of the node's capacity]
     #[arg(long)]
     rate: Option<f64>,
-    /// Only these proxies beside our own (repeatable); default: all that are installed
+    /// Compare only with these proxies (repeatable) [default: all that are installed]
     #[arg(long, value_delimiter = ',')]
     peer: Vec<String>,
     /// A description of another proxy (repeatable)

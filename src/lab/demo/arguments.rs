@@ -65,9 +65,9 @@ pub(crate) enum DemoCommand {
     /// Undo slow, cut, silence and kill
     Heal,
     #[serde(skip)]
-    /// Which targets answered through which node, over the last two seconds
+    /// Show which targets answered through each node in the last two seconds
     Status {
-        /// How to print
+        /// The output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },

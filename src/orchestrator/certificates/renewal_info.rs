@@ -56,7 +56,7 @@ async fn ask_window(keeper: &Keeper, name: &str, held: &HeldName) -> Option<Dura
         Ok((information, again)) => (information.suggested_window, again),
         Err(Error::Unsupported(_)) => return None,
         Err(error) => {
-            tracing::debug!(name, %error, "the authority does not say when to renew");
+            tracing::debug!(name, %error, "the CA does not say when to renew");
             return Some(HOUR);
         }
     };
@@ -67,7 +67,7 @@ async fn ask_window(keeper: &Keeper, name: &str, held: &HeldName) -> Option<Dura
         return Some(again);
     }
     let renew = WallTime(rand::random_range(start.0..=end.0));
-    tracing::info!(name, "the authority has another time for the next certificate");
+    tracing::info!(name, "the CA suggests another time for the renewal");
     let state = CertificateRecord::Name(ManagedName { renew, ..state.clone() });
     let note = CommitNote::new("", &format!("another time for the next certificate of {name}"));
     match write(&keeper.records, vec![put(&state, held.state.version)], note).await {

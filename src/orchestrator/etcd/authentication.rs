@@ -54,12 +54,14 @@ impl Authentication {
             match state {
                 State::In(token) => return Ok(token),
                 State::Out(why) => {
-                    return Err(why.unwrap_or_else(|| Status::unavailable("the login has ended")));
+                    return Err(
+                        why.unwrap_or_else(|| Status::unavailable("authentication has ended"))
+                    );
                 }
                 State::UnderWay => {}
             }
             if changes.changed().await.is_err() {
-                return Err(Status::unavailable("the login was given up"));
+                return Err(Status::unavailable("authentication was given up"));
             }
         }
     }
@@ -97,7 +99,7 @@ async fn authenticate(channel: Channel, user: (String, String), state: watch::Se
         // `auth enable` comes later.
         Ok(Err(status)) if status.message().contains("authentication is not enabled") => Ok(None),
         Ok(Err(status)) => Err(status),
-        Err(_) => Err(Status::deadline_exceeded("etcd did not answer to the login in time")),
+        Err(_) => Err(Status::deadline_exceeded("etcd did not answer the authentication in time")),
     };
     state.send_replace(match result {
         Ok(token) => State::In(token),

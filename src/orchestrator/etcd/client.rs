@@ -257,7 +257,8 @@ impl Client {
     {
         let channel = &self.members[index].1;
         let token = timeout_at(until, self.authentication.token(channel)).await;
-        let token = token.map_err(|_| (Outcome::NotDone, "the login takes long".to_owned()))?;
+        let token =
+            token.map_err(|_| (Outcome::NotDone, "authentication takes too long".to_owned()))?;
         // No request was sent yet.
         let token = token.map_err(|status| match outcome_of(&status) {
             Outcome::Lost => (Outcome::NotDone, explained(&status)),
@@ -319,7 +320,7 @@ fn explained(status: &Status) -> String {
     }
     match text.as_str() {
         text if text.contains(BAD_CERTIFICATE) => {
-            format!("{text}: name the authority of its certificate with --etcd-ca")
+            format!("{text}: name the CA of its certificate with --etcd-ca")
         }
         text if text.contains("broken pipe") || text.contains("connection reset") => format!(
             "{text}: with TLS the address begins with etcds://, and etcd may ask for \

@@ -17,6 +17,7 @@ use crate::control_port::problem;
 use crate::engine::followers::Follower;
 use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
+use crate::model::plural::plural;
 use crate::model::rule::TargetAddress;
 use crate::model::traffic::share;
 use crate::orchestrator::fleet::state::FleetState;
@@ -68,8 +69,8 @@ fn from_fleet(records: &Records, fleet: &FleetState, request: &Request<()>) -> V
     let rule = explained["rule"].as_str().and_then(RuleId::parse);
     let rejecting = rule.as_ref().map_or(0, |rule| rejecting(records, fleet, rule));
     if let (Some(why), 1..) = (explained["why"].as_str(), rejecting) {
-        let why =
-            format!("{why}; but {rejecting} nodes reject this version: see `tradewind status`");
+        let nodes = plural(rejecting, "node");
+        let why = format!("{why}; but this version is rejected by {nodes}: see `tradewind status`");
         explained["why"] = why.into();
     }
     explained["regions"] = rule.map_or_else(|| json!([]), |rule| regions(records, fleet, &rule));

@@ -87,7 +87,7 @@ async fn listen_to(shared: Arc<Shared>, url: String) {
             // It is this one, under another address.
             Err(status) if status.code() == Code::FailedPrecondition => {}
             ended => {
-                tracing::debug!(%url, ?ended, "another orchestrator cannot be heard");
+                tracing::debug!(%url, ?ended, "another orchestrator cannot be reached");
                 remote.shared.others.colleagues().lost(&url, remote.shared.clock.now());
             }
         }

@@ -51,7 +51,7 @@ pub(crate) struct Identities {
 impl Identities {
     fn authority(&self) -> Result<&Authority, Status> {
         self.cluster.authority.as_deref().ok_or_else(|| {
-            let detail = "this cluster has no authority: start the orchestrator with --advertise";
+            let detail = "this cluster has no CA: start the orchestrator with --advertise";
             Status::failed_precondition(detail)
         })
     }

@@ -176,7 +176,7 @@ impl Failure {
             Failure::TooLarge => "the request body is larger than allowed",
             Failure::Overloaded => "the proxy is overloaded",
             Failure::RuleFull => "the rule's limit of concurrent requests is reached",
-            Failure::AuthUnavailable => "logins cannot be checked now",
+            Failure::AuthUnavailable => "authentication is unavailable",
             Failure::ProtectionRejected => "a rule that protects this request cannot be used here",
             Failure::Limited(_) => "too many requests; come again later",
             Failure::Denied(_) | Failure::Closed => "the request is not allowed",

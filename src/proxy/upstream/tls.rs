@@ -178,7 +178,7 @@ impl TargetTls {
             tracing::warn!(
                 %name,
                 %why,
-                "refused the certificate of a target: name its authority, or a self-signed \
+                "refused the certificate of a target: name its CA, or a self-signed \
                  certificate itself, with --target-ca; set serverName if it has another name"
             );
         }

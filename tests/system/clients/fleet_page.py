@@ -183,7 +183,7 @@ def five_answers(setting):
         target = places["targets"][0]
         tab.open(f"http://{places['page']}/")
         tab.finds(r"requests/s, 0 % failed, p99 [\d.]+ ms", r"Where traffic goes", r"Round trips",
-                  r"All 9 nodes in order", r"demo 1")
+                  r"9 nodes, all healthy", r"demo 1")
 
         rule = setting.folder / "dead.json"
         match = {"any": [{"path": {"prefix": "/dead"}}]}

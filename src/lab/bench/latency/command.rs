@@ -15,25 +15,25 @@ use crate::lab::load::AnyError;
 
 #[derive(Debug, Args)]
 pub(crate) struct LatencyArguments {
-    /// What happens (repeatable); default: everything
+    /// What happens to one of the nearest targets (repeatable) [default: all scenarios]
     #[arg(long, value_enum, value_delimiter = ',')]
     scenario: Vec<Scenario>,
     /// Runs of each
     #[arg(long, default_value_t = 5)]
     runs: usize,
-    /// How long requests count in a run
+    /// Seconds that each run is measured
     #[arg(long, default_value_t = 25)]
     seconds: u64,
     /// Requests a second to each proxy, on average
     #[arg(long, default_value_t = 400.0)]
     rate: f64,
-    /// Decides when requests come and how long they are served
+    /// The seed for the arrival times and the service times of requests
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Where the distance to the targets is made
+    /// Where the distance to the targets is simulated
     #[arg(long, value_enum, default_value_t = Distance::Node)]
     distance: Distance,
-    /// Also our own policies least_requests and round_robin
+    /// Also measure the policies least_requests and round_robin
     #[arg(long)]
     references: bool,
     /// Another build of this program for the nodes

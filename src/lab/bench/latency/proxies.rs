@@ -15,10 +15,9 @@ use crate::lab::load::AnyError;
 /// Where the distance to the targets is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Distance {
-    /// In a node of ours by its --simulate, which delays connecting, too, as real distance does;
-    /// for the other proxies, which do not look at that, in the targets
+    /// In the Tradewind node, where connecting is delayed too; for other proxies in the targets
     Node,
-    /// In the targets for every proxy: connecting takes no time, and tells a node of ours nothing
+    /// In the targets for every proxy, so that connecting takes no time
     Target,
 }
 

@@ -29,7 +29,7 @@ pub(super) enum Scenario {
     Dead,
     /// Nothing; one request in ten takes 1.5 s, and each target serves 200 at a time
     Mixed,
-    /// Nothing; a second node of ours starts, with and without a peer that knows the targets
+    /// Nothing; a second node starts, with and without a peer that knows the targets
     Cold,
 }
 

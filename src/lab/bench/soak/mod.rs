@@ -30,7 +30,7 @@ pub(crate) struct SoakArguments {
     /// How long
     #[arg(long, default_value_t = 30.0)]
     minutes: f64,
-    /// How much of everything there is, in proportion to the default
+    /// The load, as a multiple of the default
     #[arg(long, default_value_t = 1.0)]
     intensity: f64,
 }

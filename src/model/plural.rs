@@ -1,0 +1,20 @@
+//! A count with its noun, for messages.
+
+use std::fmt::Display;
+
+/// `1 node`, `2 nodes`. The noun has to form its plural with an s.
+pub(crate) fn plural<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    let ending = if count == N::from(1) { "" } else { "s" };
+    format!("{count} {noun}{ending}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_one_has_the_singular() {
+        let texts = [0_u32, 1, 2].map(|count| plural(count, "node"));
+        assert_eq!(texts, ["0 nodes", "1 node", "2 nodes"]);
+    }
+}
