@@ -47,7 +47,7 @@ const TEMPLATE: &str =
     "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}Options:\n{options}";
 
 /// Headings with their commands.
-const COMMANDS: [(&str, &str); 7] = [
+pub(super) const COMMANDS: [(&str, &str); 7] = [
     ("Run", "demo serve orchestrator node"),
     ("Write rules", "apply diff validate schema get rule rollback rollout maintenance"),
     ("Take rules from other systems", "import sync"),

@@ -11,6 +11,8 @@ mod completion;
 mod connection;
 mod help;
 mod node_arguments;
+#[cfg(test)]
+mod reference;
 mod settings_file;
 mod shared_store;
 mod top;

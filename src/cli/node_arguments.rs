@@ -120,7 +120,8 @@ pub(crate) struct CommonArguments {
     /// [default: the address of its connections to them]
     #[arg(long, env = "TRADEWIND_PEER_ADVERTISE")]
     pub(crate) peer_advertise: Option<String>,
-    /// A network on this machine in which targets are allowed, such as 127.0.0.0/8 (repeatable)
+    /// Allow targets on the node's own machine in this network, such as 127.0.0.0/8. Not needed if
+    /// all ports of the node are on loopback (repeatable)
     #[arg(
         long = "allow-target",
         env = "TRADEWIND_ALLOW_TARGET",

@@ -1,0 +1,233 @@
+//! Generates the reference of commands in the manual from the definitions of clap.
+//!
+//! The introduction of that page is written by hand. Everything below `MARKER` is generated, and the
+//! test here fails if it is out of date; `UPDATE_EXPECT=1` rewrites it.
+
+use std::collections::BTreeMap;
+
+use clap::builder::PossibleValue;
+use clap::{Arg, Command, CommandFactory};
+
+use super::arguments::Arguments;
+use super::help;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/cli.md");
+
+const MARKER: &str =
+    "<!-- The rest is generated: UPDATE_EXPECT=1 cargo test --lib cli::reference -->\n";
+
+/// An option that this many commands have is described once, under "Shared options".
+const SHARED_COMMANDS_MIN: usize = 5;
+
+const TABLE_HEAD: &str = "| Argument | Variable | Default | Description |\n|---|---|---|---|\n";
+
+/// Options that are described in one place, and that other commands link to.
+struct Section {
+    title: String,
+    rows: Vec<Row>,
+}
+
+/// An argument as a row of a table.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Row {
+    /// None for a positional argument.
+    flag: Option<String>,
+    text: String,
+}
+
+/// The generated part of the page.
+fn reference() -> String {
+    let mut root = help::grouped(Arguments::command());
+    root.build();
+    let command = |name: &str| root.find_subcommand(name).unwrap();
+    let shared = Section { title: "Shared options".to_owned(), rows: shared_rows(&root) };
+    let servers = ["node", "orchestrator"].map(|name| Section {
+        title: format!("tradewind {name}"),
+        rows: arguments(command(name)).map(Row::of).collect(),
+    });
+
+    let mut page = String::from("\n## All commands\n\n| Task | Commands |\n|---|---|\n");
+    for (heading, names) in help::COMMANDS {
+        let links: Vec<String> =
+            names.split_whitespace().map(|name| format!("[`{name}`](#tradewind-{name})")).collect();
+        page += &format!("| {heading} | {} |\n", links.join(", "));
+    }
+    page += "\n## Shared options\n\nEach command below lists which of these options it takes.\n\n";
+    page += TABLE_HEAD;
+    page.extend(shared.rows.iter().map(|row| row.text.as_str()));
+    for (heading, names) in help::COMMANDS {
+        page += &format!("\n## {heading}\n");
+        for name in names.split_whitespace() {
+            // `serve` runs both servers, and has most of their flags.
+            let elsewhere =
+                if name == "serve" { &servers[..] } else { std::slice::from_ref(&shared) };
+            for one in with_subcommands(command(name)) {
+                page += &command_section(one, elsewhere);
+            }
+        }
+    }
+    page
+}
+
+fn shared_rows(root: &Command) -> Vec<Row> {
+    let mut uses: BTreeMap<Row, usize> = BTreeMap::new();
+    for row in with_subcommands(root).into_iter().flat_map(arguments).map(Row::of) {
+        *uses.entry(row).or_default() += 1;
+    }
+    uses.retain(|row, count| row.flag.is_some() && *count >= SHARED_COMMANDS_MIN);
+    uses.into_keys().collect()
+}
+
+/// A command and all visible ones below it.
+fn with_subcommands(command: &Command) -> Vec<&Command> {
+    let visible = command.get_subcommands().filter(|below| !below.is_hide_set());
+    std::iter::once(command).chain(visible.flat_map(with_subcommands)).collect()
+}
+
+/// The visible arguments, without the `--help` and `--version` of every command.
+fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+    use clap::ArgAction::{Help, Version};
+    command.get_arguments().filter(|argument| {
+        !argument.is_hide_set() && !matches!(argument.get_action(), Help | Version)
+    })
+}
+
+/// The heading, the description, the usage and the arguments of one command.
+fn command_section(command: &Command, elsewhere: &[Section]) -> String {
+    let name = command.get_bin_name().unwrap();
+    let level = "#".repeat(name.split(' ').count() + 1);
+    let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
+    let about: Vec<String> = about.split("\n\n").map(sentence).collect();
+    let usage = command.clone().render_usage().to_string();
+    let usage: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
+    let (about, usage) = (about.join("\n\n"), usage.join("\n"));
+    let mut text = format!("\n{level} {name}\n\n{about}\n\n```text\n{usage}\n```\n");
+
+    let mut own: Vec<&Arg> = arguments(command).collect();
+    own.sort_by_key(|argument| !argument.is_positional());
+    let mut links = String::new();
+    for section in elsewhere {
+        let (linked, rest): (Vec<&Arg>, Vec<&Arg>) =
+            own.into_iter().partition(|argument| section.rows.contains(&Row::of(argument)));
+        own = rest;
+        links += &link_to(section, &linked);
+    }
+    for group in own.chunk_by(|one, next| one.get_help_heading() == next.get_help_heading()) {
+        if let Some(heading) = group[0].get_help_heading() {
+            text += &format!("\n**{heading}**\n");
+        }
+        text += &format!("\n{TABLE_HEAD}");
+        text.extend(group.iter().map(|argument| Row::of(argument).text));
+    }
+    text + &links
+}
+
+/// A paragraph that names the flags which another section describes.
+fn link_to(section: &Section, arguments: &[&Arg]) -> String {
+    if arguments.is_empty() {
+        return String::new();
+    }
+    let flags = arguments.iter().filter_map(|argument| argument.get_long());
+    let flags: Vec<String> = flags.map(|flag| format!("`--{flag}`")).collect();
+    let anchor = section.title.to_lowercase().replace(' ', "-");
+    format!("\nSee [{}](#{anchor}) for {}.\n", section.title, flags.join(", "))
+}
+
+impl Row {
+    fn of(argument: &Arg) -> Row {
+        let mut help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+        let variable = argument.get_env().map(|name| name.to_string_lossy().into_owned());
+        let variable = variable.or_else(|| take_note(&mut help, "env"));
+        let variable = variable.map(|name| format!("`{name}`")).unwrap_or_default();
+        let default = take_note(&mut help, "default").map(|text| escaped(&text));
+        let default = default.unwrap_or_else(|| default_value(argument));
+        let description = sentence(&help) + &possible_values(argument);
+        let cells = [format!("`{}`", syntax(argument)), variable, default, description];
+        let cells = cells.map(|cell| cell.replace('|', "\\|"));
+        let flag = argument.get_long().map(str::to_owned);
+        Row { flag, text: format!("| {} |\n", cells.join(" | ")) }
+    }
+}
+
+/// Removes a note such as `[default: 30s]` from the end of a help text, and returns its value.
+fn take_note(help: &mut String, name: &str) -> Option<String> {
+    let (before, value) = help.strip_suffix(']')?.rsplit_once(&format!(" [{name}: "))?;
+    let value = value.to_owned();
+    *help = before.to_owned();
+    Some(value)
+}
+
+/// `-o, --output <OUTPUT>`.
+fn syntax(argument: &Arg) -> String {
+    let short = argument.get_short().map(|letter| format!("-{letter}, ")).unwrap_or_default();
+    format!("{short}{argument}")
+}
+
+fn default_value(argument: &Arg) -> String {
+    if argument.is_hide_default_value_set() || !argument.get_action().takes_values() {
+        return String::new();
+    }
+    let values = argument.get_default_values().iter().map(|value| value.to_string_lossy());
+    let values = values.collect::<Vec<_>>().join(",");
+    if values.is_empty() { values } else { format!("`{values}`") }
+}
+
+fn possible_values(argument: &Arg) -> String {
+    let described = |value: &PossibleValue| match value.get_help() {
+        Some(help) => format!("<br>`{}`: {}", value.get_name(), sentence(&help.to_string())),
+        None => format!("<br>`{}`", value.get_name()),
+    };
+    argument.get_possible_values().iter().map(described).collect()
+}
+
+/// A text of the help as Markdown, with the full stop that clap removes.
+fn sentence(text: &str) -> String {
+    format!("{}.", escaped(text.trim().trim_end_matches('.')))
+}
+
+/// Escapes what Markdown would interpret, and shows flags as code.
+fn escaped(text: &str) -> String {
+    let word = |word: &str| {
+        let flag = word.trim_matches(|mark: char| "(),.:;".contains(mark));
+        if flag.starts_with("--") {
+            word.replace(flag, &format!("`{flag}`"))
+        } else {
+            word.replace('*', "\\*").replace('<', "\\<")
+        }
+    };
+    let parts = text.split('`').enumerate().map(|(index, part)| {
+        let is_code = index % 2 == 1;
+        if is_code { part.to_owned() } else { Vec::from_iter(part.split(' ').map(word)).join(" ") }
+    });
+    parts.collect::<Vec<String>>().join("`")
+}
+
+#[test]
+fn the_reference_of_commands_is_current() {
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let (introduction, stored) = page.split_once(MARKER).expect("the page has the marker");
+    let generated = reference();
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
+        std::fs::write(PAGE, [introduction, MARKER, &generated].concat()).unwrap();
+        return;
+    }
+    let difference = stored.lines().zip(generated.lines()).find(|(old, new)| old != new);
+    assert!(stored == generated, "UPDATE_EXPECT=1 rewrites {PAGE}, which differs: {difference:#?}");
+}
+
+#[test]
+fn a_row_has_the_variable_and_the_default_in_their_columns() {
+    let row = |argument: Arg| {
+        let mut command = Command::new("a").arg(argument.long("wait").value_name("all|N"));
+        command.build();
+        Row::of(arguments(&command).next().unwrap()).text
+    };
+    assert_eq!(
+        row(Arg::new("a").short('w').env("WAIT").default_value("all").help("For *.a, or `*`")),
+        "| `-w, --wait <all\\|N>` | `WAIT` | `all` | For \\*.a, or `*`. |\n"
+    );
+    assert_eq!(
+        row(Arg::new("a").help("How long [default: that of --timeout]")),
+        "| `--wait <all\\|N>` |  | that of `--timeout` | How long. |\n"
+    );
+}
