@@ -5,8 +5,8 @@
 //! ```text
 //!  main.rs, cli/               commands
 //!  lab/                        the demo and the benchmarks
-//!  console/                    what commands share: clients of control ports, output
 //!  sync/                       keeps rules equal to containers and to objects of Kubernetes
+//!  console/                    what commands share: clients of control ports, output
 //!  import/                     rules from configurations of other proxies
 //!  node/      orchestrator/    tasks, sockets, disk
 //!  proxy/     control_port/    the traffic path; what control ports share

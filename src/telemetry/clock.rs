@@ -1,6 +1,7 @@
-//! The one place where monotonic time is read.
+//! The source of `Moment`s and `WallTime`s.
 //!
-//! `model`, `engine` and `routing` take `Moment`s as arguments; the layers above read them here.
+//! `model`, `engine` and `routing` take them as arguments; the layers above read them here. Code
+//! that only measures a duration or sets a timer uses `Instant` directly.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
