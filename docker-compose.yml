@@ -4,7 +4,7 @@
 #   docker-compose exec orchestrator tradewind token --show       prints the token
 #   docker-compose run --rm cli status                            runs any command against the fleet
 #
-# README.md has a tour. TRADEWIND_IMAGE names an image that is there already.
+# docs/start/demo.md has a tour. TRADEWIND_IMAGE names an image that is there already.
 #
 # All ports listen beyond loopback inside the network, so every control port requires the cluster
 # token, which the first service creates. Ports are published on this machine's loopback:

@@ -44,7 +44,7 @@ ci:
 nightly:
     .ci/nightly
 
-# The README's tour
+# The tour in docs/start/demo.md
 [group('system tests')]
 tour: release
     tests/readme.sh tour
@@ -64,7 +64,7 @@ reflection: release
 kubernetes: release
     tests/system/kubernetes.sh {{ binary }}
 
-# Two machines, set up with the README's commands
+# Two machines, set up as in docs/start/fleet.md
 [group('system tests in network namespaces, as root')]
 machines: release
     tests/system/netns/machines.py {{ binary }}
@@ -74,7 +74,7 @@ machines: release
 hosts: release
     tests/system/netns/hosts.sh {{ binary }}
 
-# docs/SERVE.md on two machines (needs pebble)
+# docs/start/one-proxy.md on two machines (needs pebble)
 [group('system tests in network namespaces, as root')]
 serve: release
     tests/system/netns/serve.py {{ binary }}
@@ -84,7 +84,7 @@ serve: release
 etcd seconds="60" *seed: release
     tests/system/netns/etcd.py {{ binary }} "$@"
 
-# Changing and recovering the control plane as in docs/OPERATIONS.md (needs etcd and etcdctl)
+# Changing and recovering the control plane as in docs/operate (needs etcd and etcdctl)
 [group('system tests in network namespaces, as root')]
 procedures: release
     tests/system/netns/procedures.py {{ binary }}
@@ -104,7 +104,7 @@ compose:
 compose-ha:
     tests/docker/ha.sh
 
-# The README's commands for containers, and the examples of docs/API.md (needs grpcurl)
+# The tour's commands for containers, and the examples of docs/reference/api.md (needs grpcurl)
 [group('system tests with a Docker daemon')]
 containers:
     tests/docker/readme.sh

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs what the README tells people to run.
+# Runs what the README, docs/start/install.md and docs/start/demo.md tell people to run.
 #
 #   tests/readme.sh show NAME     prints the blocks marked NAME; of another page with FILE after it
 #   tests/readme.sh test          runs the blocks marked `test`
@@ -23,18 +23,19 @@ show() {
     ' "${2:-README.md}" || { echo "readme: no block is marked '$1'" >&2; exit 1; }
 }
 
-# Every block has a mark, so that somebody runs it.
+# Every block of these pages has a mark, so that somebody runs it.
 marked() {
     awk '
-        /^```/ { if ($0 == "```sh" && last !~ /^<!-- ci: /) { print "readme: line " NR " has no mark"; bad = 1 } }
+        /^```/ { if ($0 == "```sh" && last !~ /^<!-- ci: /) { print FILENAME ":" FNR " has no mark"; bad = 1 } }
         { last = $0 }
         END { exit bad }
-    ' README.md >&2
+    ' README.md docs/start/install.md docs/start/demo.md >&2
 }
 
 install() {
-    local scratch command
+    local scratch command commands
     marked
+    commands=$(show install docs/start/install.md)
     scratch=$(mktemp -d)
     git clone --quiet --bare . "$scratch/repository.git"
     while read -r command; do
@@ -43,7 +44,7 @@ install() {
         # Only unstable cargo can stop before it compiles.
         RUSTC_BOOTSTRAP=1 bash -c "$command --root '$scratch' --dry-run -Z unstable-options" </dev/null ||
             { rm -rf "$scratch"; exit 1; }
-    done < <(show install)
+    done <<<"$commands"
     rm -rf "$scratch"
 }
 
@@ -52,7 +53,7 @@ listens() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
 tour() {
     local start steps log from pid code
     start=$(show start)
-    steps=$(show tour)
+    steps=$(show tour docs/start/demo.md)
     for port in 7400 7401 7499 7501 8081 9001; do
         ! listens "$port" || { echo "readme: port $port is taken" >&2; exit 1; }
     done

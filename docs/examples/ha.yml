@@ -3,7 +3,7 @@
 #   docker-compose -f docs/examples/ha.yml up                  builds both images once, then starts
 #
 # Stop any orchestrator or any member of etcd: rules can still be written, and the nodes go on.
-# docs/OPERATIONS.md, "Several orchestrators", describes the setup. Published on this machine's
+# docs/operate/high-availability.md describes the setup. Published on this machine's
 # loopback: orchestrators 7400-7402 (gRPC) and 7411-7413 (HTTP), nodes 8081-8086. Commands need the
 # token: docker-compose -f docs/examples/ha.yml exec orchestrator1 tradewind token --show
 

@@ -180,8 +180,8 @@ groups:
         annotations:
           summary: 'The member {{ $labels.member }} of etcd does not answer'
           description: >-
-            Writes go on as long as most members do. Start it again, or replace it: docs/OPERATIONS.md,
-            "Replace a member of etcd".
+            Writes go on as long as most members do. Start it again, or replace it:
+            docs/operate/high-availability.md#replace-a-member-of-etcd
 
       - alert: TradewindClockWrong
         expr: max(tradewind_clock_difference_seconds) > 5

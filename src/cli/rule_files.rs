@@ -163,7 +163,8 @@ pub(super) fn of_other_proxy(name: &str, proxy: OtherProxy) -> Failure {
             format!("translate it: tradewind import {file} > rules.yaml")
         }
         Some(translation) => format!(
-            "write rules: {translation}. docs/RULES.md, \"Terms of other proxies\", has every feature"
+            "write rules: {translation}. docs/guides/migrating.md#terms-of-other-proxies has \
+             every feature"
         ),
     };
     Failure::configuration(cause).next(next)

@@ -106,8 +106,10 @@ impl Documents {
             traefik::static_settings(&mut settings, &source, &configuration, &mut translation);
             // People keep their anchors below keys of this kind.
             for (key, _) in settings.rest().into_iter().filter(|(key, _)| !key.starts_with("x-")) {
-                translation
-                    .note(&source, Note::new(format!("{key}: not known"), "see docs/RULES.md"));
+                translation.note(
+                    &source,
+                    Note::new(format!("{key}: not known"), "see docs/reference/rules.md"),
+                );
             }
         }
         kubernetes::translate(&cluster, &mut translation);

@@ -69,7 +69,7 @@ impl Missing {
             }
             Missing::LoginService => (
                 "the auth service needs a rule of its own",
-                "the filter forwardAuth: docs/RULES.md, \"Logins\"",
+                "the filter forwardAuth: docs/reference/filters.md#forwardauth",
                 true,
             ),
             Missing::ClientCertificate => (
@@ -95,7 +95,7 @@ impl Missing {
             ),
             Missing::Snippet => (
                 "lines of nginx's configuration are not translated",
-                "write what they do as filters: docs/RULES.md, \"Terms of other proxies\"",
+                "write what they do as filters: docs/guides/migrating.md#terms-of-other-proxies",
                 true,
             ),
             Missing::StickyCookie => (

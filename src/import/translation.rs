@@ -58,7 +58,7 @@ impl Translation {
                     let why = shown.collect::<Vec<_>>().join("; ");
                     let note = Note::new(
                         format!("it gives no valid rule: {why}"),
-                        "write this rule by hand: docs/RULES.md",
+                        "write this rule by hand: docs/reference/rules.md",
                     );
                     self.notes.insert((draft.source.clone(), note));
                     self.notes

@@ -64,8 +64,8 @@ impl Dependencies {
     pub(crate) fn silent_members(&self) -> Vec<Problem> {
         let problem = |(member, since): (&String, &Moment)| {
             let text = format!("the member {member} of etcd does not answer");
-            let next = "start it again, or replace it before another one fails: docs/OPERATIONS.md, \
-                        \"Replace a member of etcd\"";
+            let next = "start it again, or replace it before another one fails: \
+                        docs/operate/high-availability.md#replace-a-member-of-etcd";
             let silent = Problem::new(Severity::Error, "etcd_member_gone", text, next.to_owned());
             Problem { since: Some(*since), ..silent }
         };

@@ -13,7 +13,7 @@
 //! errors  the share of its requests that failed lately (`errors`)
 //! ```
 //!
-//! Times are in milliseconds. Reasons: docs/decisions/0004-target-selection.md.
+//! Times are in milliseconds. Reasons: docs/internals/decisions/0004-target-selection.md.
 
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //! scripts read.
 //!
 //! Orchestrators and nodes make it from what they know; fields that they do not know are absent.
-//! docs/PROTOCOL.md describes the fields. Invariant: the number of entries is bounded, whatever the
-//! size of the fleet, and `nodesTotal` and `rulesTotal` say how many there are.
+//! docs/internals/protocol.md describes the fields. Invariant: the number of entries is bounded,
+//! whatever the size of the fleet, and `nodesTotal` and `rulesTotal` say how many there are.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -30,6 +30,9 @@ mod any_rule;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 #[cfg(test)]
+#[path = "tests/manual_examples.rs"]
+mod manual_examples;
+#[cfg(test)]
 #[path = "tests/rule_hints.rs"]
 mod rule_hints;
 #[cfg(test)]

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the README's section "In containers" and the examples of docs/API.md word for word, in one
+# Runs "In containers" of docs/start/demo.md and the examples of docs/reference/api.md word for word, in one
 # shell, and checks what they print. Needs grpcurl, curl and Python.
 #
 # Variables: see tests/docker/image. Uses the ports that docker-compose.yml publishes.
@@ -14,7 +14,7 @@ export COMPOSE_PROJECT_NAME=tradewind-readme-$$ XDG_CONFIG_HOME=$scratch/config
 # The README names the command with a hyphen.
 command -v docker-compose >/dev/null || docker-compose() { docker compose "$@"; }
 
-# blocks MARK [PAGE]: runs the blocks with this mark, and keeps their output for `printed`.
+# blocks MARK PAGE: runs the blocks with this mark, and keeps their output for `printed`.
 blocks() {
     say "running the blocks marked '$1'"
     tests/readme.sh show "$@" >"$scratch/blocks"
@@ -33,14 +33,15 @@ printed() {
 
 up=1
 say "a first start"
-eval "$(tests/readme.sh show containers | sed -n 1p)" >/dev/null 2>&1 || fail "up"
+start=$(tests/readme.sh show 'containers, start')
+eval "$start" >/dev/null 2>&1 || fail "up"
 "${compose[@]}" logs --no-color >"$scratch/logs"
 ! grep -E '"level":"(WARN|ERROR)"|warning:|error:' "$scratch/logs" || fail "the start has warnings"
 "${compose[@]}" ps >"$scratch/services"
 ! grep -E '(0\.0\.0\.0|::):[0-9]+->' "$scratch/services" || fail "a port is published beyond loopback"
 "${compose[@]}" down --volumes --timeout 5 >/dev/null 2>&1
 
-blocks containers
+blocks containers docs/start/demo.md
 printed '"outcome": "written"'
 printed '^\{"greeting":.*"origin":"ledger"' 6
 printed '^pushed over gRPC$'
@@ -60,11 +61,11 @@ printed 'sin2'
 "${compose[@]}" run --rm -T cli apply - <docs/examples/demo-site.yaml >"$scratch/printed" 2>&1
 printed 'demo-site .*unchanged'
 
-blocks 'containers, installed'
+blocks 'containers, installed' docs/start/demo.md
 printed ' live ' 6
 printed 'target-sin-2'
 
-blocks grpcurl docs/API.md
+blocks grpcurl docs/reference/api.md
 printed '"outcome": "written"' 2
 printed '"reached": 6'
 printed '"id": "api-example"' 5
@@ -74,8 +75,8 @@ printed '"field": ".*(rateLimit/rate|targets/0/url|timeouts/request)"' 3
 printed '"outcome": "retired"'
 
 mkdir -p target/client
-tests/readme.sh show example docs/API.md >target/client/example.py
-blocks python docs/API.md
+tests/readme.sh show example docs/reference/api.md >target/client/example.py
+blocks python docs/reference/api.md
 printed '^wrote version [0-9]+$'
 printed '^in force at 6 nodes$'
 printed '^watched python-example$'
@@ -83,14 +84,14 @@ printed '^rules: .*python-example'
 printed '^somebody else was faster'
 printed '^.*/data/targets/0/url: '
 
-blocks curl docs/API.md
+blocks curl docs/reference/api.md
 printed '^\{.*"demo-site":'
 printed '"curl-example":\{.*"state":"active"'
 printed '"code":"precondition_failed"'
 printed '"newer":\{'
 printed '^ready$'
 
-blocks 'containers, end'
+blocks 'containers, end' docs/start/demo.md
 [ -z "$(docker ps -aq --filter "label=com.docker.compose.project=$COMPOSE_PROJECT_NAME")" ] ||
     fail "containers are left"
 say "all commands work"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The compose file, started and broken: what the README promises of a fleet in containers.
+# The compose file, started and broken: what the tour promises of a fleet in containers.
 #
 #   tests/docker/run.sh                  builds the static binary, the image and the fleet
 #   tests/docker/run.sh start            the same, and stops once all nodes have a rule

@@ -454,7 +454,7 @@ fn hosts_of_rules_are_ordered_unchecked_or_reported() {
     assert!(fleet.ok(&["certificate", "list"]).contains("NEXT RENEWAL"));
 }
 
-/// As docs/OPERATIONS.md recommends for name servers that take updates.
+/// As docs/guides/https.md recommends for name servers that take updates.
 #[test]
 fn the_example_for_dns_adds_and_removes_a_record() {
     let is_installed = |program: &str| {

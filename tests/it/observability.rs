@@ -22,18 +22,19 @@ const RARE: [&str; 4] = [
 #[test]
 fn metrics_are_documented_and_exist() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
-    let operations = fs::read_to_string(docs.join("OPERATIONS.md")).unwrap();
-    let documented = names(&operations);
-    let rows = operations.lines().filter(|line| line.starts_with("| `tradewind_"));
+    let reference = fs::read_to_string(docs.join("reference/metrics.md")).unwrap();
+    let documented = names(&reference);
+    let rows = reference.lines().filter(|line| line.starts_with("| `tradewind_"));
     let cells = rows.filter_map(|row| row.split('|').nth(1));
     let in_tables: BTreeSet<&str> = cells.flat_map(names).collect();
     assert!(in_tables.len() > 40, "the tables were not found: {in_tables:?}");
 
-    for file in fs::read_dir(docs.join("observability")).unwrap() {
+    let folders = ["observability", "operate", "guides"];
+    for file in folders.iter().flat_map(|folder| fs::read_dir(docs.join(folder)).unwrap()) {
         let path = file.unwrap().path();
         let text = fs::read_to_string(&path).unwrap();
         let unknown: Vec<&str> = names(&text).difference(&documented).copied().collect();
-        assert!(unknown.is_empty(), "{}: not in OPERATIONS.md: {unknown:?}", path.display());
+        assert!(unknown.is_empty(), "{}: not in metrics.md: {unknown:?}", path.display());
     }
 
     let fleet = start();
@@ -56,7 +57,7 @@ fn metrics_are_documented_and_exist() {
     }
     let samples = samples(&fleet).unwrap();
     let missing: Vec<&str> = names(&samples).difference(&documented).copied().collect();
-    assert!(missing.is_empty(), "not in OPERATIONS.md: {missing:?}");
+    assert!(missing.is_empty(), "not in metrics.md: {missing:?}");
 }
 
 /// What has happened, the series that show it (`NAME@PLACE`, value), and the alert.

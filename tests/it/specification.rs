@@ -1,4 +1,5 @@
-//! Every test that `docs/SPECIFICATION.md` names exists, so that each promise stays verified.
+//! Every test that `docs/internals/guarantees.md` names exists, so that each promise stays
+//! verified.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +8,7 @@ use std::path::{Path, PathBuf};
 #[test]
 fn every_test_that_the_specification_names_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let text = fs::read_to_string(root.join("docs/SPECIFICATION.md")).unwrap();
+    let text = fs::read_to_string(root.join("docs/internals/guarantees.md")).unwrap();
     let named: BTreeSet<&str> = text.split('`').skip(1).step_by(2).filter(is_test_name).collect();
     assert!(named.len() > 50, "the names were not found: {named:?}");
     let mut sources = Vec::new();
@@ -21,7 +22,7 @@ fn every_test_that_the_specification_names_exists() {
     let missing: Vec<&str> = named.into_iter().filter(|name| !exists(name)).collect();
     assert!(
         missing.is_empty(),
-        "docs/SPECIFICATION.md names tests that do not exist: {missing:#?}"
+        "docs/internals/guarantees.md names tests that do not exist: {missing:#?}"
     );
 }
 

@@ -1,9 +1,9 @@
 //! Whether the requests of a new version are worse than they would be with the old one.
 //!
-//! Compares how responses ended, and how long they took: with the same nodes before the rollout, and
-//! with what happens to the old version now. Each share has a tolerance, and counts as worse once the
-//! counts speak against its being within it (`evidence`). docs/OPERATIONS.md states the same rules with
-//! the same numbers.
+//! Compares how responses ended, and how long they took: with the same nodes before the rollout,
+//! and with what happens to the old version now. Each share has a tolerance, and counts as worse
+//! once the counts speak against its being within it (`evidence`). docs/guides/rollouts.md states
+//! the same rules with the same numbers.
 
 use super::evidence::{Part, against};
 use super::figures::{Group, Groups, Others, Single};

@@ -169,7 +169,7 @@ impl Annotations {
         if !others.is_empty() {
             let what = format!("annotations of another controller: {others}");
             let instead =
-                "write what they do as filters: docs/RULES.md, \"Terms of other proxies\"";
+                "write what they do as filters: docs/guides/migrating.md#terms-of-other-proxies";
             draft.note(Note::closing(what, instead));
         }
         let fields = &mut self.fields;
@@ -194,7 +194,7 @@ impl Annotations {
         }
         fields.ignore(&WITHOUT_EFFECT);
         for (name, _) in std::mem::take(fields).rest() {
-            let instead = "docs/RULES.md, \"Terms of other proxies\", has what comes closest";
+            let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
             draft.note(Note::new(format!("{name}: rules have no such setting"), instead));
         }
         draft

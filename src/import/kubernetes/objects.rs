@@ -121,7 +121,8 @@ impl Cluster {
             all.note(&object.source(), Missing::Tcp.note(&object.key.0));
         } else if GROUPS.contains(&group) {
             let what = format!("objects of {group} of this kind are not read");
-            let instead = "write what it does as rules: docs/RULES.md, \"Terms of other proxies\"";
+            let instead =
+                "write what it does as rules: docs/guides/migrating.md#terms-of-other-proxies";
             all.note(&object.source(), Note::new(what, instead));
         }
     }

@@ -36,7 +36,8 @@ pub(super) fn apply(filters: &[Value], draft: &mut Draft) {
                 let what = format!(
                     "filter {kind}: rules have no such filter, and it may protect the route"
                 );
-                let instead = "docs/RULES.md, \"Terms of other proxies\", has what comes closest";
+                let instead =
+                    "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
                 draft.note(Note::closing(what, instead));
             }
         }

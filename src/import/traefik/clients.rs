@@ -107,7 +107,7 @@ pub(super) fn forward_auth(mut settings: Fields, place: &str, route: &mut Route)
     for key in ["tls", "authResponseHeadersRegex", "forwardBody", "headerField"] {
         if settings.take(key).is_some_and(|value| value != json!(false)) {
             let what = format!("{place}, {key}: rules have no such setting");
-            route.draft.note(Note::new(what, "docs/RULES.md, \"Logins\""));
+            route.draft.note(Note::new(what, "docs/reference/filters.md#forwardauth"));
         }
     }
     // The service gets all headers and no body, and its `Location` is always preserved.

@@ -42,8 +42,8 @@ impl Configuration {
         }
         if let Some(tls) = root.section("tls") {
             for (name, _) in tls.rest() {
-                let instead = "--listen-tls and --certificate of nodes: docs/OPERATIONS.md, \
-                               \"TLS for clients\"";
+                let instead = "--listen-tls and --certificate of nodes: \
+                               docs/guides/https.md#use-your-own-certificates";
                 all.note(
                     source,
                     Note::new(format!("tls.{name}: rules have no certificates"), instead),
@@ -75,7 +75,10 @@ impl Configuration {
             }
         }
         for (key, _) in http.rest() {
-            all.note(source, Note::new(format!("http.{key}: not known"), "see docs/RULES.md"));
+            all.note(
+                source,
+                Note::new(format!("http.{key}: not known"), "see docs/reference/rules.md"),
+            );
         }
     }
 }

@@ -78,7 +78,7 @@ fn one(kind: &str, mut settings: Fields, place: &str, route: &mut Route) {
             Ok(redirect) => route.redirects.push(redirect),
             Err(why) => {
                 let instead =
-                    "write a rule with redirect: docs/RULES.md, \"Moving a part of the path\"";
+                    "write a rule with redirect: docs/guides/recipes.md#moving-a-part-of-the-path";
                 route.draft.note(Note::new(format!("{place}: {why}"), instead));
             }
         },
@@ -109,7 +109,7 @@ fn one(kind: &str, mut settings: Fields, place: &str, route: &mut Route) {
         }
         _ => {
             let what = format!("{place}: rules have no such filter, and it may protect the router");
-            let instead = "docs/RULES.md, \"Terms of other proxies\", has what comes closest";
+            let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
             route.draft.note(Note::closing(what, instead));
             return;
         }

@@ -39,7 +39,7 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
         match router(name, &source, settings, configuration, all) {
             Ok(router) => routers.push(router),
             Err(why) => {
-                let instead = "write this rule by hand: docs/RULES.md, \"match\"";
+                let instead = "write this rule by hand: docs/reference/rules.md#match";
                 all.note(&source, Note::new(format!("rule: {why}"), instead));
             }
         }
@@ -121,15 +121,16 @@ fn finish(mut route: Route, groups: Vec<Conditions>, all: &mut Translation) {
                     drafts.push((true, draft));
                 }
                 Err(why) => {
-                    let instead = "write a rule with redirect: docs/RULES.md, \"redirect\"";
+                    let instead = "write a rule with redirect: docs/reference/rules.md#redirect";
                     route.draft.note(Note::new(format!("redirectRegex: {why}"), instead));
                 }
             }
         }
         let variants = variants(&group.alternatives, &route.edits).unwrap_or_else(|why| {
-            route
-                .draft
-                .note(Note::new(format!("path for the target: {why}"), "rewrite: docs/RULES.md"));
+            route.draft.note(Note::new(
+                format!("path for the target: {why}"),
+                "docs/reference/filters.md#rewrite",
+            ));
             vec![(group.alternatives.clone(), None)]
         });
         for (alternatives, rewrite) in variants {

@@ -214,7 +214,7 @@ fn whole_seconds(seconds: f64) -> String {
 /// Notes what nobody has taken.
 pub(super) fn rest(fields: Fields, place: &str, route: &mut Route) {
     for (key, _) in fields.rest() {
-        let instead = "docs/RULES.md, \"Terms of other proxies\", has what comes closest";
+        let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
         route.draft.note(Note::new(format!("{place}, {key}: rules have no such setting"), instead));
     }
 }

@@ -144,5 +144,5 @@ async fn warn_of_old_revisions(log: &SharedLog) {
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Fewer old revisions are no reason to warn.
 const REVISIONS: i64 = 10_000;
-/// By then etcd has compacted if it is set up as docs/OPERATIONS.md says.
+/// By then etcd has compacted if it is set up as docs/operate/high-availability.md says.
 const COMPACTION_DELAY: Duration = Duration::from_secs(900);

@@ -40,7 +40,7 @@ impl Kubernetes {
         let namespace = found.map_err(|refused| {
             Failure::failed("the API server of Kubernetes does not say which cluster this is")
                 .evidence(refused.why)
-                .next("give the account the role in docs/OPERATIONS.md, \"Rules from Kubernetes\"")
+                .next("give the account the role in docs/guides/kubernetes.md#permissions")
         })?;
         let identity = namespace["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
         let name = format!("the Kubernetes cluster {identity}");

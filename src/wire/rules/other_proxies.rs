@@ -1,6 +1,7 @@
 //! Recognises configurations of other proxies where rules are expected, and says how to move them.
 //!
-//! By words that each of them needs and no rule has. Translates nothing: `docs/RULES.md` has the terms.
+//! By words that each of them needs and no rule has. Translates nothing: docs/guides/migrating.md
+//! has the terms.
 
 /// A proxy whose configuration a text is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,9 +20,10 @@ use crate::schema::problems::{Findings, Problem};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::place;
 use crate::schema::tree::Tree;
+use crate::wire::manual_examples::EXAMPLES;
 use crate::wire::rules::schema::read_data;
 use crate::wire::rules::text::parse_text;
-use crate::wire::rules_manual::{MANUAL, covers, documented_values, shared_place, yaml_examples};
+use crate::wire::rules_manual::{covers, documented_values, shared_place};
 
 /// The data of any valid rule.
 pub(crate) fn any_rule() -> impl Strategy<Value = Value> {
@@ -77,7 +78,7 @@ static SAMPLES: LazyLock<BTreeMap<String, Vec<Value>>> = LazyLock::new(|| {
         let path = format!("{}/tests/data/rules/{name}.yaml", env!("CARGO_MANIFEST_DIR"));
         std::fs::read_to_string(path).unwrap()
     });
-    let examples = yaml_examples(&MANUAL).into_iter().map(|(_, example)| example);
+    let examples = EXAMPLES.iter().map(|example| example.text.clone());
     for document in examples.chain(golden).flat_map(|text| parse_text(&text).unwrap()) {
         let Value::Object(rule) = Value::from(document) else { continue };
         collect(&rule["data"], "", &mut samples);

@@ -1,7 +1,6 @@
 //! The JSON Schema under a real validator: it accepts the examples of all pages and whatever the
 //! reader accepts, and it rejects what the reader rejects for its keys and types.
 
-use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use proptest::prelude::*;
@@ -9,6 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::schema::problems::{ProblemCode, Problems};
 use crate::wire::any_rule::{any_rule, for_each_place};
+use crate::wire::manual_examples::EXAMPLES;
 use crate::wire::rules::document::rules_from_file;
 use crate::wire::rules::text::parse_text;
 
@@ -64,60 +64,8 @@ fn every_key_has_a_description_for_people_who_write_rules() {
 
 #[test]
 fn all_examples_of_the_documentation_are_valid() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut paths = vec![root.join("README.md")];
-    collect_files(&root.join("docs"), &mut paths);
-    let mut sources = Vec::new();
-    for path in paths {
-        let candidates = match path.extension().and_then(|it| it.to_str()) {
-            Some("md") => code_blocks(&std::fs::read_to_string(&path).unwrap()),
-            Some("yaml" | "yml" | "json") => vec![(1, std::fs::read_to_string(&path).unwrap())],
-            _ => continue,
-        };
-        for (line, text) in candidates.into_iter().filter(|(_, text)| looks_like_rules(text)) {
-            let source = format!("{}:{line}", path.strip_prefix(root).unwrap().display());
-            assert_both_accept(&text, &source);
-            sources.push(source);
-        }
-    }
-    for (start, least) in [("README.md", 2), ("docs/RULES.md", 15), ("docs/examples/", 1)] {
-        let found = sources.iter().filter(|source| source.starts_with(start)).count();
-        assert!(found >= least, "the examples of {start} were not found: {sources:?}");
-    }
-}
-
-fn collect_files(folder: &Path, files: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() { collect_files(&path, files) } else { files.push(path) }
-    }
-}
-
-/// The YAML and JSON blocks of a page, and the here-documents of its shell blocks, with their
-/// lines.
-fn code_blocks(page: &str) -> Vec<(usize, String)> {
-    let mut blocks = Vec::new();
-    let mut lines = page.lines().enumerate();
-    while let Some((number, line)) = lines.next() {
-        let here = line.split_once("<<").and_then(|(_, rest)| rest.split_whitespace().next());
-        let end = match here.map(|word| word.trim_matches(['\'', '"', '-'])) {
-            _ if matches!(line.trim(), "```yaml" | "```yml" | "```json") => "```",
-            Some(word) if !word.is_empty() && word.bytes().all(|b| b.is_ascii_uppercase()) => word,
-            _ => continue,
-        };
-        let block = lines.by_ref().map(|(_, line)| line).take_while(|line| line.trim() != end);
-        blocks.push((number + 2, block.collect::<Vec<&str>>().join("\n")));
-    }
-    blocks
-}
-
-/// Whether a text has `id` and `data` at the top. One that cannot be parsed is meant as rules if it
-/// begins like them.
-fn looks_like_rules(text: &str) -> bool {
-    let is_rule = |value: &Value| value.get("id").is_some() && value.get("data").is_some();
-    match parse_text(text) {
-        Ok(_) => documents(text).iter().any(|it| is_rule(it) || it.get(0).is_some_and(is_rule)),
-        Err(_) => text.trim_start_matches(['-', ' ']).starts_with("id:"),
+    for example in EXAMPLES.iter() {
+        assert_both_accept(&example.text, &example.source);
     }
 }
 

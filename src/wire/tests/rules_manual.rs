@@ -1,5 +1,5 @@
-//! `docs/RULES.md` against the schema: every field is documented, no other one is, and every YAML
-//! example is a rule that `tradewind validate` accepts without a warning.
+//! The manual against the schema: the reference of rules and filters documents every field and no
+//! other one, and `tradewind validate` accepts the examples of all pages without a warning.
 //!
 //! A table whose first column is called `field` documents fields, one path a row: keys joined by
 //! dots, `[]` behind a list, and `*` for any part of a key.
@@ -9,16 +9,22 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
+use super::manual_examples::{EXAMPLES, Example};
 use super::rules::document::{ParsedRule, rules_from_yaml_or_json};
 use super::rules::text::parse_text;
 use super::rules::warnings::warnings;
 use crate::model::rule::Rule;
 use crate::schema::descriptor::{Kind, MESSAGES, MessageType, rule_data};
 
+const PAGES: [&str; 2] = ["docs/reference/rules.md", "docs/reference/filters.md"];
+
 /// Read when the tests run: an edited page needs no new build.
-pub(crate) static MANUAL: LazyLock<String> = LazyLock::new(|| {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/RULES.md");
-    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{path}: {error}"))
+static MANUAL: LazyLock<String> = LazyLock::new(|| {
+    let read = |page: &str| {
+        let path = format!("{}/{page}", env!("CARGO_MANIFEST_DIR"));
+        std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
+    };
+    PAGES.map(read).join("\n")
 });
 
 #[test]
@@ -32,35 +38,34 @@ fn every_field_of_a_rule_is_documented_and_no_other() {
         documented.iter().filter(|path| !fields.iter().any(|field| covers(path, field))).collect();
     assert!(
         missing.is_empty() && unknown.is_empty(),
-        "docs/RULES.md: no table has a row for {missing:#?}, and no rule has {unknown:#?}"
+        "{PAGES:?}: no table has a row for {missing:#?}, and no rule has {unknown:#?}"
     );
 }
 
 #[test]
 fn every_example_is_a_valid_rule_without_warnings() {
-    let examples = yaml_examples(&MANUAL);
-    assert!(examples.len() > 10, "the examples were not found");
-    for (line, example) in examples {
-        let rules = rules_from_yaml_or_json(&example)
-            .unwrap_or_else(|problems| panic!("docs/RULES.md, line {line}: {problems}"));
-        for rule in rules {
+    for example in EXAMPLES.iter() {
+        for rule in rules_of(example) {
             let found = warnings(&rule.data);
-            assert!(found.is_empty(), "docs/RULES.md, line {line}, {}: {found:?}", rule.id);
+            assert!(found.is_empty(), "{}, {}: {found:?}", example.source, rule.id);
         }
     }
 }
 
 #[test]
 fn the_documented_defaults_are_those_of_the_schema() {
-    let examples = yaml_examples(&MANUAL).into_iter();
-    let rules = examples.flat_map(|(_, example)| rules_from_yaml_or_json(&example).unwrap());
-    let documented: ParsedRule =
-        rules.into_iter().find(|rule| rule.id.as_str() == "defaults").unwrap();
+    let mut rules = EXAMPLES.iter().flat_map(rules_of);
+    let documented = rules.find(|rule| rule.id.as_str() == "defaults").unwrap();
     let bare = "{ id: a, data: { targets: [{ url: 'http://10.1.0.10:8080' }], \
                 health: { active: { path: /healthz } } } }";
     // Which settings were written out matters for sites only.
     let documented = Rule { given: None, ..documented.rule };
     assert_eq!(documented, rules_from_yaml_or_json(bare).unwrap()[0].rule);
+}
+
+fn rules_of(example: &Example) -> Vec<ParsedRule> {
+    rules_from_yaml_or_json(&example.text)
+        .unwrap_or_else(|problems| panic!("{}: {problems}", example.source))
 }
 
 /// The path of every field of a message and of those inside it.
@@ -131,17 +136,4 @@ pub(crate) fn covers(documented: &str, field: &str) -> bool {
             Some((start, end)) => key.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
             None => pattern == key,
         })
-}
-
-/// The YAML blocks, each with the line it begins at.
-pub(crate) fn yaml_examples(manual: &str) -> Vec<(usize, String)> {
-    let mut examples = Vec::new();
-    let mut lines = manual.lines().enumerate();
-    while let Some((number, line)) = lines.next() {
-        if line == "```yaml" {
-            let block = lines.by_ref().map(|(_, line)| line).take_while(|line| *line != "```");
-            examples.push((number + 2, block.collect::<Vec<&str>>().join("\n")));
-        }
-    }
-    examples
 }

@@ -1,4 +1,5 @@
-//! Asks each endpoint and RPC of the table in docs/SECURITY.md, which a unit test keeps complete.
+//! Asks each endpoint and RPC of the table in docs/reference/api.md, which a unit test keeps
+//! complete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

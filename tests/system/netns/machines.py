@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Two machines, set up with the commands of the README and of docs/SECURITY.md: tests/system/netns/machines.py BINARY
+"""Two machines, set up with the commands of docs/start/fleet.md and docs/operate/access-control.md:
+tests/system/netns/machines.py BINARY
 
 Takes the commands from the documents, word for word, and puts in what a person would: the token that a
 command printed. A fleet has to have certificates, neighbours and a first rule then, and rules have to
@@ -49,8 +50,8 @@ def as_documented(one, two):
         own = "fra1" if machine is one else "fra2"
         until(lambda: other in (one.tries(f"tradewind neighbours {own}") or ""), f"{other} as a neighbour")
 
-    # What SECURITY.md says about access for people.
-    with open(f"{ROOT}/docs/SECURITY.md") as manual:
+    # What the manual says about access for people.
+    with open(f"{ROOT}/docs/operate/access-control.md") as manual:
         block = re.search(r"```sh\n(tradewind token anna.*?)```", manual.read(), re.S)[1]
     give, use = block.strip().splitlines()[:2]
     two.does(use.replace("TOKEN", one.does(give).strip()))

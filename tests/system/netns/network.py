@@ -35,7 +35,7 @@ def until(claim, what, most=PATIENCE):
     return found
 
 
-def documented(mark, document="README.md"):
+def documented(mark, document="docs/start/fleet.md"):
     """The commands of a block: a fence of sh under `<!-- ci: MARK -->`."""
     with open(f"{ROOT}/{document}") as text:
         found = re.search(rf"<!-- ci: {re.escape(mark)} -->\n```sh\n(.*?)```", text.read(), re.S)

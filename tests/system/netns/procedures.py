@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What docs/OPERATIONS.md says about changing and recovering the control plane, word for word:
+"""What the pages in docs/operate say about changing and recovering the control plane, word for word:
 tests/system/netns/procedures.py BINARY
 
 Three machines (network namespaces) with etcd, orchestrators and nodes. Clients ask the nodes all the time,
@@ -22,8 +22,8 @@ HOSTS = "".join(f"{address} {name}.example.com\n" for address, name in zip(ADDRE
 MEMBERS = ",".join(f"{name}=http://{name}.example.com:2380" for name in NAMES)
 
 
-def operations(mark):
-    return documented(mark, "docs/OPERATIONS.md").strip()
+def operations(mark, page="high-availability.md"):
+    return documented(mark, f"docs/operate/{page}").strip()
 
 
 def etcd(machine, name, state="new"):
@@ -119,7 +119,7 @@ def replace_the_keys(orchestrators, away):
     link = ["ip", "-n", away.name, "link", "set", "eth0"]
     former = one.does("cat ./orchestrator/operator.token")
     subprocess.run([*link, "down"], check=True)
-    one.does(operations("rotate the keys"))
+    one.does(operations("rotate the keys", "access-control.md"))
     first.kill()
     first.wait()
     first = one.starts(start)
@@ -136,7 +136,7 @@ def replace_the_keys(orchestrators, away):
     write(two, "after-the-absence")
     listed = lambda: [machine.tries("tradewind keys") or "used by" for machine in (one, two)]
     until(lambda: not any("used by" in keys for keys in listed()), "all nodes have new certificates")
-    one.does(operations("retire the keys"))
+    one.does(operations("retire the keys", "access-control.md"))
     write(two, "after-the-retirement")
     with open(f"{one.home}/former", "w") as file:
         file.write(former)
@@ -191,7 +191,7 @@ def back_up_and_recover(one, two, three):
     has = lambda rule: one.tries(f"{token} tradewind rule get {rule}") is not None
 
     end(orchestrator)
-    one.does(operations("back up").replace("FILE", "./backup.redb").replace("DIR", "./orchestrator"))
+    one.does(operations("back up", "backup.md").replace("FILE", "./backup.redb").replace("DIR", "./orchestrator"))
     orchestrator = one.starts(start)
     write(one, "after-the-backup", "--token-file ./token")
     end(orchestrator)
@@ -206,7 +206,7 @@ def back_up_and_recover(one, two, three):
     orchestrator = one.starts(start)
     connected(one, 2, "--token-file ./token")
     assert not has("steady"), "it takes no writes until you let it recover the rules"
-    one.does(token + operations("recover"))
+    one.does(token + operations("recover", "backup.md"))
     until(lambda: has("steady") and has("after-the-backup"), "the rules are recovered")
     write(one, "after-the-recovery", "--token-file ./token")
 

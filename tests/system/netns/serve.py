@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Follows docs/SERVE.md on two machines, with pebble in place of Let's Encrypt: tests/system/netns/serve.py BINARY
+"""Follows docs/start/one-proxy.md and docs/start/fleet.md, with pebble in place of Let's Encrypt:
+tests/system/netns/serve.py BINARY
 
 The commands are taken from the documents, and use their default ports and directories. Each machine is
 a network namespace without a route to anywhere else. Needs root, ip, curl, openssl and pebble.
@@ -16,10 +17,11 @@ from network import connected, documented, machines, until
 BINARY = os.path.realpath(sys.argv[1])
 ONE, TWO = "10.202.0.1", "10.202.0.2"
 NAMES = f"{ONE} one.example.com shop.example.com\n"
+ONE_PROXY, FLEET = "docs/start/one-proxy.md", "docs/start/fleet.md"
 
 
-def command(mark):
-    text = documented(mark, "docs/SERVE.md").replace("\\\n", "")
+def command(mark, page=FLEET):
+    text = documented(mark, page).replace("\\\n", "")
     return text.replace("--acme letsencrypt", "--acme https://localhost:14000/dir --acme-ca pebble.pem")
 
 
@@ -67,7 +69,7 @@ def open_ports(machine):
 if not shutil.which("pebble"):
     print("SKIPPED: pebble is not installed")
     sys.exit(1 if os.environ.get("CI") == "true" else 0)
-assert documented("serve") == documented("site", "docs/SERVE.md")
+assert documented("serve", "README.md") == documented("site", ONE_PROXY)
 
 with machines(BINARY, (ONE, TWO), [NAMES] * 2) as (one, two):
     pebble_log = start_pebble(one)
@@ -75,14 +77,14 @@ with machines(BINARY, (ONE, TWO), [NAMES] * 2) as (one, two):
     one.starts("tradewind demo target --listen 0.0.0.0:3000")
 
     begun = time.monotonic()
-    serve = one.starts(command("site"))
+    serve = one.starts(command("site", ONE_PROXY))
     serves(two, ONE)
     print(f"machines: the site has a valid certificate after {time.monotonic() - begun:.1f} s", flush=True)
     assert open_ports(one) == {80, 443, 3000}
-    assert "all well" in one.does("cd /\n" + command("commands"))
+    assert "all well" in one.does("cd /\n" + command("commands", ONE_PROXY))
 
     stop(serve)
-    serve = one.starts(command("site"))
+    serve = one.starts(command("site", ONE_PROXY))
     serves(two, ONE)
 
     stop(serve)

@@ -2,8 +2,8 @@
 //!
 //! The pool keeps each `connection`. `request` writes requests, `response` and `decoder` parse the
 //! heads and bodies of responses with httparse, `keep_alive` limits the reuse of a connection, and
-//! `upload` sends the rest of a request while the response is not read. docs/decisions/0009 says
-//! why this is not hyper's client.
+//! `upload` sends the rest of a request while the response is not read.
+//! docs/internals/decisions/0009-http1-to-targets.md says why this is not hyper's client.
 
 pub(in crate::proxy) mod connection;
 pub(in crate::proxy) mod request;

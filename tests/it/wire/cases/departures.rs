@@ -14,7 +14,7 @@ pub fn mark(case: Case) -> Case {
 }
 
 /// The decision record.
-const RECORD: &str = "docs/decisions/0007-what-the-parser-decides.md";
+const RECORD: &str = "docs/internals/decisions/0007-what-the-parser-decides.md";
 
 /// Names of cases, and what hyper and h2 do.
 pub const KNOWN: [(&str, &str); 22] = [

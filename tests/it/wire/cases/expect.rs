@@ -124,7 +124,7 @@ fn interim() -> Vec<Case> {
         after(must("interim-many", "RFC 9110 15.2"), &hints.repeat(20)).check(final_one),
         after(must("interim-103-is-passed-on", "RFC 9110 15.2"), hints)
             .departs(
-                "docs/decisions/0005-interim-answers.md",
+                "docs/internals/decisions/0005-interim-answers.md",
                 "interim responses of targets are not forwarded",
             )
             .check(|seen| same("interim answers", interims(seen)?, vec![103])),

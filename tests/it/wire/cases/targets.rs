@@ -292,4 +292,4 @@ fn stays_inside(seen: &Seen) -> Verdict {
 }
 
 /// The decision record for what the parser decides before the proxy.
-const RECORD: &str = "docs/decisions/0007-what-the-parser-decides.md";
+const RECORD: &str = "docs/internals/decisions/0007-what-the-parser-decides.md";
