@@ -24,6 +24,7 @@ mod key_rotation;
 mod leaving;
 mod limited_tokens;
 mod maintenance;
+mod manual;
 mod node_states;
 mod observability;
 mod peer_auth;
