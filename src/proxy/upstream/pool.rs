@@ -5,7 +5,10 @@
 //! `IDLE_MAX` of them are kept per target, none longer than `IDLE_AGE` or than the target
 //! announces; no request uses a connection to an address that the target's name no longer has
 //! (`addresses`). An HTTP/2 connection carries as many exchanges as the target allows. Only one is
-//! opened at a time, so that a burst does not open one per request.
+//! opened at a time, so that a burst does not open one per request. Connections to relays are
+//! opened in `background`.
+
+mod background;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -99,7 +102,7 @@ impl Pool {
         if to.may_be_shared(for_tunnel)
             && let Some(connection) = self.with_capacity(to)
         {
-            return Some(self.lease(Carrier::http2(connection), true, to));
+            return Some(self.lease_shared(connection, to));
         }
         let limit = &to.learned.idle_limit;
         let mut kept = self.idle.borrow_mut();
@@ -160,12 +163,26 @@ impl Pool {
         if opening.is_some()
             && let Some(connection) = self.with_capacity_soon(to).await
         {
-            return Ok((self.lease(Carrier::http2(connection), true, to), None));
+            // Released first, so that a spare connection can be opened.
+            drop(opening);
+            return Ok((self.lease_shared(connection, to), None));
         }
+        match opening {
+            Some(opening) if to.is_relay => self.open_in_background(to, opening).await,
+            _ => self.open_new(to, for_tunnel).await,
+        }
+    }
+
+    /// Opens a connection, and adds it to the pool if it speaks HTTP/2.
+    async fn open_new(
+        self: &Rc<Self>,
+        to: &Endpoint,
+        for_tunnel: bool,
+    ) -> Result<(Lease, Option<Duration>), Failure> {
         let (opened, rtt) = self.dial(to, for_tunnel).await?;
         let carrier = match opened {
             Opened::Http1(connection) => {
-                if may_be_shared {
+                if to.may_be_shared(for_tunnel) {
                     self.shared.borrow_mut().entry(to.clone()).or_default().http1 = true;
                 }
                 Carrier::Http1(connection)
@@ -286,6 +303,16 @@ impl Pool {
             }
         }
         newest
+    }
+
+    /// Begins an exchange over a pooled HTTP/2 connection.
+    fn lease_shared(self: &Rc<Self>, connection: Rc<Multiplexed>, to: &Endpoint) -> Lease {
+        let has_limit = connection.max_streams().is_some();
+        let lease = self.lease(Carrier::http2(connection), true, to);
+        if to.is_relay && has_limit && self.with_capacity(to).is_none() {
+            self.open_spare(to);
+        }
+        lease
     }
 
     fn lease(self: &Rc<Self>, carrier: Carrier, reused: bool, to: &Endpoint) -> Lease {

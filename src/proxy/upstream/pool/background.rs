@@ -1,0 +1,65 @@
+//! Opens connections to relays in tasks of their own, independent of the requests that need them.
+//!
+//! A handshake with another region takes several round trips, and only one is in progress at a
+//! time. If it ended with the request that began it, a queue of requests could never get a
+//! connection: the request whose turn it is has waited longest, and times out first.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::task::spawn_local;
+
+use super::{Endpoint, Lease, Pool};
+use crate::proxy::transport::failure::Failure;
+
+/// How long a handshake continues while no request waits for its result.
+const ABANDONED_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What `Pool::open` returns.
+type OpenResult = Result<(Lease, Option<Duration>), Failure>;
+
+impl Pool {
+    /// Opens a connection that is added to the pool even if this future is dropped. `opening` is
+    /// held until then.
+    pub(super) async fn open_in_background(
+        self: &Rc<Self>,
+        to: &Endpoint,
+        opening: OwnedMutexGuard<()>,
+    ) -> OpenResult {
+        self.spawn_open(to, opening).await.unwrap_or(Err(Failure::ConnectRefused))
+    }
+
+    /// Opens a connection before a request needs it, unless one is being opened. Otherwise long
+    /// downloads that use all streams would cost the next request a handshake.
+    pub(super) fn open_spare(self: &Rc<Self>, to: &Endpoint) {
+        let opening = self.shared.borrow_mut().entry(to.clone()).or_default().opening.clone();
+        if let Ok(opening) = opening.try_lock_owned() {
+            // After a failure the next request opens a connection itself, and reports its error.
+            drop(self.spawn_open(to, opening));
+        }
+    }
+
+    fn spawn_open(
+        self: &Rc<Self>,
+        to: &Endpoint,
+        opening: OwnedMutexGuard<()>,
+    ) -> oneshot::Receiver<OpenResult> {
+        let (mut tx, rx) = oneshot::channel();
+        let (pool, to) = (self.clone(), to.clone());
+        spawn_local(async move {
+            let abandoned = async {
+                tx.closed().await;
+                tokio::time::sleep(ABANDONED_TIMEOUT).await;
+            };
+            let opened = tokio::select! {
+                opened = pool.open_new(&to, false) => opened,
+                () = abandoned => return,
+            };
+            // Fails if no request waits; the connection stays in the pool.
+            let _ = tx.send(opened);
+            drop(opening);
+        });
+        rx
+    }
+}
