@@ -143,10 +143,15 @@ async fn serve_http(
     service: ConnectionService,
     phase: watch::Receiver<Phase>,
 ) {
-    if matches!(stream.get_ref().1.alpn_protocol(), Some(b"h2" | RELAY_ALPN)) {
+    let protocol = stream.get_ref().1.alpn_protocol();
+    if protocol == Some(RELAY_ALPN) {
+        // Boxed, so that the connections of clients do not need its memory.
+        let drain = pin!(DrainSignal::new(phase));
+        Box::pin(http2::serve_node(stream, service, drain)).await;
+    } else if matches!(protocol, Some(b"h2")) {
         let drain = pin!(DrainSignal::new(phase));
         let stream = ClientStream::new(stream, service.client.activity.clone());
-        http2::serve(stream, service, drain).await;
+        http2::serve(stream, service, drain, None).await;
     } else {
         http1::serve(stream, service, phase).await;
     }

@@ -38,6 +38,7 @@ mod loops;
 mod malformed_responses;
 mod metrics;
 mod passwords;
+mod paused_transfers;
 mod policies;
 mod protection;
 mod proxy_protocol;

@@ -74,7 +74,7 @@ fn node(region: &str, revoked: &Arc<AtomicBool>) -> Relaying {
 }
 
 /// The rule `one` with these targets, which only `sin` reaches.
-fn only_from_sin(origins: &[SocketAddr]) -> Rule {
+pub(super) fn only_from_sin(origins: &[SocketAddr]) -> Rule {
     let mut rule = forward(origins);
     if let Action::Forward(targets) = &mut rule.action {
         for target in targets {
@@ -86,14 +86,14 @@ fn only_from_sin(origins: &[SocketAddr]) -> Rule {
 }
 
 /// A node in `sin` whose port is for other nodes.
-fn relay(rule: Rule, revoked: &Arc<AtomicBool>) -> Bed {
+pub(super) fn relay(rule: Rule, revoked: &Arc<AtomicBool>) -> Bed {
     let mut relaying = node("sin", revoked);
     relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
     Bed::set_up(rule, Setup { relaying, ..Setup::default() })
 }
 
 /// A node in `fra` that knows these relays.
-fn first(rule: Rule, relays: &[SocketAddr]) -> Bed {
+pub(super) fn first(rule: Rule, relays: &[SocketAddr]) -> Bed {
     first_with(rule, relays, &Arc::default())
 }
 

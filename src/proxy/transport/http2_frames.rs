@@ -69,14 +69,22 @@ impl FrameScanner {
         self.skip > 0
     }
 
+    /// The bytes of padding, with its length field, if the frame that was just returned is a DATA
+    /// frame.
+    pub(crate) fn padding(&self) -> u32 {
+        let [_, _, _, kind, flags, ..] = self.head;
+        let is_padded = kind == DATA && flags & PADDED != 0 && self.payload() > 0;
+        if is_padded { 1 + u32::from(self.head[HEAD]) } else { 0 }
+    }
+
     fn payload(&self) -> u32 {
         let [a, b, c, ..] = self.head;
         u32::from_be_bytes([0, a, b, c])
     }
 
     /// Bytes to read before the frame is known: with a priority, up to the stream that it depends
-    /// on (RFC 9113, section 6.2), and with a reset, the error code. Shorter payloads are refused
-    /// by h2.
+    /// on (RFC 9113, section 6.2), with a reset, the error code, and with padded data, the length
+    /// of the padding. Shorter payloads are refused by h2.
     fn head_length(&self) -> usize {
         if self.head_bytes < HEAD {
             return HEAD;
@@ -86,6 +94,7 @@ impl FrameScanner {
             HEADERS if flags & (PRIORITY | PADDED) == PRIORITY | PADDED => PREFIX_MAX,
             HEADERS if flags & PRIORITY != 0 => 4,
             RESET => 4,
+            DATA if flags & PADDED != 0 => 1,
             _ => 0,
         };
         HEAD + if self.payload() < prefix as u32 { 0 } else { prefix }
@@ -93,9 +102,9 @@ impl FrameScanner {
 }
 
 /// Bytes of the connection preface.
-const PREFACE: u32 = 24;
+pub(crate) const PREFACE: u32 = 24;
 /// Bytes of a frame head.
-const HEAD: usize = 9;
+pub(crate) const HEAD: usize = 9;
 /// Bytes of a padding's length and a stream.
 const PREFIX_MAX: usize = 5;
 /// The first bit of a stream's number, which belongs to something else or to nothing.
@@ -103,8 +112,11 @@ const RESERVED: u32 = 1 << 31;
 pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;
 pub(crate) const RESET: u8 = 3;
+pub(crate) const SETTINGS: u8 = 4;
 pub(crate) const GOAWAY: u8 = 7;
+pub(crate) const WINDOW_UPDATE: u8 = 8;
 pub(crate) const CONTINUATION: u8 = 9;
+pub(crate) const ACK: u8 = 0x1;
 pub(crate) const END_STREAM: u8 = 0x1;
 pub(crate) const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;

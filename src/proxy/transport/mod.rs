@@ -7,6 +7,7 @@ pub(in crate::proxy) mod client_body;
 pub(crate) mod delegate;
 pub(in crate::proxy) mod exchange_error;
 pub(in crate::proxy) mod failure;
+pub(in crate::proxy) mod flow_control;
 pub(in crate::proxy) mod header_presence;
 pub(in crate::proxy) mod headers;
 pub(in crate::proxy) mod http2_frames;

@@ -12,6 +12,7 @@ use http::{Response, StatusCode};
 use http_body::{Frame, SizeHint};
 
 use crate::proxy::transport::exchange_error::ExchangeError;
+use crate::proxy::transport::flow_control::streams::{FlowControl, StreamWindow};
 use crate::proxy::transport::headers;
 use crate::proxy::transport::lent::Lent;
 
@@ -28,6 +29,8 @@ pub(crate) struct ReceivedStream {
     recent: u64,
     epoch: u32,
     meter: Rc<Meter>,
+    /// The own window of a body that another node relays.
+    window: Option<Box<StreamWindow>>,
     pub(crate) interim: Rc<Interim>,
 }
 
@@ -39,9 +42,17 @@ pub(crate) struct Meter {
     /// The most bytes of one body since `begin`.
     pub(crate) fastest: Cell<u64>,
     epoch: Cell<u32>,
+    /// Gives each body its own window, if the client is another node. `fastest` stays zero then, so
+    /// that the common window of all streams does not grow.
+    flow_control: Option<Rc<FlowControl>>,
 }
 
 impl Meter {
+    /// The meter of a new connection, with its flow control if the client is another node.
+    pub(crate) fn new(flow_control: Option<Rc<FlowControl>>) -> Meter {
+        Meter { flow_control, ..Meter::default() }
+    }
+
     /// Begins to measure anew.
     pub(crate) fn begin(&self) {
         self.epoch.set(self.epoch.get().wrapping_add(1));
@@ -79,6 +90,13 @@ impl ReceivedStream {
         let bodiless = stream.is_end_stream();
         let left = if bodiless { Some(0) } else { headers::content_length(head) };
         let is_expected = !bodiless && headers::lists(head, &EXPECT, "100-continue");
+        let window = match &meter.flow_control {
+            Some(flow_control) if !bodiless => {
+                let id = stream.stream_id().as_u32();
+                Some(Box::new(StreamWindow::of_request(flow_control, id, left)))
+            }
+            _ => None,
+        };
         ReceivedStream {
             stream,
             left,
@@ -87,6 +105,7 @@ impl ReceivedStream {
             recent: 0,
             epoch: 0,
             meter,
+            window,
             interim,
         }
     }
@@ -102,7 +121,7 @@ impl ReceivedStream {
         if self.has_data {
             match ready!(self.stream.poll_data(cx)) {
                 Some(Ok(data)) => {
-                    self.count(data.len() as u64);
+                    self.count(data.len());
                     self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
                     // Fails only for more than was received.
                     let _ = self.stream.flow_control().release_capacity(data.len());
@@ -121,13 +140,16 @@ impl ReceivedStream {
         }
     }
 
-    fn count(&mut self, bytes: u64) {
+    fn count(&mut self, bytes: usize) {
         let meter = &self.meter;
-        meter.received.set(meter.received.get() + bytes);
+        meter.received.set(meter.received.get() + bytes as u64);
+        if let Some(window) = &self.window {
+            return window.consumed(bytes);
+        }
         if self.epoch != meter.epoch.get() {
             (self.epoch, self.recent) = (meter.epoch.get(), 0);
         }
-        self.recent += bytes;
+        self.recent += bytes as u64;
         meter.fastest.set(meter.fastest.get().max(self.recent));
     }
 

@@ -25,14 +25,36 @@ use crate::proxy::downstream::frame_guard::FrameGuard;
 use crate::proxy::downstream::http2::windows::Windows;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::downstream::streams::{OpenStream, Streams};
+use crate::proxy::transport::flow_control::io::FlowControlled;
+use crate::proxy::transport::flow_control::streams::{
+    CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS,
+};
 use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
+use crate::proxy::transport::received_stream::Meter;
+
+/// Serves another node like `serve`. Each request body has its own window, so that targets that
+/// read nothing do not stall the uploads of other clients.
+pub(in crate::proxy) async fn serve_node<T>(
+    stream: T,
+    service: ConnectionService,
+    drain: Pin<&mut impl Future<Output = bool>>,
+) where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+{
+    let flow_control = FlowControl::new();
+    let stream = FlowControlled::from_client(stream, flow_control.clone());
+    let stream = ClientStream::new(stream, service.client.activity.clone());
+    serve(stream, service, drain, Some(flow_control)).await;
+}
 
 /// Serves streams until the client closes the connection, or `drain` resolves and all streams have
-/// ended; where it resolves to false, the connection is closed at once.
+/// ended; where it resolves to false, the connection is closed at once. `flow_control` is that of
+/// `serve_node`.
 pub(in crate::proxy) async fn serve<T>(
     stream: ClientStream<T>,
     service: ConnectionService,
     mut drain: Pin<&mut impl Future<Output = bool>>,
+    flow_control: Option<Rc<FlowControl>>,
 ) where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
@@ -41,7 +63,8 @@ pub(in crate::proxy) async fn serve<T>(
         bounds.head = bounds.head.max(NODE_IDLE);
     }
     let mut closing = false;
-    let handshake = builder().handshake(FrameGuard::new(stream, bounds.head_transfer));
+    let stream = FrameGuard::new(stream, bounds.head_transfer);
+    let handshake = builder(flow_control.is_some()).handshake(stream);
     let mut handshake = pin!(timeout(bounds.head, handshake));
     let connection = loop {
         tokio::select! {
@@ -56,7 +79,8 @@ pub(in crate::proxy) async fn serve<T>(
     };
     let Ok(Ok(connection)) = connection else { return };
     let streams = Rc::new(Streams::new(service.client.activity.clone()));
-    let mut serving = Serving::new(connection, service, streams.clone(), bounds.asked);
+    let meter = Meter::new(flow_control);
+    let mut serving = Serving::new(connection, service, streams.clone(), bounds.asked, meter);
     if closing {
         serving.connection.graceful_shutdown();
     }
@@ -94,7 +118,7 @@ pub(in crate::proxy) async fn serve<T>(
     }
 }
 
-fn builder() -> Builder {
+fn builder(has_flow_control: bool) -> Builder {
     let mut builder = Builder::new();
     builder
         .enable_connect_protocol()
@@ -103,6 +127,12 @@ fn builder() -> Builder {
         .initial_window_size(windows::STREAM_WINDOW)
         .initial_connection_window_size(windows::CONNECTION_WINDOW)
         .max_send_buffer_size(SEND_BUFFER);
+    if has_flow_control {
+        builder
+            .max_concurrent_streams(MAX_STREAMS)
+            .initial_window_size(H2_STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW);
+    }
     builder
 }
 
@@ -120,8 +150,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
         service: ConnectionService,
         streams: Rc<Streams>,
         asked: (Duration, Duration),
+        meter: Meter,
     ) -> Serving<T> {
-        let windows = Windows::new(connection.ping_pong(), asked);
+        let windows = Windows::new(connection.ping_pong(), asked, meter);
         Serving { connection, service, streams, windows }
     }
 

@@ -4,6 +4,9 @@
 //! receives within a round trip, which a ping measures; only connections with a stream that uses its
 //! window are measured. The window of the connection stays the same: it bounds the memory, and lets other
 //! streams go on while some are stalled.
+//!
+//! The connection of another node carries the uploads of many clients. Its windows are those of
+//! `transport::flow_control`, and only the check whether it still answers applies to it.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -40,11 +43,15 @@ pub(super) struct Windows {
 }
 
 impl Windows {
-    pub(super) fn new(ping: Option<PingPong>, asked: (Duration, Duration)) -> Windows {
+    pub(super) fn new(
+        ping: Option<PingPong>,
+        asked: (Duration, Duration),
+        meter: Meter,
+    ) -> Windows {
         Windows {
             ping,
             is_pinged: false,
-            meter: Rc::default(),
+            meter: Rc::new(meter),
             window: STREAM_WINDOW,
             measure_at: 0,
             asked,

@@ -2,7 +2,7 @@
 //!
 //! hyper and h2 handle frames and streams. This module limits the streams before the target's limit
 //! is known, and drops the body of a request that the target does not read, which hyper would keep
-//! for as long as the connection exists.
+//! for as long as the connection exists. The windows of responses are those of `flow_control`.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -28,6 +28,10 @@ use super::upload::{Outgoing, Tasks, Upload};
 use crate::proxy::transport::body::{BodyTimeouts, RequestBody};
 use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::flow_control::io::FlowControlled;
+use crate::proxy::transport::flow_control::streams::{
+    CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS, StreamWindow,
+};
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::headers::{self, RESPONSE_HEAD_BYTES};
 use crate::proxy::transport::relay_headers::RelayFailure;
@@ -40,6 +44,7 @@ pub(crate) struct Multiplexed {
     tasks: Tasks,
     settings: Rc<PeerSettings>,
     streams: Rc<RefCell<Streams>>,
+    flow_control: Rc<FlowControl>,
     exchanges: Rc<Cell<usize>>,
     opened: Instant,
     /// When the last exchange ended.
@@ -58,6 +63,7 @@ pub(crate) struct Exchange {
     /// The request's body, if nothing of it was sent.
     unsent: Option<RequestBody>,
     body: Option<Incoming>,
+    window: Rc<StreamWindow>,
     /// The last piece of the response's body, and the trailers behind it, while the end is awaited.
     last: Option<Bytes>,
     trailers: Option<HeaderMap>,
@@ -80,10 +86,12 @@ impl Multiplexed {
         let keep_alive = if remote.is_relay { RELAY_KEEP_ALIVE } else { KEEP_ALIVE };
         let (settings, tasks) = (Rc::<PeerSettings>::default(), Tasks::default());
         let streams = Rc::<RefCell<Streams>>::default();
+        let flow_control = FlowControl::new();
+        let stream = FlowControlled::to_server(stream, flow_control.clone());
         let stream = Observed::new(stream, settings.clone(), streams.clone());
         let (sender, connection) = http2::Builder::new(tasks.clone())
             .timer(TokioTimer::new())
-            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_stream_window_size(H2_STREAM_WINDOW)
             .initial_max_send_streams(NO_LIMIT)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(RESPONSE_HEAD_BYTES as u32)
@@ -109,6 +117,7 @@ impl Multiplexed {
             tasks,
             settings,
             streams,
+            flow_control,
             exchanges,
             opened,
             idle_since,
@@ -159,12 +168,14 @@ impl Exchange {
     pub(crate) fn begin(connection: Rc<Multiplexed>) -> Exchange {
         connection.exchanges.set(connection.exchanges.get() + 1);
         let reads_before = connection.settings.reads();
+        let window = Rc::new(StreamWindow::of_response(&connection.flow_control));
         Exchange {
             connection,
             response: None,
             head: None,
             unsent: None,
             body: None,
+            window,
             last: None,
             trailers: None,
             upload: None,
@@ -172,10 +183,10 @@ impl Exchange {
         }
     }
 
-    /// Sends a request.
+    /// Sends the request; an exchange has only one.
     pub(crate) fn ask(&mut self, request: Request<RequestBody>) {
         let (head, body) = request.into_parts();
-        let (body, upload) = Outgoing::of(body, &self.connection.tasks);
+        let (body, upload) = Outgoing::of(body, &self.connection.tasks, self.window.clone());
         self.upload = upload;
         let mut sender = self.connection.sender.clone();
         self.response = Some(Box::pin(sender.try_send_request(Request::from_parts(head, body))));
@@ -254,7 +265,10 @@ impl Exchange {
                 end => return Poll::Ready(end),
             };
             match frame.into_data() {
-                Ok(data) => self.last = Some(data),
+                Ok(data) => {
+                    self.window.consumed(data.len());
+                    self.last = Some(data);
+                }
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             }
         }
@@ -396,15 +410,10 @@ async fn end_when_unused(task: AbortHandle, exchanges: &Cell<usize>) {
 
 /// Concurrent requests over one connection, if the target allows as many.
 const STREAMS_MAX: u32 = 100;
+const _: () = assert!(STREAMS_MAX <= MAX_STREAMS);
 /// What h2 returns as the limit before the target's settings have arrived. No target can send this
 /// value.
 const NO_LIMIT: usize = usize::MAX - 1;
-/// Bytes of a response that a target may send before the client reads them. One response transfers as
-/// much in a round trip at the most: 320 Mbit/s at 100 ms, which is what TCP allows by default.
-const STREAM_WINDOW: u32 = 4 << 20;
-/// The same for all responses of a connection: sixteen clients that read nothing do not block others. It
-/// bounds the memory, which is taken only for bytes that were received and not passed on.
-const CONNECTION_WINDOW: u32 = 64 << 20;
 /// Bytes of a request's body that may wait in memory.
 const SEND_BUFFER: usize = 64 << 10;
 /// The interval and the timeout of pings to a silent target with requests. By default gRPC servers

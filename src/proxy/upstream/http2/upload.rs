@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::writer::{Corked, Writer};
 use crate::proxy::transport::body::{BodyError, BodyTimeouts, Progress, RequestBody};
+use crate::proxy::transport::flow_control::streams::StreamWindow;
 use crate::proxy::transport::replay::Replay;
 use crate::proxy::transport::reused_timer::Timer;
 
@@ -37,9 +38,10 @@ pub(super) struct Upload {
     cancelled: Cell<bool>,
 }
 
-/// A request's body as hyper sends it.
+/// A request's body as hyper sends it, with the window of the response. hyper calls `is_end_stream`
+/// just before it hands the head to h2, which is when the request gets its stream.
 pub(super) enum Outgoing {
-    Empty(RequestBody, Tasks),
+    Empty(RequestBody, Tasks, Rc<StreamWindow>),
     Body(Handle),
 }
 
@@ -47,6 +49,7 @@ pub(super) enum Outgoing {
 pub(super) struct Handle {
     upload: Rc<Upload>,
     tasks: Tasks,
+    window: Rc<StreamWindow>,
     registered: Cell<bool>,
     /// Whether h2 has encoded the head of its request.
     head_encoded: Cell<bool>,
@@ -138,14 +141,19 @@ impl Upload {
 
 impl Outgoing {
     /// Wraps a body for hyper; also returns its upload, unless it is empty.
-    pub(super) fn of(body: RequestBody, tasks: &Tasks) -> (Outgoing, Option<Rc<Upload>>) {
+    pub(super) fn of(
+        body: RequestBody,
+        tasks: &Tasks,
+        window: Rc<StreamWindow>,
+    ) -> (Outgoing, Option<Rc<Upload>>) {
         if body.is_end_stream() {
-            return (Outgoing::Empty(body, tasks.clone()), None);
+            return (Outgoing::Empty(body, tasks.clone(), window), None);
         }
         let upload = Rc::new(Upload::of(body));
         let handle = Handle {
             upload: upload.clone(),
             tasks: tasks.clone(),
+            window,
             registered: Cell::new(false),
             head_encoded: Cell::new(false),
         };
@@ -155,7 +163,7 @@ impl Outgoing {
     /// Returns the body of a request that hyper did not send.
     pub(super) fn into_unsent(self) -> Option<RequestBody> {
         match self {
-            Outgoing::Empty(body, _) => Some(body),
+            Outgoing::Empty(body, ..) => Some(body),
             Outgoing::Body(handle) => handle.upload.body.take(),
         }
     }
@@ -177,13 +185,14 @@ impl Body for Outgoing {
 
     fn is_end_stream(&self) -> bool {
         let handle = match self {
-            Outgoing::Empty(_, tasks) => {
-                // hyper calls this just before it hands the head to h2.
+            Outgoing::Empty(_, tasks, window) => {
+                window.request_sent();
                 tasks.0.writer.encode_bodies();
                 return true;
             }
             Outgoing::Body(handle) => handle,
         };
+        handle.window.request_sent();
         let ended = handle.upload.body.borrow().as_ref().is_some_and(Body::is_end_stream);
         if !ended {
             handle.register();
@@ -193,7 +202,7 @@ impl Body for Outgoing {
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Outgoing::Empty(body, _) => body.size_hint(),
+            Outgoing::Empty(body, ..) => body.size_hint(),
             Outgoing::Body(handle) => {
                 let body = handle.upload.body.borrow();
                 body.as_ref().map_or_else(SizeHint::default, Body::size_hint)

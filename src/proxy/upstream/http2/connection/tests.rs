@@ -156,7 +156,8 @@ async fn early(mut stream: DuplexStream, window: u8, told: impl Future<Output = 
     stream.write_all(&[&settings[..], &acknowledged].concat()).await.unwrap();
     let mut seen = Vec::new();
     // The part of the body that it reads.
-    while !seen.ends_with(&vec![b'x'; usize::from(window)]) {
+    let part = vec![b'x'; usize::from(window)];
+    while !seen.windows(part.len()).any(|bytes| bytes == part) {
         assert!(stream.read_buf(&mut seen).await.unwrap() > 0);
     }
     // :status 200, and the end (RFC 7541, appendix A).
@@ -216,4 +217,44 @@ async fn a_connection_with_an_unsent_request_end_is_not_reused() {
         assert!(lasts(tokio::time::sleep(Duration::from_secs(1))).await);
     };
     local.run_until(both).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_gets_the_window_of_its_stream_after_cancelled_and_rejected_requests() {
+    const LENGTH: usize = 16 << 20;
+    let downloads = async {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        spawn_local(async move {
+            let mut target = h2::server::handshake(far).await.unwrap();
+            while let Some(Ok((_, mut respond))) = target.accept().await {
+                let mut body = respond.send_response(Response::new(()), false).unwrap();
+                body.send_data(Bytes::from(vec![0; LENGTH]), true).unwrap();
+            }
+        });
+        let Ok(connection) = Multiplexed::open(Box::new(near), Remote::default()).await else {
+            panic!("no HTTP/2")
+        };
+        let connection = Rc::new(connection);
+        let progress = Progress::new(Clock::new(), tokio::time::Instant::now());
+        let ask = |uri: &str, body: RequestBody| {
+            let mut exchange = Exchange::begin(connection.clone());
+            exchange.ask(Request::post(uri).version(http::Version::HTTP_2).body(body).unwrap());
+            exchange
+        };
+        drop(ask("http://a/cancelled", RequestBody::empty(&progress)));
+        let mut rejected = ask("/without-authority", RequestBody::empty(&progress));
+        let with_body = ask("http://a/", RequestBody::own(Bytes::from_static(b"x"), &progress));
+        let without_body = ask("http://a/", RequestBody::empty(&progress));
+        assert!(poll_fn(|cx| rejected.poll_head(cx)).await.is_err());
+        for mut exchange in [without_body, with_body] {
+            poll_fn(|cx| exchange.poll_head(cx)).await.unwrap();
+            let mut length = 0;
+            while let Some(frame) = poll_fn(|cx| exchange.poll_frame(cx)).await {
+                length += frame.unwrap().into_data().unwrap().len();
+            }
+            assert_eq!(length, LENGTH);
+        }
+    };
+    let downloads = tokio::time::timeout(Duration::from_secs(60), downloads);
+    tokio::task::LocalSet::new().run_until(downloads).await.expect("no download stalls");
 }

@@ -1,0 +1,116 @@
+//! The connection below h2, which reports its frames to `FlowControl` and sends its increments.
+//!
+//! Written bytes are copied once and sent when h2 flushes, which it does in every turn of its task.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::output::Output;
+use super::streams::FlowControl;
+use crate::proxy::transport::http2_frames::{FrameScanner, PREFACE};
+
+/// Buffered bytes from which on a write waits for the connection.
+const MAX_BUFFERED: usize = 16 << 10;
+
+/// A connection whose stream windows are those of a `FlowControl`. h2 must be configured with
+/// `H2_STREAM_WINDOW` and `CONNECTION_WINDOW`, and every body must have a `StreamWindow`.
+pub(crate) struct FlowControlled<T> {
+    inner: T,
+    flow_control: Rc<FlowControl>,
+    received: FrameScanner,
+    output: Output,
+}
+
+impl<T> FlowControlled<T> {
+    /// Wraps a new connection to a server.
+    pub(crate) fn to_server(inner: T, flow_control: Rc<FlowControl>) -> FlowControlled<T> {
+        let output = Output::new(PREFACE as usize);
+        FlowControlled { inner, flow_control, received: FrameScanner::of_server(), output }
+    }
+
+    /// Wraps a new connection from a client.
+    pub(crate) fn from_client(inner: T, flow_control: Rc<FlowControl>) -> FlowControlled<T> {
+        let output = Output::new(0);
+        FlowControlled { inner, flow_control, received: FrameScanner::of_client(), output }
+    }
+}
+
+impl<T: AsyncWrite + Unpin> FlowControlled<T> {
+    fn poll_write_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.output.writable().is_empty() {
+            match ready!(Pin::new(&mut self.inner).poll_write(cx, self.output.writable()))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.output.advance(written),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
+        let mut at = 0;
+        while let Some(frame) = this.received.next_frame(&buffer.filled()[before..], &mut at)? {
+            this.flow_control.received(frame, this.received.padding());
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for FlowControlled<T> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        if this.output.writable().len() >= MAX_BUFFERED {
+            ready!(this.poll_write_output(cx))?;
+        }
+        for slice in slices {
+            this.output.push(slice, &this.flow_control);
+        }
+        Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        this.flow_control.set_writer(cx.waker());
+        // While the peer reads nothing, the increments are summed up instead of buffered as frames.
+        if this.output.writable().len() >= MAX_BUFFERED {
+            ready!(this.poll_write_output(cx))?;
+        }
+        this.output.push_updates(&this.flow_control);
+        ready!(this.poll_write_output(cx))?;
+        Pin::new(&mut this.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        ready!(this.poll_write_output(cx))?;
+        Pin::new(&mut this.inner).poll_shutdown(cx)
+    }
+}

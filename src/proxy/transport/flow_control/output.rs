@@ -1,0 +1,91 @@
+//! The bytes that h2 writes to a connection, with its announcements of stream windows replaced.
+//!
+//! The initial window in its settings becomes `BASE_WINDOW`, its WINDOW_UPDATE frames for streams
+//! are removed, and those of `FlowControl` are added. All other frames stay as they are, in their
+//! order.
+
+use bytes::{Buf, BufMut, BytesMut};
+
+use super::streams::FlowControl;
+use super::window::BASE_WINDOW;
+use crate::proxy::transport::http2_frames::{
+    CONTINUATION, END_HEADERS, HEAD, HEADERS, SETTINGS, WINDOW_UPDATE,
+};
+
+/// The identifier of SETTINGS_INITIAL_WINDOW_SIZE, and the bytes of a setting (RFC 9113, section
+/// 6.5).
+const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
+const SETTING_BYTES: usize = 6;
+
+/// The bytes that were not written to the connection yet.
+pub(super) struct Output {
+    bytes: BytesMut,
+    /// Where the first incomplete frame begins; beyond the end while the preface is incomplete.
+    complete: usize,
+    /// Whether a field block is incomplete, so that no other frame may follow (RFC 9113, section
+    /// 4.3).
+    in_field_block: bool,
+}
+
+impl Output {
+    /// The output of a connection that begins with so many bytes that are not frames.
+    pub(super) fn new(preface: usize) -> Output {
+        Output { bytes: BytesMut::new(), complete: preface, in_field_block: false }
+    }
+
+    /// Appends bytes of h2, which may end anywhere in a frame.
+    pub(super) fn push(&mut self, bytes: &[u8], flow_control: &FlowControl) {
+        self.bytes.extend_from_slice(bytes);
+        while let Some(rest) = self.bytes.get_mut(self.complete..)
+            && let Some(&[a, b, c, kind, flags, stream @ ..]) = rest.first_chunk::<HEAD>()
+        {
+            let length = HEAD + usize::from(a) * 0x1_0000 + usize::from(u16::from_be_bytes([b, c]));
+            let Some(payload) = rest.get_mut(HEAD..length) else { return };
+            let stream = u32::from_be_bytes(stream);
+            if kind == SETTINGS {
+                set_initial_window(payload);
+            } else if kind == WINDOW_UPDATE && stream != 0 {
+                rest.copy_within(length.., 0);
+                self.bytes.truncate(self.bytes.len() - length);
+                continue;
+            }
+            self.in_field_block =
+                matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS == 0;
+            self.complete += length;
+            flow_control.sent(kind, stream);
+        }
+    }
+
+    /// Appends the pending WINDOW_UPDATE frames, unless a frame or a field block is incomplete.
+    pub(super) fn push_updates(&mut self, flow_control: &FlowControl) {
+        if self.complete != self.bytes.len() || self.in_field_block {
+            return;
+        }
+        flow_control.take_updates(|stream, increment| {
+            self.bytes.put_slice(&[0, 0, 4, WINDOW_UPDATE, 0]);
+            self.bytes.put_u32(stream);
+            self.bytes.put_u32(increment);
+        });
+        self.complete = self.bytes.len();
+    }
+
+    /// The bytes that can be written.
+    pub(super) fn writable(&self) -> &[u8] {
+        &self.bytes[..self.complete.min(self.bytes.len())]
+    }
+
+    /// Removes so many of the writable bytes.
+    pub(super) fn advance(&mut self, written: usize) {
+        self.bytes.advance(written);
+        self.complete -= written;
+    }
+}
+
+fn set_initial_window(settings: &mut [u8]) {
+    for setting in settings.chunks_exact_mut(SETTING_BYTES) {
+        let (identifier, value) = setting.split_at_mut(INITIAL_WINDOW_SIZE.len());
+        if *identifier == INITIAL_WINDOW_SIZE {
+            value.copy_from_slice(&BASE_WINDOW.to_be_bytes());
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The flow control state of one connection, and the handle through which the reader of a body
+//! opens the window of its stream.
+//!
+//! Invariant: a WINDOW_UPDATE frame is sent only for a stream that is open and on which the peer
+//! may still send (RFC 9113, section 5.1).
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::task::Waker;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::window::{BASE_WINDOW, BUDGET, Window};
+use crate::proxy::transport::http2_frames::{
+    ACK, DATA, END_STREAM, Frame, HEADERS, RESET, SETTINGS,
+};
+
+/// The stream window with which h2 is configured, in bytes. The peer never learns it. It is far
+/// above the real windows, and only limits a peer that ignores them.
+pub(crate) const H2_STREAM_WINDOW: u32 = 64 << 20;
+/// The window of a connection, in bytes: twice what its streams can hold together, because h2
+/// returns it in large steps. So no stream waits for it, however many others are paused.
+pub(crate) const CONNECTION_WINDOW: u32 = 2 * (MAX_STREAMS * BASE_WINDOW + BUDGET);
+/// The most concurrent streams for which `CONNECTION_WINDOW` is sized.
+pub(crate) const MAX_STREAMS: u32 = 128;
+/// Bytes by which the window of a response may grow: 320 Mbit/s at 100 ms, which is what TCP allows
+/// by default.
+const MAX_RESPONSE_GROWTH: u32 = 4 << 20;
+/// Bytes by which the window of a request may grow: as far as that of a client's upload.
+const MAX_REQUEST_GROWTH: u32 = 8 << 20;
+/// Bytes that a reader consumes before its window is looked at; small bodies cost only an addition.
+const STEP: usize = 16 << 10;
+/// A peer with a shorter round trip is near: its streams lose little time while their windows grow.
+/// Windows are sized for at least this time, which covers the scheduling delays of both ends.
+const NEAR_ROUND_TRIP: Duration = Duration::from_millis(2);
+/// The round trip that is assumed until it is measured.
+const DEFAULT_ROUND_TRIP: Duration = Duration::from_millis(100);
+
+/// The flow control state of one connection.
+pub(crate) struct FlowControl {
+    opened: Instant,
+    /// The time until the peer has acknowledged the first settings.
+    round_trip: Cell<Option<Duration>>,
+    /// The streams on which the peer may still send.
+    receiving: RefCell<Vec<u32>>,
+    /// The highest stream that was opened.
+    newest: Cell<u32>,
+    /// The stream that h2 assigns to the next request that is handed to it.
+    next_request: Cell<u32>,
+    /// The increments that were not sent yet, by stream.
+    updates: RefCell<Vec<(u32, u32)>>,
+    /// The task that writes to the connection.
+    writer: RefCell<Waker>,
+}
+
+/// The receive window of one body. The peer can send more only after the reader reports `consumed`.
+pub(crate) struct StreamWindow {
+    connection: Rc<FlowControl>,
+    /// Zero while the request has no stream.
+    stream: Cell<u32>,
+    /// Consumed bytes that `window` does not know of; fewer than `STEP`.
+    uncounted: Cell<usize>,
+    window: RefCell<Window>,
+}
+
+impl FlowControl {
+    /// The state of a connection whose HTTP/2 handshake begins now.
+    pub(crate) fn new() -> Rc<FlowControl> {
+        Rc::new(FlowControl {
+            opened: Instant::now(),
+            round_trip: Cell::new(None),
+            receiving: RefCell::default(),
+            newest: Cell::new(0),
+            next_request: Cell::new(1),
+            updates: RefCell::default(),
+            writer: RefCell::new(Waker::noop().clone()),
+        })
+    }
+
+    /// Records a frame that was sent to the peer.
+    pub(super) fn sent(&self, kind: u8, stream: u32) {
+        match kind {
+            HEADERS => self.open(stream),
+            RESET => self.close(stream),
+            _ => {}
+        }
+    }
+
+    /// Records a frame that was received, with its bytes of padding.
+    pub(super) fn received(&self, frame: Frame, padding: u32) {
+        match frame.kind {
+            HEADERS => self.open(frame.stream),
+            RESET => self.close(frame.stream),
+            // Padding uses up the window, but never reaches the reader (RFC 9113, section 6.1).
+            DATA if padding > 0 && self.is_receiving(frame.stream) => {
+                self.update(frame.stream, padding);
+            }
+            SETTINGS if frame.flags & ACK != 0 && self.round_trip.get().is_none() => {
+                self.round_trip.set(Some(self.opened.elapsed()));
+            }
+            _ => {}
+        }
+        if matches!(frame.kind, DATA | HEADERS) && frame.flags & END_STREAM != 0 {
+            self.close(frame.stream);
+        }
+    }
+
+    /// Passes each stream with its increment to `send`. Increments of streams whose HEADERS frame
+    /// is still to be sent are kept.
+    pub(super) fn take_updates(&self, mut send: impl FnMut(u32, u32)) {
+        self.updates.borrow_mut().retain(|&(stream, increment)| {
+            if self.is_receiving(stream) {
+                send(stream, increment);
+            }
+            stream > self.newest.get()
+        });
+    }
+
+    /// Sets the task that is woken when there is an increment to send.
+    pub(super) fn set_writer(&self, writer: &Waker) {
+        self.writer.borrow_mut().clone_from(writer);
+    }
+
+    fn update(&self, stream: u32, increment: u32) {
+        if increment == 0 {
+            return;
+        }
+        let mut updates = self.updates.borrow_mut();
+        match updates.iter_mut().find(|(other, _)| *other == stream) {
+            Some((_, sum)) => *sum = sum.saturating_add(increment),
+            None => updates.push((stream, increment)),
+        }
+        self.writer.borrow().wake_by_ref();
+    }
+
+    fn open(&self, stream: u32) {
+        // A HEADERS frame on an older stream holds a response or trailers.
+        if stream > self.newest.get() {
+            self.newest.set(stream);
+            self.receiving.borrow_mut().push(stream);
+        }
+    }
+
+    fn close(&self, stream: u32) {
+        let mut receiving = self.receiving.borrow_mut();
+        if let Some(at) = receiving.iter().position(|other| *other == stream) {
+            receiving.swap_remove(at);
+        }
+    }
+
+    fn is_receiving(&self, stream: u32) -> bool {
+        self.receiving.borrow().contains(&stream)
+    }
+
+    fn round_trip(&self) -> Duration {
+        self.round_trip.get().unwrap_or(DEFAULT_ROUND_TRIP).max(NEAR_ROUND_TRIP)
+    }
+}
+
+impl StreamWindow {
+    /// The window for the response to a request that is about to be sent; see `request_sent`.
+    pub(crate) fn of_response(connection: &Rc<FlowControl>) -> StreamWindow {
+        StreamWindow::new(connection, 0, MAX_RESPONSE_GROWTH)
+    }
+
+    /// The window for the body of a received request, with its `length` if that is known.
+    pub(crate) fn of_request(
+        connection: &Rc<FlowControl>,
+        stream: u32,
+        length: Option<u64>,
+    ) -> StreamWindow {
+        let window = StreamWindow::new(connection, stream, MAX_REQUEST_GROWTH);
+        if length.is_none_or(|length| length > BASE_WINDOW.into()) {
+            window.open_in_advance();
+        }
+        window
+    }
+
+    /// Records that the request is handed to h2; later calls are ignored. It must be called for
+    /// every request of the connection, in their order: hyper does not report the stream of a
+    /// request, and h2 assigns the next odd number to each one, even to one that it then rejects.
+    pub(crate) fn request_sent(&self) {
+        if self.stream.get() == 0 {
+            let next = &self.connection.next_request;
+            self.stream.set(next.replace(next.get().saturating_add(2)));
+            self.open_in_advance();
+        }
+    }
+
+    /// Records that the reader has taken so many bytes of the body.
+    pub(crate) fn consumed(&self, bytes: usize) {
+        self.uncounted.set(self.uncounted.get() + bytes);
+        if self.uncounted.get() < STEP {
+            return;
+        }
+        let bytes = u32::try_from(self.uncounted.take()).unwrap_or(u32::MAX);
+        let round_trip = self.connection.round_trip();
+        let increment = self.window.borrow_mut().consume(bytes, round_trip, Instant::now());
+        self.connection.update(self.stream.get(), increment);
+    }
+
+    fn new(connection: &Rc<FlowControl>, stream: u32, max_growth: u32) -> StreamWindow {
+        StreamWindow {
+            connection: connection.clone(),
+            stream: Cell::new(stream),
+            uncounted: Cell::new(0),
+            window: RefCell::new(Window::new(max_growth)),
+        }
+    }
+
+    fn open_in_advance(&self) {
+        if self.connection.round_trip() > NEAR_ROUND_TRIP {
+            self.connection.update(self.stream.get(), self.window.borrow_mut().open_in_advance());
+        }
+    }
+}

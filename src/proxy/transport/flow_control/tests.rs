@@ -1,0 +1,201 @@
+//! Window sizes in virtual time, and the frames that announce them.
+
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
+
+use super::io::FlowControlled;
+use super::output::Output;
+use super::streams::{FlowControl, StreamWindow};
+use super::window::{ADVANCE_BUDGET, BASE_WINDOW, BUDGET, COMMON_BUDGET, Window};
+use crate::proxy::transport::http2_frames::{
+    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, RESET, SETTINGS, WINDOW_UPDATE,
+};
+
+const MIB: u32 = 1 << 20;
+const FRAME: u32 = 16 << 10;
+const GROWTH: u32 = 4 * MIB;
+const ROUND_TRIP: Duration = Duration::from_millis(100);
+
+/// A download from a peer that always sends what it may.
+struct Download {
+    window: Window,
+    /// Bytes that are buffered or under way.
+    held: u32,
+    now: Instant,
+}
+
+impl Download {
+    fn begin() -> Download {
+        let mut window = Window::new(GROWTH);
+        let held = BASE_WINDOW + window.open_in_advance();
+        Download { window, held, now: Instant::now() }
+    }
+
+    /// Reads so many bytes as fast as they arrive; returns the number of round trips.
+    fn read(&mut self, bytes: u32) -> u32 {
+        let (mut frames, mut round_trips) = (bytes / FRAME, 0);
+        while frames > 0 {
+            let arrived = (self.held / FRAME).min(frames);
+            assert!(arrived > 0, "the download has stalled");
+            self.now += ROUND_TRIP + Duration::from_millis(1);
+            for _ in 0..arrived {
+                self.read_frame();
+            }
+            frames -= arrived;
+            round_trips += 1;
+        }
+        round_trips
+    }
+
+    fn read_frame(&mut self) -> u32 {
+        let increment = self.window.consume(FRAME, ROUND_TRIP, self.now);
+        self.held = self.held - FRAME + increment;
+        increment
+    }
+}
+
+/// So many downloads that pause after so many bytes.
+fn paused(count: u32, after: u32) -> Vec<Download> {
+    let pause = |_| {
+        let mut download = Download::begin();
+        download.read(after);
+        download
+    };
+    (0..count).map(pause).collect()
+}
+
+/// What the downloads hold above their base windows.
+fn reserved(downloads: &[Download]) -> u32 {
+    downloads.iter().map(|download| download.held.saturating_sub(BASE_WINDOW)).sum()
+}
+
+#[test]
+fn a_single_download_has_its_full_window_from_the_first_round_trip() {
+    assert_eq!(Download::begin().read(4 * MIB), 1);
+    assert!(Download::begin().read(400 * MIB) <= 100);
+}
+
+#[test]
+fn long_polls_cost_a_download_two_round_trips() {
+    let polls = paused(2_000, 0);
+    assert_eq!(reserved(&polls), ADVANCE_BUDGET);
+    assert!(Download::begin().read(40 * MIB) <= 10 + 2);
+}
+
+#[test]
+fn clients_that_only_fill_their_socket_buffers_leave_a_long_download_its_full_window() {
+    let mut running = Download::begin();
+    running.read(8 * MIB);
+    let clients = paused(2_000, 4 * MIB);
+    assert!(reserved(&clients).abs_diff(COMMON_BUDGET) <= 4 * MIB, "{}", reserved(&clients));
+    assert!(running.read(40 * MIB) <= 10, "a download that has begun before them");
+    drop(running);
+    let mut later = Download::begin();
+    later.read(12 * MIB);
+    assert!(later.read(40 * MIB) <= 10, "a download that begins after them");
+}
+
+#[test]
+fn an_exhausted_budget_leaves_the_base_window_and_is_returned_by_streams_that_end() {
+    let clients = paused(100, 100 * MIB);
+    assert!((BUDGET - 8 * MIB..=BUDGET).contains(&reserved(&clients)));
+    assert_eq!(Download::begin().read(100 * BASE_WINDOW), 100);
+    drop(clients);
+    assert_eq!(Download::begin().read(4 * MIB), 1);
+}
+
+#[test]
+fn the_window_of_a_slow_reader_shrinks_while_the_peer_sees_progress() {
+    let mut download = Download::begin();
+    download.read(16 * MIB);
+    assert!(download.held >= GROWTH);
+    for _ in 0..10 * MIB / FRAME {
+        download.now += Duration::from_secs(1);
+        assert!(download.read_frame() > 0);
+    }
+    assert_eq!(download.held, BASE_WINDOW);
+    let others = paused(8, 0);
+    assert_eq!(reserved(&others), ADVANCE_BUDGET, "its reservation was returned");
+    assert!(download.read(40 * MIB) <= 10 + 2, "it grows again");
+}
+
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+fn update(stream: u32, increment: u32) -> Vec<u8> {
+    frame(WINDOW_UPDATE, 0, stream, &increment.to_be_bytes())
+}
+
+#[test]
+fn only_stream_windows_are_replaced_however_the_bytes_are_split() {
+    let settings = |window: u32| {
+        frame(SETTINGS, 0, 0, &[&[0, 3, 0, 0, 0, 4, 0, 4][..], &window.to_be_bytes()].concat())
+    };
+    let block = [frame(HEADERS, 0, 1, b"ab"), frame(CONTINUATION, END_HEADERS, 1, b"cd")].concat();
+    let data = frame(DATA, 0, 1, &update(1, 7));
+    let preface = b"preface".to_vec();
+    let written =
+        [preface.clone(), settings(MIB), update(0, 5), block.clone(), update(1, 6), data.clone()];
+    let expected = [preface, settings(BASE_WINDOW), update(0, 5), block, update(1, GROWTH), data];
+    for size in [1, 2] {
+        let flow_control = FlowControl::new();
+        let window = StreamWindow::of_response(&flow_control);
+        window.request_sent();
+        let (mut output, mut sent) = (Output::new(written[0].len()), Vec::new());
+        for piece in written.iter().flat_map(|frame| frame.chunks(size)) {
+            output.push(piece, &flow_control);
+            output.push_updates(&flow_control);
+            sent.extend_from_slice(output.writable());
+            output.advance(output.writable().len());
+        }
+        assert_eq!(sent, expected.concat(), "pieces of {size}");
+    }
+    let mut output = Output::new(0);
+    output.push(&[update(1, 6), update(0, 5), update(3, 6)].concat(), &FlowControl::new());
+    assert_eq!(output.writable(), update(0, 5));
+}
+
+/// What a server sends for a request on stream 1 of which `consumed` bytes are read, after it has
+/// received these frames from a client that is so far away.
+async fn updates_after(frames: &[Vec<u8>], consumed: usize, round_trip: Duration) -> Vec<u8> {
+    let (near, mut far) = tokio::io::duplex(1 << 16);
+    let flow_control = FlowControl::new();
+    let mut near = FlowControlled::from_client(near, flow_control.clone());
+    tokio::time::advance(round_trip).await;
+    let head = [vec![0; 24], frame(SETTINGS, ACK, 0, b""), frame(HEADERS, END_HEADERS, 1, b"a")];
+    let received = [head.concat(), frames.concat()].concat();
+    far.write_all(&received).await.unwrap();
+    near.read_exact(&mut vec![0; received.len()]).await.unwrap();
+    let window = StreamWindow::of_request(&flow_control, 1, None);
+    window.consumed(consumed);
+    near.flush().await.unwrap();
+    drop(near);
+    let mut sent = Vec::new();
+    far.read_to_end(&mut sent).await.unwrap();
+    sent
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_distant_peer_gets_a_window_in_advance() {
+    assert_eq!(updates_after(&[], 0, ROUND_TRIP).await, update(1, 8 * MIB));
+    assert_eq!(updates_after(&[], 0, Duration::from_millis(1)).await, b"");
+}
+
+#[tokio::test(start_paused = true)]
+async fn padding_is_returned_to_the_window() {
+    const PADDED: u8 = 0x8;
+    let frames = [frame(DATA, PADDED, 1, &[2, b'x', 0, 0]), frame(DATA, 0, 1, &[9; 20])];
+    assert_eq!(updates_after(&frames, 21, Duration::ZERO).await, update(1, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_has_ended_gets_no_update() {
+    assert_eq!(updates_after(&[], 64 << 10, Duration::ZERO).await, update(1, 64 << 10));
+    for end in [frame(DATA, END_STREAM, 1, b""), frame(RESET, 0, 1, &[0; 4])] {
+        assert_eq!(updates_after(&[end], 64 << 10, Duration::ZERO).await, b"");
+    }
+}

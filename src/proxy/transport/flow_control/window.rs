@@ -1,0 +1,137 @@
+//! The size of the receive window of one stream, and the memory budget of a traffic thread.
+//!
+//! Every stream has `BASE_WINDOW`, so that no stream waits for another one. Anything above that is
+//! reserved from the budget, and follows what the reader consumes within a round trip.
+//!
+//! Invariant: the bytes of a stream that are buffered or may still arrive are at most `BASE_WINDOW`
+//! plus its reservation, and the reservations of a thread are at most `BUDGET`.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The window of every stream, in bytes: 20 Mbit/s at a round trip of 100 ms.
+pub(crate) const BASE_WINDOW: u32 = 256 << 10;
+/// Bytes that all streams of a thread may reserve in addition.
+pub(super) const BUDGET: u32 = 128 << 20;
+/// The part of the budget that is available to every stream. A stream may use one more byte of it
+/// for each byte that it has passed on. A client that reads nothing looks fast until its socket
+/// buffers are full, so such clients can exhaust this part, but they leave the rest to transfers
+/// that continue.
+pub(super) const COMMON_BUDGET: u32 = 64 << 20;
+/// The part of the budget that streams may reserve before their first byte. Long polls never use
+/// it.
+pub(super) const ADVANCE_BUDGET: u32 = 32 << 20;
+/// The smallest increment that is worth a frame, in bytes.
+const MIN_INCREMENT: u32 = 64 << 10;
+/// How many times the bytes of one round trip fit into the window.
+const GROWTH: u32 = 4;
+/// After this time a smaller increment is sent too: peers reset a stream that they cannot write to.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+
+thread_local! {
+    /// The sum of the reservations of this thread, in bytes.
+    static RESERVED: Cell<u32> = const { Cell::new(0) };
+}
+
+/// The receive window of one stream. Dropping it returns its reservation to the budget.
+pub(super) struct Window {
+    reserved: u32,
+    max_reserved: u32,
+    /// Bytes that the peer was allowed to send and the reader has not consumed.
+    granted: u32,
+    /// Bytes consumed in total; saturates.
+    consumed: u32,
+    /// Bytes consumed since the last increment, and the time of that increment.
+    unreturned: u32,
+    updated: Option<Instant>,
+    rate: Rate,
+}
+
+/// Measures the bytes that a reader consumes within a round trip.
+#[derive(Default)]
+struct Rate {
+    begun: Option<Instant>,
+    current: u32,
+    previous: u32,
+}
+
+impl Window {
+    /// A window that may grow by `max_reserved` bytes.
+    pub(super) fn new(max_reserved: u32) -> Window {
+        Window {
+            reserved: 0,
+            max_reserved,
+            granted: BASE_WINDOW,
+            consumed: 0,
+            unreturned: 0,
+            updated: None,
+            rate: Rate::default(),
+        }
+    }
+
+    /// Opens the window fully before the first byte, as far as the budget allows, which saves a
+    /// large body the round trips of growing. Returns the increment for the peer, which may be
+    /// zero.
+    pub(super) fn open_in_advance(&mut self) -> u32 {
+        let increment = self.reserve(u32::MAX, ADVANCE_BUDGET) - self.granted;
+        self.granted += increment;
+        increment
+    }
+
+    /// Records that the reader has consumed bytes. Returns the increment for the peer, which may be
+    /// zero.
+    pub(super) fn consume(&mut self, bytes: u32, round_trip: Duration, now: Instant) -> u32 {
+        // A peer that exceeds its window gains nothing from that.
+        let bytes = bytes.min(self.granted);
+        self.granted -= bytes;
+        self.unreturned += bytes;
+        self.consumed = self.consumed.saturating_add(bytes);
+        let wanted = self.rate.record(bytes, round_trip, now).saturating_mul(GROWTH);
+        // A window that shrinks still returns half of the bytes, so that the peer sees progress.
+        let smallest = self.granted + self.unreturned / 2;
+        let budget = COMMON_BUDGET.saturating_add(self.consumed).min(BUDGET);
+        let size = self.reserve(wanted.max(smallest), budget);
+        let increment = size - self.granted;
+        let is_due = now - *self.updated.get_or_insert(now) >= UPDATE_INTERVAL;
+        if increment < MIN_INCREMENT.max(size / 16) && !is_due {
+            return 0;
+        }
+        self.granted = size;
+        self.unreturned = 0;
+        self.updated = Some(now);
+        increment
+    }
+
+    /// Changes the reservation for a window of the `wanted` size, and returns the possible size.
+    /// The reservation grows only while the sum of the thread is below `budget`.
+    fn reserve(&mut self, wanted: u32, budget: u32) -> u32 {
+        let others = RESERVED.get() - self.reserved;
+        let available = budget.saturating_sub(others).max(self.reserved);
+        self.reserved = wanted.saturating_sub(BASE_WINDOW).min(self.max_reserved).min(available);
+        RESERVED.set(others + self.reserved);
+        BASE_WINDOW + self.reserved
+    }
+}
+
+impl Drop for Window {
+    fn drop(&mut self) {
+        RESERVED.set(RESERVED.get() - self.reserved);
+    }
+}
+
+impl Rate {
+    /// Returns the bytes of the current round trip or of the previous one, whichever are more.
+    fn record(&mut self, bytes: u32, round_trip: Duration, now: Instant) -> u32 {
+        let elapsed = now - *self.begun.get_or_insert(now);
+        if elapsed > round_trip {
+            let scaled = u128::from(self.current) * round_trip.as_nanos() / elapsed.as_nanos();
+            self.previous = u32::try_from(scaled).unwrap_or(u32::MAX);
+            self.current = 0;
+            self.begun = Some(now);
+        }
+        self.current = self.current.saturating_add(bytes);
+        self.current.max(self.previous)
+    }
+}
