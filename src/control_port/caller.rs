@@ -224,6 +224,7 @@ const PEER: &[Endpoint] = &[
     ("POST", "/v1/configuration/{}", Right::Write),
     ("DELETE", "/v1/configuration/{}", Right::Write),
     ("POST", "/v1/configuration-update", Right::Node),
+    ("GET", "/v1/usage", Right::Node),
     ("POST", "/v1/usage", Right::Node),
     ("GET", "/v1/neighbours", Right::Read),
     ("GET", "/v1/latency-info", Right::Read),

@@ -37,6 +37,7 @@ pub mod relays;
 pub mod rollout;
 pub mod traffic_problems;
 pub mod usage;
+pub mod usage_delay;
 pub mod write;
 pub mod write_error;
 pub mod write_memory;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::model::ids::NodeId;
-use crate::model::limits::{FOLLOWERS, USAGE_BUCKETS};
+use crate::model::limits::{FOLLOWERS, REPORT_BUCKETS, REPORTS_BUCKETS, USAGE_BUCKETS};
 use crate::model::rate_limit::{BucketId, RateLimit, Usage, UsageReport};
 
 /// The last report of each node, so that none counts twice.
@@ -16,6 +16,8 @@ pub struct SeenReports(BTreeMap<NodeId, (u64, u64)>);
 #[derive(Clone, Debug, Default)]
 pub struct UsageSums {
     all: BTreeMap<BucketId, (RateLimit, u32, u32)>,
+    /// Admitted requests for whose buckets there was no room.
+    dropped: u64,
     of_nodes: BTreeMap<NodeId, BTreeMap<BucketId, (u32, u32)>>,
 }
 
@@ -24,6 +26,10 @@ pub struct UsageSums {
 pub struct UsageGossip {
     seen: SeenReports,
     waiting: Vec<UsageReport>,
+    /// Buckets in the waiting reports of other nodes.
+    waiting_buckets: usize,
+    /// Admitted requests in reports for which there was no room.
+    dropped: u64,
     /// Its own last ones, for neighbours without an orchestrator.
     own: VecDeque<UsageReport>,
 }
@@ -48,7 +54,8 @@ impl UsageSums {
     pub fn add(&mut self, report: UsageReport) {
         let own = self.of_nodes.entry(report.node).or_default();
         for Usage { bucket, limit, passed, tried } in report.usage {
-            if self.all.len() >= USAGE_BUCKETS && !self.all.contains_key(&bucket) {
+            if self.all.len() >= COLLECTED_BUCKETS && !self.all.contains_key(&bucket) {
+                self.dropped += u64::from(passed);
                 continue;
             }
             let (_, all_passed, all_tried) = self.all.entry(bucket).or_insert((limit, 0, 0));
@@ -59,6 +66,22 @@ impl UsageSums {
                 *sum = sum.saturating_add(more);
             }
         }
+    }
+
+    /// Keeps as many buckets as fit into a message, those first of which the largest part was used.
+    /// Returns how many admitted requests are left out.
+    pub fn keep_heaviest(&mut self) -> u64 {
+        if self.all.len() > USAGE_BUCKETS {
+            let mut all: Vec<_> = std::mem::take(&mut self.all).into_iter().collect();
+            let part = |(limit, passed, _): &(RateLimit, u32, u32)| {
+                f64::from(*passed) / f64::from(limit.burst)
+            };
+            all.select_nth_unstable_by(USAGE_BUCKETS, |(_, a), (_, b)| part(b).total_cmp(&part(a)));
+            let left_out = all.drain(USAGE_BUCKETS..);
+            self.dropped += left_out.map(|(_, (_, passed, _))| u64::from(passed)).sum::<u64>();
+            self.all = all.into_iter().collect();
+        }
+        self.dropped
     }
 
     /// Whether nothing was reported.
@@ -74,18 +97,25 @@ impl UsageSums {
             let (passed, tried) = (passed.saturating_sub(own.0), tried.saturating_sub(own.1));
             Usage { bucket: *bucket, limit: *limit, passed, tried }
         });
-        others.filter(|usage| usage.tried > 0).collect()
+        others.filter(|usage| usage.tried > 0).take(USAGE_BUCKETS).collect()
     }
 }
 
 impl UsageGossip {
     /// Takes a report of another node; whether it is new.
     pub fn heard(&mut self, report: &UsageReport) -> bool {
-        let is_new = self.seen.is_new(report);
-        if is_new && self.waiting.len() < REPORTS {
-            self.waiting.push(report.clone());
+        if !self.seen.is_new(report) {
+            return false;
         }
-        is_new
+        // The node's own report has to fit into the same message.
+        let buckets = self.waiting_buckets + report.usage.len();
+        if self.waiting.len() < REPORTS && buckets + REPORT_BUCKETS <= REPORTS_BUCKETS {
+            self.waiting_buckets = buckets;
+            self.waiting.push(report.clone());
+        } else {
+            self.dropped += report.usage.iter().map(|usage| u64::from(usage.passed)).sum::<u64>();
+        }
+        true
     }
 
     /// Takes a report of this node, which comes back from its neighbours.
@@ -100,7 +130,13 @@ impl UsageGossip {
 
     /// What the neighbours have to hear.
     pub fn take(&mut self) -> Vec<UsageReport> {
+        self.waiting_buckets = 0;
         std::mem::take(&mut self.waiting)
+    }
+
+    /// How many admitted requests of other nodes were not passed on, for lack of room.
+    pub fn dropped(&self) -> u64 {
+        self.dropped
     }
 
     /// The last reports of this node itself.
@@ -109,6 +145,8 @@ impl UsageGossip {
     }
 }
 
+/// Buckets among which an orchestrator chooses the heaviest: the full reports of 128 nodes.
+const COLLECTED_BUCKETS: usize = 128 * REPORT_BUCKETS;
 /// Reports that wait to be passed on: those of half a second from 100 neighbours.
 const REPORTS: usize = 512;
 /// Own reports for a neighbour that asks: those of a second.
@@ -143,6 +181,40 @@ mod tests {
             (Some((4, 8)), Some((4, 8)), Some((8, 16)))
         );
         assert!(seen.is_new(&UsageReport { started: 2, ..report("a", 1, 1) }), "it began anew");
+    }
+
+    /// A report with as many buckets as fit, each with one request.
+    fn full_report(node: u8) -> UsageReport {
+        let mut full = report(&format!("n{node}"), 1, 1);
+        let usage = |number: usize| {
+            let mut id = [0; 16];
+            id[1] = node;
+            id[8..].copy_from_slice(&(number as u64).to_le_bytes());
+            Usage { bucket: BucketId(id), ..full.usage[0] }
+        };
+        full.usage = (0..REPORT_BUCKETS).map(usage).collect();
+        full
+    }
+
+    #[test]
+    fn the_heaviest_clients_are_passed_on_and_the_others_are_counted() {
+        let mut sums = UsageSums::default();
+        (0..10).for_each(|node| sums.add(full_report(node)));
+        sums.add(report("last", 1, 5));
+        assert_eq!(sums.keep_heaviest(), (10 * REPORT_BUCKETS + 1 - USAGE_BUCKETS) as u64);
+        let sent = sums.without(&NodeId::parse("other").unwrap());
+        assert_eq!(sent.len(), USAGE_BUCKETS);
+        assert!(sent.iter().any(|usage| usage.passed == 5));
+    }
+
+    #[test]
+    fn gossip_never_exceeds_what_a_receiver_accepts() {
+        let mut gossip = UsageGossip::default();
+        assert!((0..100).all(|node| gossip.heard(&full_report(node))));
+        gossip.say(full_report(100));
+        let sent: usize = gossip.take().iter().map(|report| report.usage.len()).sum();
+        assert_eq!(sent, REPORTS_BUCKETS);
+        assert_eq!(gossip.dropped(), (101 * REPORT_BUCKETS - sent) as u64);
     }
 
     #[test]

@@ -1,9 +1,15 @@
-//! A rate limit of an active rule: names the bucket of each request.
+//! A rate limit of an active rule: names the buckets of each request.
+//!
+//! Invariant: every request of a shared limit is counted under the bucket id of release 870e675, so that
+//! mixed fleets share limits. That id depends on the rate, and does not tell a key from an address.
 
 use std::net::IpAddr;
+use std::sync::OnceLock;
+use std::time::Instant;
 
 use http::header::HeaderValue;
 
+use super::active::Stage;
 use super::received_request::{ReceivedRequest, cookie};
 use super::{client_name, template};
 use crate::model::ids::RuleId;
@@ -49,6 +55,44 @@ pub(crate) struct ActiveLimit {
     key: ClientKey,
     /// A hash of what tells its buckets from others.
     own: blake3::Hash,
+    /// The limits that it has replaced, the newest first.
+    predecessors: OnceLock<Vec<Predecessor>>,
+}
+
+/// An earlier version of a limit, whose buckets have other ids.
+#[derive(Clone, Debug)]
+pub(crate) struct Predecessor {
+    pub(crate) limit: RateLimit,
+    pub(crate) replaced_at: Instant,
+    is_shared: bool,
+    own: blake3::Hash,
+}
+
+/// Whose requests are counted together.
+#[derive(Debug)]
+pub(crate) struct LimitClient {
+    /// It may be a secret: see `ActiveLimit::reported`.
+    name: String,
+    /// Whether the name is the value of the limit's key, and not the client's address.
+    is_key: bool,
+}
+
+/// The buckets of one client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientBuckets {
+    /// Counts the requests of this client only.
+    pub(crate) own: BucketId,
+    /// Present for a shared limit with a key, if the client's name looks like an address.
+    pub(crate) ambiguous: Option<AmbiguousBuckets>,
+}
+
+/// Further buckets of a name that can be both the key of one client and the address of another.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AmbiguousBuckets {
+    /// The bucket in which nodes of release 870e675 count both clients.
+    pub(crate) common: BucketId,
+    /// The own bucket of the other client.
+    pub(crate) namesake: BucketId,
 }
 
 impl ActiveLimit {
@@ -59,13 +103,13 @@ impl ActiveLimit {
         key: ClientKey,
         (is_shared, is_dry_run): (bool, bool),
     ) -> ActiveLimit {
-        // The same at every node: a change of the limit begins anew.
         let own = blake3::hash(format!("{rule}\n{place}\n{rate}\n{}", limit.burst).as_bytes());
-        ActiveLimit { rule, rate, limit, is_shared, is_dry_run, key, own }
+        let predecessors = OnceLock::new();
+        ActiveLimit { rule, rate, limit, is_shared, is_dry_run, key, own, predecessors }
     }
 
-    /// Whose requests are counted together with this one. It may be a secret: see `reported`.
-    pub(crate) fn client(&self, request: &ReceivedRequest<'_>) -> String {
+    /// The client of this request.
+    pub(crate) fn client(&self, request: &ReceivedRequest<'_>) -> LimitClient {
         let headers = &request.parts.headers;
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
         let named = match &self.key {
@@ -74,22 +118,94 @@ impl ActiveLimit {
             ClientKey::Cookie(name) => cookie(headers, name).map(text),
             ClientKey::Template(parts) => Some(text(&template::filled(parts, request))),
         };
-        named.filter(|named| !named.is_empty()).unwrap_or_else(|| network(request.client))
+        match named {
+            Some(name) if !name.is_empty() => LimitClient { name, is_key: true },
+            _ => LimitClient { name: network(request.client), is_key: false },
+        }
     }
 
     /// The name of this client in everything that leaves the node.
-    pub(crate) fn reported(&self, client: &str) -> String {
-        if self.key.may_be_secret() { client_name::redact(client) } else { client.to_owned() }
+    pub(crate) fn reported(&self, client: &LimitClient) -> String {
+        if self.key.may_be_secret() {
+            client_name::redact(&client.name)
+        } else {
+            client.name.clone()
+        }
     }
 
-    /// The bucket of this client.
-    pub(crate) fn bucket(&self, client: &str) -> BucketId {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(self.own.as_bytes()).update(client.as_bytes());
-        let mut id = [0; 16];
-        hasher.finalize_xof().fill(&mut id);
-        BucketId(id)
+    /// The buckets of this client.
+    pub(crate) fn buckets(&self, client: &LimitClient) -> ClientBuckets {
+        self.buckets_of_version(&self.own, self.is_shared, client)
     }
+
+    /// The earlier versions of this limit, each with the buckets that this client had in it.
+    pub(crate) fn earlier_buckets(
+        &self,
+        client: &LimitClient,
+        is_relevant: impl Fn(&Predecessor) -> bool,
+    ) -> impl Iterator<Item = (&Predecessor, ClientBuckets)> {
+        let predecessors = self.predecessors.get().into_iter().flatten();
+        predecessors.filter(move |earlier| is_relevant(earlier)).map(move |earlier| {
+            (earlier, self.buckets_of_version(&earlier.own, earlier.is_shared, client))
+        })
+    }
+
+    fn buckets_of_version(
+        &self,
+        version: &blake3::Hash,
+        is_shared: bool,
+        client: &LimitClient,
+    ) -> ClientBuckets {
+        let common = bucket_id(version.as_bytes(), client.name.as_bytes());
+        let looks_like_address = !client.is_key || client_name::is_address(&client.name);
+        if self.key == ClientKey::Address || !looks_like_address {
+            return ClientBuckets { own: common, ambiguous: None };
+        }
+        let of_kind = |is_key: bool| bucket_id(&common.0, &[u8::from(is_key)]);
+        let ambiguous =
+            is_shared.then(|| AmbiguousBuckets { common, namesake: of_kind(!client.is_key) });
+        ClientBuckets { own: of_kind(client.is_key), ambiguous }
+    }
+
+    fn succeed(&self, earlier: &ActiveLimit) {
+        let newest = Predecessor {
+            limit: earlier.limit,
+            replaced_at: Instant::now(),
+            is_shared: earlier.is_shared,
+            own: earlier.own,
+        };
+        let older = earlier.predecessors.get().into_iter().flatten().cloned();
+        let others = std::iter::once(newest).chain(older).filter(|it| it.own != self.own);
+        // A limit is activated once, so nothing was set before.
+        let _ = self.predecessors.set(others.take(PREDECESSORS_MAX).collect());
+    }
+}
+
+impl Stage<ActiveLimit> {
+    /// Lets the limits of a new version of a rule take over what clients have used of the `earlier` ones.
+    /// Limits with the same key are paired: first unchanged ones, then those with the same unit of time, then
+    /// the others in their order.
+    pub(crate) fn succeed(&self, earlier: &Stage<ActiveLimit>) {
+        let likenesses: [fn(&RateLimit, &RateLimit) -> bool; 3] =
+            [|old, new| old == new, |old, new| old.window == new.window, |_, _| true];
+        let mut old_limits: Vec<&ActiveLimit> = earlier.all().collect();
+        let mut new_limits: Vec<&ActiveLimit> = self.all().collect();
+        for is_like in likenesses {
+            new_limits.retain(|new| {
+                let fits =
+                    |old: &&ActiveLimit| old.key == new.key && is_like(&old.limit, &new.limit);
+                let Some(place) = old_limits.iter().position(fits) else { return true };
+                new.succeed(old_limits.remove(place));
+                false
+            });
+        }
+    }
+}
+
+fn bucket_id(prefix: &[u8], name: &[u8]) -> BucketId {
+    let mut id = [0; 16];
+    blake3::Hasher::new().update(prefix).update(name).finalize_xof().fill(&mut id);
+    BucketId(id)
 }
 
 /// The address, or the /64 of an IPv6 address: a client has all of its addresses.
@@ -105,9 +221,16 @@ fn network(address: &HeaderValue) -> String {
     }
 }
 
+/// Edits in a row across which a client's use is kept, even if it sends no request between them.
+const PREDECESSORS_MAX: usize = 4;
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn client(name: &str, is_key: bool) -> LimitClient {
+        LimitClient { name: name.to_owned(), is_key }
+    }
 
     fn limit(key: ClientKey) -> ActiveLimit {
         let window = std::time::Duration::from_secs(60);
@@ -130,20 +253,33 @@ mod tests {
             template(TemplatePart::Parameter("key".to_owned())),
         ] {
             let limit = limit(key);
-            assert_eq!(limit.reported("secret"), "sha256:2bb80d53");
-            assert_eq!(limit.reported("198.51.100.7"), "198.51.100.7", "a request without a key");
+            assert_eq!(limit.reported(&client("secret", true)), "sha256:2bb80d53");
+            assert_eq!(limit.reported(&client("198.51.100.7", false)), "198.51.100.7");
         }
         let by_host = limit(template(TemplatePart::Value(RequestValue::Host)));
-        assert_eq!(by_host.reported("198.51.100.7 shop.example"), "198.51.100.7 shop.example");
+        let name = "198.51.100.7 shop.example";
+        assert_eq!(by_host.reported(&client(name, true)), name);
     }
 
     /// Nodes of all releases have to agree on it, or a shared limit counts a client twice.
     #[test]
     fn a_bucket_is_named_by_the_whole_key() {
         let own = blake3::hash(b"shop\n0\n5/min\n5");
-        let expected = blake3::hash(&[own.as_bytes().as_slice(), b"secret"].concat());
-        let bucket = limit(ClientKey::Header("x-api-key".to_owned())).bucket("secret");
-        assert_eq!(bucket.0, expected.as_bytes()[..16]);
+        let released = |name: &str| {
+            let hash = blake3::hash(&[own.as_bytes(), name.as_bytes()].concat());
+            BucketId(*hash.as_bytes().first_chunk().unwrap())
+        };
+        let by_header = limit(ClientKey::Header("x-api-key".to_owned()));
+        assert_eq!(by_header.buckets(&client("secret", true)).own, released("secret"));
+        let address = "198.51.100.7";
+        assert_eq!(
+            limit(ClientKey::Address).buckets(&client(address, false)).own,
+            released(address)
+        );
+        for is_key in [true, false] {
+            let ambiguous = by_header.buckets(&client(address, is_key)).ambiguous.unwrap();
+            assert_eq!(ambiguous.common, released(address));
+        }
     }
 
     #[test]

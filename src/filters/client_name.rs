@@ -18,7 +18,8 @@ pub(crate) fn redact(client: &str) -> String {
     bytes.fold(DIGEST_PREFIX.to_owned(), |text, byte| text + &format!("{byte:02x}"))
 }
 
-fn is_address(client: &str) -> bool {
+/// Whether this is an address or a network, as the name of a client without a key is.
+pub(super) fn is_address(client: &str) -> bool {
     client.strip_suffix("/64").unwrap_or(client).parse::<IpAddr>().is_ok()
 }
 

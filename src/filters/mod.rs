@@ -32,7 +32,7 @@ use crate::schema::section::Section;
 use crate::schema::tree::Tree;
 
 pub(crate) use active::{ActiveFilters, Answer, EditHead, Stage};
-pub(crate) use active_limit::ActiveLimit;
+pub(crate) use active_limit::{ActiveLimit, ClientBuckets, LimitClient};
 pub(crate) use auth::{AuthMethod, BasicAuth, ForwardAuth, RememberBy, TokenAuth, TokenSource};
 pub(crate) use coding::{AcceptEncoding, Coding, CompressResponse};
 pub(crate) use error_response::ErrorResponse;

@@ -241,5 +241,11 @@ pub const RECOVER_FROM: usize = 64;
 
 /// Relays that a node is told of.
 pub const RELAYS: usize = 256;
-/// Buckets of shared rate limits that are told of at a time.
+/// Buckets of shared rate limits in one message of an orchestrator.
 pub const USAGE_BUCKETS: usize = 2_048;
+/// Buckets in one report of a node.
+pub const REPORT_BUCKETS: usize = 512;
+/// Buckets in all reports of one message: about 30 bytes each.
+pub const REPORTS_BUCKETS: usize = 16_384;
+/// Buckets of rate limits that a node keeps: about 100 bytes each, and 200 for a shared limit.
+pub const NODE_BUCKETS: usize = 131_072;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `wire/rules/format.rs` has the format of each field.
-pub const RULE_FORMAT: u32 = 3;
+pub const RULE_FORMAT: u32 = 4;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
 #[derive(Clone, Debug, PartialEq)]

@@ -372,7 +372,7 @@ fn spawn_tasks(shared: &Arc<Shared>, data: PathBuf) -> Vec<JoinHandle<()>> {
         background::spawn(identity::renew(cluster.clone(), data, stopping())),
         background::spawn(keeper::run(shared.clone())),
         background::spawn(follow_relays(fleet.clone(), stopping())),
-        background::spawn(shared_limits::run(fleet.shared_limits.clone(), stopping())),
+        background::spawn(shared_limits::run(fleet.shared_limits.clone(), *clock, stopping())),
     ]
 }
 

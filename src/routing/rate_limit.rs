@@ -1,130 +1,151 @@
-//! Buckets of rate limits: the generic cell rate algorithm, also for a limit that a fleet shares.
+//! Buckets of rate limits: the generic cell rate algorithm (GCRA), also for a limit that a fleet shares.
 //!
-//! Pure: time and chance are arguments. A shared bucket counts what this node has let in at once, and what
-//! others have as soon as it hears of it; then it may hold less than nothing, until time has filled it
-//! again. Meanwhile the node spends only its share of what is left: that of all attempts which came to it.
-//! So, over some seconds, the fleet lets in what the limit says, however clients spread.
+//! Pure: time and chance are arguments. A request for a shared limit has to fit into two buckets. The
+//! first counts what this node has admitted, and is exact. The second also counts what other nodes have
+//! admitted, from the moment at which their reports arrive. Reports that were delayed can arrive together,
+//! so the second bucket is larger by `REPORT_DELAY_MAX`. It can be overdrawn, and then refuses requests
+//! until the debt is repaid. While all reports arrive within that delay:
+//!
+//! * a client that keeps to the limit is never refused;
+//! * in any time `t`, a fleet admits at most `rate * t + nodes * (burst + rate * delay)` requests.
+//!
+//! `tests/sim/rate_limits.rs` checks both.
 
 use std::time::Duration;
 
 use crate::model::moment::Moment;
-use crate::model::rate_limit::RateLimit;
+use crate::model::rate_limit::{REPORT_DELAY_MAX, RateLimit};
 
 /// What one client has used of a limit.
 #[derive(Clone, Debug)]
 pub struct Bucket {
-    /// When it is full again, if nothing comes: in the past while it is full.
+    /// When the requests that this node has admitted are repaid; in the past while the bucket is full.
     full_at: Moment,
-    /// Of a limit that the fleet shares.
+    /// Present for a limit that the fleet shares.
     shared: Option<Box<Shared>>,
 }
 
-/// What a node knows of a bucket besides its own use.
+/// What a node knows about the requests of a client at all nodes.
 #[derive(Clone, Debug)]
 struct Shared {
     limit: RateLimit,
-    /// Attempts a second, here and at all other nodes.
-    own: Decaying,
-    others: Decaying,
-    /// Attempts in the window of the limit.
-    recent: Decaying,
-    /// Let in and attempted since the last report.
+    /// When the requests that all nodes have admitted are repaid.
+    full_at: Moment,
+    /// The same if every attempt had been admitted. It shows whether the client exceeds the limit.
+    attempts_full_at: Moment,
+    /// Attempts in about the last second, at this node and at all others.
+    own_attempts: RecentCount,
+    other_attempts: RecentCount,
+    /// The fraction of a request that this node may admit while it throttles the client.
+    credit: f64,
+    /// Requests that this node has admitted and seen since its last report.
     passed: u32,
     tried: u32,
-    /// When others reported last, what was left then, what was let in here since, and the chance with which
-    /// a part of a request counts as a whole one.
-    heard: Moment,
-    left: f64,
-    spent: f64,
-    chance: f64,
 }
 
-/// A sum in which each part loses weight with time.
+/// A count that decays exponentially, with a time constant of one second.
 #[derive(Clone, Copy, Debug, Default)]
-struct Decaying {
+struct RecentCount {
     value: f64,
     at: Moment,
 }
 
 impl Bucket {
-    /// A full one.
+    /// A full bucket of a limit that applies to each node.
     pub fn new(now: Moment) -> Bucket {
         Bucket { full_at: now, shared: None }
     }
 
-    /// A full one of a limit that the fleet shares.
+    /// A full bucket of a limit that the fleet shares.
     pub fn shared(limit: RateLimit, now: Moment) -> Bucket {
-        let shared = Shared {
-            limit,
-            own: Decaying::default(),
-            others: Decaying::default(),
-            recent: Decaying::default(),
-            passed: 0,
-            tried: 0,
-            heard: now,
-            left: f64::from(limit.burst),
-            spent: 0.0,
-            chance: 0.0,
-        };
-        Bucket { full_at: now, shared: Some(Box::new(shared)) }
+        let mut bucket = Bucket::new(now);
+        bucket.set_shared(Some(limit));
+        bucket
     }
 
-    /// Lets a request in, or says after which time the next one may come.
+    /// Follows a change of the limit's scope, and keeps what this node has admitted.
+    pub fn set_shared(&mut self, limit: Option<RateLimit>) {
+        if self.limit() == limit {
+            return;
+        }
+        self.shared = limit.map(|limit| {
+            Box::new(Shared {
+                limit,
+                full_at: self.full_at,
+                attempts_full_at: self.full_at,
+                own_attempts: RecentCount::default(),
+                other_attempts: RecentCount::default(),
+                credit: 0.0,
+                passed: 0,
+                tried: 0,
+            })
+        });
+    }
+
+    /// Admits a request: `check`, and then `commit`.
     ///
     /// # Errors
-    /// The limit is reached.
+    /// The limit is reached. The error is the time after which the client may try again.
     pub fn take(&mut self, limit: &RateLimit, now: Moment) -> Result<(), Duration> {
-        let (interval, full_at) = (limit.interval(), self.full_at.max(now));
-        if let Some(shared) = &mut self.shared {
-            shared.attempt(now);
-        }
-        let used = full_at.since(now) + interval;
-        if used > limit.filling() {
-            return Err(used - limit.filling());
-        }
-        if let Some(shared) = &mut self.shared {
-            if now.since(shared.heard) >= SILENT {
-                // The others have nothing to say: it goes on with what is left now.
-                shared.begin(full_at.since(now), now, (shared.chance + GOLDEN).fract());
-            }
-            if !shared.spend(now) {
-                return Err(interval);
-            }
-        }
-        self.full_at = full_at + interval;
+        self.check(limit, now)?;
+        self.commit(limit, now);
         Ok(())
     }
 
-    /// What other nodes have let in and attempted meanwhile. `chance` is from 0 to 1.
-    pub fn learn(&mut self, passed: u32, tried: u32, now: Moment, chance: f64) {
-        let Some(shared) = &mut self.shared else { return };
-        let limit = shared.limit;
-        let most = now + limit.filling() * 2 + DEBT;
-        self.full_at = (self.full_at.max(now) + limit.interval() * passed).min(most);
-        shared.others.add(f64::from(tried) / span(&limit), now, span(&limit));
-        shared.begin(self.full_at.since(now), now, chance);
+    /// Decides whether this limit admits a request, without using any of it.
+    ///
+    /// # Errors
+    /// The limit is reached. The error is the time after which the client may try again.
+    pub fn check(&mut self, limit: &RateLimit, now: Moment) -> Result<(), Duration> {
+        let mut wait = (self.full_at.since(now) + limit.interval()).saturating_sub(limit.filling());
+        if let Some(shared) = &mut self.shared {
+            let needed = shared.full_at.since(now) + limit.interval();
+            wait = wait.max(needed.saturating_sub(shared.capacity()));
+            if wait.is_zero() && shared.throttles(now) {
+                wait = limit.interval().min(REPORT_DELAY_MAX);
+            }
+            if !wait.is_zero() {
+                shared.count_own_attempt(now);
+            }
+        }
+        if wait.is_zero() { Ok(()) } else { Err(wait) }
     }
 
-    /// What was let in and attempted here since the last report. None where that is so little that `nodes`
-    /// of its kind do not reach half of the limit together.
-    pub fn report(&mut self, nodes: usize, now: Moment) -> Option<(u32, u32)> {
-        let shared = self.shared.as_mut()?;
-        let recent = shared.recent.at(now, shared.limit.window.as_secs_f64().max(1.0));
-        #[allow(clippy::cast_precision_loss, reason = "far below 2^52 nodes")]
-        let enough = f64::from(shared.limit.count) / (2.0 * nodes.max(1) as f64);
-        if shared.tried == 0 || recent < enough {
-            return None;
+    /// Counts a request that all of its limits have admitted.
+    pub fn commit(&mut self, limit: &RateLimit, now: Moment) {
+        self.full_at = self.full_at.max(now) + limit.interval();
+        if let Some(shared) = &mut self.shared {
+            shared.count_own_attempt(now);
+            shared.full_at = shared.full_at.max(now) + limit.interval();
+            shared.passed = shared.passed.saturating_add(1);
         }
-        // What is older has been filled up since.
-        #[allow(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "it is saturated"
-        )]
-        let most = recent.ceil() as u32;
-        let report = (shared.passed.min(most), shared.tried.min(most));
-        (shared.passed, shared.tried) = (0, 0);
-        Some(report)
+    }
+
+    /// Counts the requests that other nodes have admitted and seen. `chance` is random, from 0 to 1.
+    pub fn learn(&mut self, passed: u32, tried: u32, now: Moment, chance: f64) {
+        let Some(shared) = &mut self.shared else { return };
+        shared.full_at = shared.full_at.max(now) + shared.limit.interval() * passed;
+        shared.count_attempts(tried, now);
+        shared.other_attempts.add(tried, now);
+        // Nodes that may each admit a small fraction of a request must not all round the same way.
+        shared.credit = chance;
+    }
+
+    /// Returns how many requests this node has admitted and seen since the last report, if any.
+    ///
+    /// The arguments are not used. Nothing is held back, whatever the size of the fleet, because other
+    /// nodes would count the late report as a burst.
+    pub fn report(&mut self, _nodes: usize, _now: Moment) -> Option<(u32, u32)> {
+        let shared = self.shared.as_mut().filter(|shared| shared.tried > 0)?;
+        Some((std::mem::take(&mut shared.passed), std::mem::take(&mut shared.tried)))
+    }
+
+    /// Takes over earlier use, unless the bucket already knows of more. Nothing of it is reported.
+    pub fn restore(&mut self, full_at: Moment) {
+        match &mut self.shared {
+            Some(shared) => shared.full_at = shared.full_at.max(full_at),
+            None => self.full_at = self.full_at.max(full_at),
+        }
     }
 
     /// The limit, if the fleet shares it.
@@ -132,72 +153,72 @@ impl Bucket {
         self.shared.as_ref().map(|shared| shared.limit)
     }
 
-    /// How long it takes to fill: zero if a new one would do as well.
+    /// How long the bucket takes to fill; zero if a new one would do as well.
     pub fn remaining(&self, now: Moment) -> Duration {
-        self.full_at.since(now)
+        self.shared.as_ref().map_or(self.full_at, |shared| shared.full_at).since(now)
     }
 }
 
 impl Shared {
-    fn attempt(&mut self, now: Moment) {
-        self.own.add(1.0 / span(&self.limit), now, span(&self.limit));
-        self.recent.add(1.0, now, self.limit.window.as_secs_f64().max(1.0));
+    /// The size of the fleet's bucket, as the time in which it fills.
+    fn capacity(&self) -> Duration {
+        self.limit.filling() + REPORT_DELAY_MAX
+    }
+
+    /// Whether to refuse a request for which there is room, because other nodes compete for that room.
+    ///
+    /// Without this, all nodes would spend the same room before their reports arrive, and the client would
+    /// see floods alternate with long refusals. Instead each node admits the same fraction of its attempts,
+    /// so that the fleet spends the room in about a second. It applies only above the limit.
+    fn throttles(&mut self, now: Moment) -> bool {
+        let is_over_limit = self.attempts_full_at.since(now) > self.capacity();
+        let others = self.other_attempts.at(now);
+        if !is_over_limit || others < COMPETING_ATTEMPTS_MIN {
+            return false;
+        }
+        let room = self.capacity().saturating_sub(self.full_at.since(now));
+        let room = room.div_duration_f64(self.limit.interval());
+        self.credit += (room / (self.own_attempts.at(now) + others)).min(1.0);
+        if self.credit < 1.0 {
+            return true;
+        }
+        self.credit -= 1.0;
+        false
+    }
+
+    fn count_own_attempt(&mut self, now: Moment) {
+        self.count_attempts(1, now);
+        self.own_attempts.add(1, now);
         self.tried = self.tried.saturating_add(1);
     }
 
-    /// Begins to share what is left, where it takes so long to fill the bucket.
-    fn begin(&mut self, filling: Duration, now: Moment, chance: f64) {
-        let used = filling.as_secs_f64() / self.limit.interval().as_secs_f64();
-        (self.heard, self.left) = (now, f64::from(self.limit.burst) - used);
-        (self.spent, self.chance) = (0.0, chance);
-    }
-
-    /// Whether one more request is within this node's share of what is left.
-    fn spend(&mut self, now: Moment) -> bool {
-        let others = self.others.at(now, span(&self.limit));
-        if others > SILENCE {
-            let (own, burst) = (self.own.value, f64::from(self.limit.burst));
-            let filled = now.since(self.heard).as_secs_f64() / self.limit.interval().as_secs_f64();
-            let left = (self.left + filled).clamp(0.0, burst);
-            // While much is left, a node with few requests need not wait for the others.
-            let ease = 1.0 + 3.0 * (left / burst).powi(2);
-            if self.spent + 1.0 > own / (own + others) * left * ease + self.chance {
-                return false;
-            }
-            self.spent += 1.0;
-        }
-        self.passed = self.passed.saturating_add(1);
-        true
+    fn count_attempts(&mut self, count: u32, now: Moment) {
+        let interval = self.limit.interval();
+        // The cap ends the throttling soon after the client has slowed down.
+        let cap = now + self.capacity() + REPORT_DELAY_MAX.max(interval * 2);
+        self.attempts_full_at = (self.attempts_full_at.max(now) + interval * count).min(cap);
     }
 }
 
-impl Decaying {
-    fn at(&self, now: Moment, span: f64) -> f64 {
-        self.value * (-now.since(self.at).as_secs_f64() / span).exp()
+impl RecentCount {
+    fn at(&self, now: Moment) -> f64 {
+        self.value * (-now.since(self.at).as_secs_f64()).exp()
     }
 
-    fn add(&mut self, more: f64, now: Moment, span: f64) {
-        *self = Decaying { value: self.at(now, span) + more, at: now };
+    fn add(&mut self, count: u32, now: Moment) {
+        *self = RecentCount { value: self.at(now) + f64::from(count), at: now };
     }
 }
 
-/// Over how many seconds attempts are counted to find out which share of them a node has.
-fn span(limit: &RateLimit) -> f64 {
-    (limit.interval().as_secs_f64() * 2.0).max(1.0)
-}
-
-/// How far a bucket can fall below nothing, besides twice its size.
-const DEBT: Duration = Duration::from_secs(10);
-/// After which time without news a node looks again at what is left.
-const SILENT: Duration = Duration::from_millis(300);
-/// Makes chances that are spread evenly.
-const GOLDEN: f64 = 0.618_033_988_749_895;
-/// Attempts a second below which there are no others.
-const SILENCE: f64 = 0.001;
+/// With fewer attempts a second at other nodes, two nodes rarely spend the same room.
+const COMPETING_ATTEMPTS_MIN: f64 = 2.0;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const TEN_A_SECOND: RateLimit =
+        RateLimit { count: 10, window: Duration::from_secs(1), burst: 10 };
 
     fn ms(millis: u64) -> Moment {
         Moment::START + Duration::from_millis(millis)
@@ -205,37 +226,56 @@ mod tests {
 
     #[test]
     fn a_burst_passes_and_then_the_rate() {
-        let limit = RateLimit { count: 10, window: Duration::from_secs(1), burst: 3 };
-        let mut bucket = Bucket::new(ms(0));
-        let passed = (0..10).filter(|_| bucket.take(&limit, ms(0)).is_ok()).count();
-        assert_eq!(passed, 3);
-        assert_eq!(bucket.take(&limit, ms(40)), Err(Duration::from_millis(60)));
-        assert_eq!(bucket.take(&limit, ms(100)), Ok(()));
-        assert!(bucket.take(&limit, ms(199)).is_err() && bucket.take(&limit, ms(200)).is_ok());
-        let passed = (200..10_200).filter(|at| bucket.take(&limit, ms(*at)).is_ok()).count();
-        assert_eq!(passed, 99);
-        assert!(!bucket.remaining(ms(10_300)).is_zero() && bucket.remaining(ms(10_800)).is_zero());
+        let limit = RateLimit { burst: 3, ..TEN_A_SECOND };
+        for mut bucket in [Bucket::new(ms(0)), Bucket::shared(limit, ms(0))] {
+            let passed = (0..10).filter(|_| bucket.take(&limit, ms(0)).is_ok()).count();
+            assert_eq!(passed, 3);
+            assert_eq!(bucket.take(&limit, ms(40)), Err(Duration::from_millis(60)));
+            assert_eq!(bucket.take(&limit, ms(100)), Ok(()));
+            assert!(bucket.take(&limit, ms(199)).is_err() && bucket.take(&limit, ms(200)).is_ok());
+            let passed = (200..10_200).filter(|at| bucket.take(&limit, ms(*at)).is_ok()).count();
+            assert_eq!(passed, 99);
+            assert!(!bucket.remaining(ms(10_300)).is_zero());
+            assert!(bucket.remaining(ms(10_800)).is_zero());
+        }
     }
 
     #[test]
-    fn what_others_let_in_counts_and_can_exceed_the_limit() {
-        let limit = RateLimit { count: 10, window: Duration::from_secs(1), burst: 10 };
+    fn the_first_request_is_reported_and_only_once() {
+        let limit = RateLimit { count: 1_000, window: Duration::from_secs(3_600), burst: 10 };
         let mut bucket = Bucket::shared(limit, ms(0));
         assert!(bucket.take(&limit, ms(0)).is_ok());
-        assert_eq!(bucket.report(9, ms(10)), Some((1, 1)));
-        assert_eq!(bucket.report(9, ms(20)), None, "there is nothing new");
-        bucket.learn(19, 19, ms(100), 0.0);
-        let first = (100..).find(|at| bucket.take(&limit, ms(*at)).is_ok()).unwrap();
-        assert!(first >= 1_100, "ten too many take a second: {first}");
+        assert_eq!(bucket.report(1, ms(10)), Some((1, 1)));
+        assert_eq!(bucket.report(1, ms(20)), None);
+    }
+
+    #[test]
+    fn an_overdrawn_bucket_refuses_for_the_time_that_it_names() {
+        let mut bucket = Bucket::shared(TEN_A_SECOND, ms(0));
+        assert!(bucket.take(&TEN_A_SECOND, ms(0)).is_ok());
+        bucket.learn(599, 599, ms(0), 0.0);
+        assert_eq!(bucket.take(&TEN_A_SECOND, ms(0)), Err(Duration::from_millis(58_100)));
+        assert!(bucket.take(&TEN_A_SECOND, ms(58_099)).is_err());
+        assert!(bucket.take(&TEN_A_SECOND, ms(58_100)).is_ok());
     }
 
     #[test]
     fn a_node_that_is_alone_enforces_the_whole_limit() {
-        let limit = RateLimit { count: 10, window: Duration::from_secs(1), burst: 1 };
+        let limit = RateLimit { burst: 1, ..TEN_A_SECOND };
         let mut bucket = Bucket::shared(limit, ms(0));
         bucket.learn(5, 500, ms(0), 0.0);
-        // The others are silent since then.
         let passed = (20_000..30_000).filter(|at| bucket.take(&limit, ms(*at)).is_ok()).count();
         assert_eq!(passed, 100);
+    }
+
+    #[test]
+    fn a_change_of_scope_keeps_what_the_node_has_admitted() {
+        let mut bucket = Bucket::new(ms(0));
+        bucket.commit(&TEN_A_SECOND, ms(0));
+        bucket.set_shared(Some(TEN_A_SECOND));
+        bucket.learn(4, 4, ms(0), 0.0);
+        assert_eq!(bucket.remaining(ms(0)), Duration::from_millis(500));
+        bucket.set_shared(None);
+        assert_eq!(bucket.remaining(ms(0)), Duration::from_millis(100));
     }
 }

@@ -13,6 +13,12 @@ pub(crate) fn value(name: &str, kind: &str, help: &str, value: impl Display, out
     let _ = writeln!(out, "{name} {value}");
 }
 
+/// How many requests of shared rate limits a node or an orchestrator could not report to the nodes.
+pub(crate) fn usage_dropped(requests: u64, out: &mut String) {
+    let help = "Admitted requests of shared rate limits that did not fit into a report.";
+    value("tradewind_rate_limit_usage_dropped_total", "counter", help, requests, out);
+}
+
 /// When the certificate of a program itself expires, where it has one.
 pub(crate) fn own_expiry(expires: Option<u64>, out: &mut String) {
     if let Some(expires) = expires {

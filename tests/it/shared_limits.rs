@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::harness::{Fleet, eventually, http_with, ok};
+use crate::harness::{Fleet, eventually, http, http_with, ok};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -38,4 +38,42 @@ fn what_a_client_uses_at_one_node_counts_everywhere() {
         (!follows).then_some(())
     });
     use_up("second");
+}
+
+#[test]
+fn a_restarted_node_and_a_new_node_know_what_a_client_has_used() {
+    let mut fleet = Fleet::start(2);
+    let rule = |scope: &str| {
+        format!(
+            "id: {scope}\ndata:\n  match: {{ hosts: [{scope}] }}\n  respond: {{}}\n  filters:\n    \
+             - rateLimit: {{ rate: 20/day, scope: {scope} }}\n"
+        )
+    };
+    let rules = fleet.rules_file("limits.yaml", &[rule("node"), rule("fleet")].join("---\n"));
+    ok(&["apply", "-f", &rules, "--wait=all", "--orchestrator", &fleet.url()]);
+    let [first, second] = [0, 1].map(|node| fleet.nodes[node].traffic);
+    let status = |at, host| Some(http_with(at, "GET", "/", &[("host", host)], None)?.status);
+    for host in ["node", "fleet"] {
+        assert_eq!((0..22).filter(|_| status(first, host) == Some(200)).count(), 20);
+    }
+    let metrics = http(fleet.nodes[0].peer, "GET", "/metrics", None).unwrap().body;
+    let refusals = "tradewind_rate_limited_requests_total{rule=\"fleet\",dry_run=\"false\"} 2\n";
+    assert!(metrics.contains(refusals), "{metrics}");
+
+    // Without the other node, only the disk remembers.
+    fleet.nodes[1].kill();
+    assert_eq!(fleet.nodes[0].process.take().unwrap().terminate(), Some(0));
+    fleet.nodes[0].start();
+    for host in ["node", "fleet"] {
+        assert_eq!(eventually(PATIENCE, "the node serves", || status(first, host)), 429, "{host}");
+    }
+
+    std::fs::remove_dir_all(&fleet.nodes[1].data).unwrap();
+    fleet.nodes[1].start();
+    eventually(PATIENCE, "the new node has copied the levels of its neighbour", || {
+        let levels = http(fleet.nodes[1].peer, "GET", "/v1/usage", None)?.body;
+        // Without a bucket, the response is shorter than a bucket's id.
+        (levels.len() > 16 && status(second, "node") == Some(200)).then_some(())
+    });
+    assert_eq!(status(second, "fleet"), Some(429));
 }

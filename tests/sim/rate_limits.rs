@@ -1,4 +1,4 @@
-//! Limits that a fleet shares: what many nodes let in together.
+//! Limits that a fleet shares: both sides of the guarantee in docs/guides/rate-limits.md.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -9,149 +9,247 @@ use rand_chacha::ChaCha8Rng;
 use tradewind::engine::usage::UsageSums;
 use tradewind::model::ids::NodeId;
 use tradewind::model::moment::Moment;
-use tradewind::model::rate_limit::{BucketId, RateLimit, Usage, UsageReport};
+use tradewind::model::rate_limit::{BucketId, REPORT_DELAY_MAX, RateLimit, Usage, UsageReport};
 use tradewind::routing::rate_limit::Bucket;
 
-const BUCKET: BucketId = BucketId([0; 16]);
-/// From one report to the next, at nodes and at the orchestrator.
-const TURN: u64 = 100;
+/// The time over which nodes and the orchestrator collect usage.
+const COLLECTING: Duration = Duration::from_millis(100);
 
 /// One client that spreads its requests over a fleet.
 struct World {
     limit: RateLimit,
     nodes: usize,
-    /// Requests for each that the limit allows.
-    load: f64,
+    /// The longest time that a message takes between a node and the orchestrator, in milliseconds.
+    hop_ms_max: u64,
     /// Over how many of the nodes the client spreads, by second.
     spread: fn(u64, usize) -> usize,
-    /// Whether nodes hear of each other, by second.
+    /// Whether reports are delivered, by second.
     connected: fn(u64) -> bool,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Request,
-    Report(usize),
-    Collected(usize, u32, u32),
+    Report { node: usize },
+    Collected { node: usize, passed: u32, tried: u32 },
     Sums,
-    Heard(usize, u32, u32),
+    Learned { node: usize, passed: u32, tried: u32 },
 }
 
 impl World {
-    /// How many requests pass in each second.
-    fn run(&self, seconds: u64, seed: u64) -> Vec<u32> {
-        let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let at = |ms: u64| Moment::START + Duration::from_millis(ms);
-        let mut buckets = vec![Bucket::shared(self.limit, at(0)); self.nodes];
-        let name = |node: usize| NodeId::parse(&format!("n{node}")).unwrap();
-        let rate = f64::from(self.limit.count) / self.limit.window.as_secs_f64() * self.load;
-        let (mut sums, mut number) = (UsageSums::default(), 0);
-        let mut passed = vec![0; usize::try_from(seconds).unwrap()];
-        let mut events =
-            BinaryHeap::from([Reverse((0, Event::Request)), Reverse((0, Event::Sums))]);
-        for node in 0..self.nodes {
-            events.push(Reverse((rng.random_range(0..TURN), Event::Report(node))));
-        }
-        // In microseconds: there may be many requests a millisecond.
-        let mut next_request = 0.0;
-        while let Some(Reverse((now, event))) = events.pop() {
-            if now >= seconds * 1_000 {
-                break;
-            }
-            let delay = rng.random_range(20..150);
+    fn new(limit: RateLimit, nodes: usize) -> World {
+        World { limit, nodes, hop_ms_max: 150, spread: |_, nodes| nodes, connected: |_| true }
+    }
+
+    /// The times of those requests that are admitted.
+    fn run(&self, requests: &[Duration], rng: &mut ChaCha8Rng) -> Vec<Duration> {
+        let mut buckets = vec![Bucket::shared(self.limit, Moment::START); self.nodes];
+        let names: Vec<NodeId> =
+            (0..self.nodes).map(|node| NodeId::parse(&format!("n{node}")).unwrap()).collect();
+        let mut will_report = vec![false; self.nodes];
+        let mut sums = UsageSums::default();
+        let mut admitted = Vec::new();
+        let mut events: BinaryHeap<_> =
+            requests.iter().map(|time| Reverse((*time, Event::Request))).collect();
+        let hop =
+            |rng: &mut ChaCha8Rng| Duration::from_millis(rng.random_range(1..=self.hop_ms_max));
+        while let Some(Reverse((time, event))) = events.pop() {
+            let now = Moment::START + time;
             match event {
                 Event::Request => {
-                    let spread = (self.spread)(now / 1_000, self.nodes);
-                    let node = rng.random_range(0..spread);
-                    if buckets[node].take(&self.limit, at(now)).is_ok() {
-                        passed[usize::try_from(now / 1_000).unwrap()] += 1;
+                    let node = rng.random_range(0..(self.spread)(time.as_secs(), self.nodes));
+                    if buckets[node].take(&self.limit, now).is_ok() {
+                        admitted.push(time);
                     }
-                    next_request += -rng.random::<f64>().max(1e-12).ln() * 1_000.0 / rate;
-                    events.push(Reverse((next_request as u64, Event::Request)));
+                    if !std::mem::replace(&mut will_report[node], true) {
+                        events.push(Reverse((time + COLLECTING, Event::Report { node })));
+                    }
                 }
-                Event::Report(node) => {
-                    if let Some((passed, tried)) = buckets[node].report(self.nodes, at(now))
-                        && (self.connected)(now / 1_000)
+                Event::Report { node } => {
+                    will_report[node] = false;
+                    if let Some((passed, tried)) = buckets[node].report(self.nodes, now)
+                        && (self.connected)(time.as_secs())
                     {
-                        events.push(Reverse((now + delay, Event::Collected(node, passed, tried))));
+                        let collected = Event::Collected { node, passed, tried };
+                        events.push(Reverse((time + hop(rng), collected)));
                     }
-                    events.push(Reverse((now + TURN, Event::Report(node))));
                 }
-                Event::Collected(node, passed, tried) => {
-                    let usage = vec![Usage { bucket: BUCKET, limit: self.limit, passed, tried }];
-                    number += 1;
-                    sums.add(UsageReport { node: name(node), started: 0, number, usage });
+                Event::Collected { node, passed, tried } => {
+                    if sums.is_empty() {
+                        events.push(Reverse((time + COLLECTING, Event::Sums)));
+                    }
+                    let usage =
+                        Usage { bucket: BucketId([0; 16]), limit: self.limit, passed, tried };
+                    let node = names[node].clone();
+                    sums.add(UsageReport { node, started: 0, number: 0, usage: vec![usage] });
                 }
                 Event::Sums => {
-                    for node in 0..self.nodes {
-                        for Usage { passed, tried, .. } in sums.without(&name(node)) {
-                            let delay = rng.random_range(20..150);
-                            events.push(Reverse((now + delay, Event::Heard(node, passed, tried))));
+                    for (node, name) in names.iter().enumerate() {
+                        for Usage { passed, tried, .. } in sums.without(name) {
+                            let learned = Event::Learned { node, passed, tried };
+                            events.push(Reverse((time + hop(rng), learned)));
                         }
                     }
                     sums = UsageSums::default();
-                    events.push(Reverse((now + TURN, Event::Sums)));
                 }
-                Event::Heard(node, passed, tried) => {
-                    buckets[node].learn(passed, tried, at(now), rng.random());
+                Event::Learned { node, passed, tried } => {
+                    buckets[node].learn(passed, tried, now, rng.random());
                 }
             }
         }
-        passed
+        admitted
     }
 }
 
-fn steady(nodes: usize, load: f64) -> World {
-    let limit = RateLimit { count: 100, window: Duration::from_secs(1), burst: 50 };
-    World { limit, nodes, load, spread: |_, nodes| nodes, connected: |_| true }
+fn limit(count: u32, window_seconds: u64, burst: u32) -> RateLimit {
+    RateLimit { count, window: Duration::from_secs(window_seconds), burst }
 }
 
-/// The share of the limit that passed in these seconds.
-fn share(passed: &[u32], limit: &RateLimit) -> f64 {
-    let allowed = f64::from(limit.count) / limit.window.as_secs_f64() * passed.len() as f64;
-    f64::from(passed.iter().sum::<u32>()) / allowed
+/// Requests a second.
+fn rate(limit: &RateLimit) -> f64 {
+    f64::from(limit.count) / limit.window.as_secs_f64()
+}
+
+fn seeded() -> ChaCha8Rng {
+    let asked = std::env::var("TRADEWIND_SEED").ok().and_then(|text| text.parse().ok());
+    let seed = asked.unwrap_or_else(rand::random);
+    println!("seed {seed}: replay with TRADEWIND_SEED={seed}");
+    ChaCha8Rng::seed_from_u64(seed)
+}
+
+/// Rates from 10/s to 100/h, bursts from 1 to the default, 1 to 50 nodes, and reports that take up to the
+/// longest delay for which the guarantee holds.
+fn worlds(rng: &mut ChaCha8Rng) -> Vec<World> {
+    let mut worlds = Vec::new();
+    for (count, window) in [(10, 1), (1, 1), (600, 60), (20, 60), (1_000, 3_600), (100, 3_600)] {
+        for burst in [1, rng.random_range(1..=count), count] {
+            for nodes in [1, rng.random_range(2..10), 50] {
+                let hop_ms_max = [5, 150, 400][rng.random_range(0..3)];
+                worlds.push(World { hop_ms_max, ..World::new(limit(count, window, burst), nodes) });
+            }
+        }
+    }
+    worlds
+}
+
+/// Requests that one exact bucket would admit: whole bursts, exactly the rate, and pauses.
+fn within_the_limit(limit: &RateLimit, rng: &mut ChaCha8Rng) -> Vec<Duration> {
+    let (mut bucket, mut time) = (Bucket::new(Moment::START), Duration::ZERO);
+    let mut requests = Vec::new();
+    while requests.len() < limit.burst as usize + 200 {
+        match bucket.take(limit, Moment::START + time) {
+            Ok(()) => requests.push(time),
+            Err(_) if rng.random_ratio(1, 20) => time += limit.filling().mul_f64(rng.random()),
+            Err(wait) => time += wait,
+        }
+    }
+    requests
+}
+
+/// Requests at random times, at `load` times the rate.
+fn flood(limit: &RateLimit, load: f64, length: Duration, rng: &mut ChaCha8Rng) -> Vec<Duration> {
+    let gap = |rng: &mut ChaCha8Rng| {
+        Duration::from_secs_f64(-rng.random::<f64>().max(1e-12).ln() / (rate(limit) * load))
+    };
+    let times = std::iter::successors(Some(Duration::ZERO), |time| Some(*time + gap(rng)));
+    times.take_while(|time| *time < length).collect()
+}
+
+/// The worst case: all nodes get more than the burst at the same moment, again and again.
+fn volleys(world: &World) -> Vec<Duration> {
+    let size = (world.nodes * (world.limit.burst as usize + 2) * 2).min(20_000);
+    let pause = world.limit.filling() * 3 + REPORT_DELAY_MAX;
+    (0..5).flat_map(|volley| std::iter::repeat_n(pause * volley, size)).collect()
+}
+
+/// The most by which the admitted requests of any period exceed the rate times its length.
+fn largest_excess(admitted: &[Duration], limit: &RateLimit) -> f64 {
+    let (mut excess, mut largest, mut last) = (0.0_f64, 0.0_f64, Duration::ZERO);
+    for time in admitted {
+        excess = (excess - time.saturating_sub(last).as_secs_f64() * rate(limit)).max(0.0) + 1.0;
+        largest = largest.max(excess);
+        last = *time;
+    }
+    largest
+}
+
+/// The admitted requests of these seconds, as a multiple of the rate.
+fn share(admitted: &[Duration], limit: &RateLimit, seconds: std::ops::Range<u64>) -> f64 {
+    let count = admitted.iter().filter(|time| seconds.contains(&time.as_secs())).count();
+    count as f64 / (rate(limit) * (seconds.end - seconds.start) as f64)
 }
 
 #[test]
-fn a_fleet_of_any_size_lets_in_what_the_limit_says() {
-    let seed = rand::random();
-    println!("seed {seed}");
-    for nodes in [5, 9, 50, 500] {
-        let world = steady(nodes, 3.0);
-        let passed = world.run(22, seed);
-        let share = share(&passed[2..], &world.limit);
-        assert!((0.9..=1.1).contains(&share), "{nodes} nodes, seed {seed}: {share} {passed:?}");
+fn a_client_that_keeps_to_the_limit_is_never_refused() {
+    let rng = &mut seeded();
+    for world in worlds(rng) {
+        let requests = within_the_limit(&world.limit, rng);
+        let admitted = world.run(&requests, rng);
+        assert_eq!(admitted.len(), requests.len(), "{:?} at {} nodes", world.limit, world.nodes);
+    }
+}
+
+#[test]
+fn no_client_gets_more_than_the_formula() {
+    let rng = &mut seeded();
+    for world in worlds(rng) {
+        let World { limit, nodes, .. } = world;
+        let for_each_node = f64::from(limit.burst) + rate(&limit) * REPORT_DELAY_MAX.as_secs_f64();
+        let length = limit.filling() + limit.interval() * 50;
+        for requests in [flood(&limit, 5.0, length, rng), volleys(&world)] {
+            let admitted = world.run(&requests, rng);
+            assert!(admitted.len() < requests.len(), "the client exceeds {limit:?}");
+            let excess = largest_excess(&admitted, &limit);
+            let bound = nodes as f64 * for_each_node;
+            assert!(excess <= bound + 1e-6, "{limit:?} at {nodes} nodes: {excess} > {bound}");
+        }
+    }
+}
+
+#[test]
+fn a_client_above_the_limit_gets_the_rate_in_a_fleet_of_any_size() {
+    let rng = &mut seeded();
+    let limit = limit(100, 1, 50);
+    for (nodes, load) in [(5, 3.0), (9, 3.0), (50, 3.0), (500, 3.0), (50, 20.0)] {
+        let requests = flood(&limit, load, Duration::from_secs(40), rng);
+        let admitted = World::new(limit, nodes).run(&requests, rng);
+        let whole = share(&admitted, &limit, 20..40);
+        assert!((0.95..=1.05).contains(&whole), "{nodes} nodes, load {load}: {whole}");
+        for second in 20..40 {
+            let share = share(&admitted, &limit, second..second + 1);
+            assert!(share > 0.4, "{nodes} nodes, load {load}: only {share} in second {second}");
+        }
     }
 }
 
 #[test]
 fn a_slow_limit_holds_over_minutes() {
-    let seed = rand::random();
-    println!("seed {seed}");
-    let limit = RateLimit { count: 5, window: Duration::from_secs(60), burst: 5 };
-    let world = World { limit, ..steady(9, 5.0) };
-    let passed = world.run(3_600, seed);
-    let share = share(&passed, &limit);
-    assert!((0.9..=1.1).contains(&share), "seed {seed}: {share}");
+    let rng = &mut seeded();
+    for (limit, load) in [(limit(5, 60, 5), 5.0), (limit(1_000, 3_600, 10), 50.0)] {
+        let requests = flood(&limit, load, limit.interval() * 300, rng);
+        let admitted = World::new(limit, 9).run(&requests, rng);
+        let allowed = 300 + limit.burst as usize;
+        assert!(admitted.len().abs_diff(allowed) <= 10, "{limit:?}: {}", admitted.len());
+    }
 }
 
 #[test]
 fn the_limit_holds_when_the_client_goes_to_other_nodes() {
-    let seed = rand::random();
-    println!("seed {seed}");
+    let rng = &mut seeded();
+    let limit = limit(100, 1, 50);
     let spread = |second, nodes| if second < 10 { nodes } else { 1 };
-    let world = World { spread, ..steady(9, 3.0) };
-    let passed = world.run(30, seed);
-    let share = share(&passed[12..], &world.limit);
-    assert!((0.9..=1.1).contains(&share), "seed {seed}: {share} {passed:?}");
+    let requests = flood(&limit, 3.0, Duration::from_secs(30), rng);
+    let admitted = World { spread, ..World::new(limit, 9) }.run(&requests, rng);
+    let share = share(&admitted, &limit, 12..30);
+    assert!((0.9..=1.1).contains(&share), "{share}");
 }
 
 #[test]
 fn nodes_that_hear_nothing_enforce_the_whole_limit_each() {
-    let seed = rand::random();
-    println!("seed {seed}");
-    let world = World { connected: |second| second < 10, ..steady(3, 9.0) };
-    let passed = world.run(40, seed);
-    let share = share(&passed[25..], &world.limit);
-    assert!((2.8..=3.1).contains(&share), "seed {seed}: {share} {passed:?}");
+    let rng = &mut seeded();
+    let limit = limit(100, 1, 50);
+    let world = World { connected: |second| second < 10, ..World::new(limit, 3) };
+    let admitted = world.run(&flood(&limit, 9.0, Duration::from_secs(40), rng), rng);
+    let share = share(&admitted, &limit, 25..40);
+    assert!((2.8..=3.1).contains(&share), "{share}");
 }

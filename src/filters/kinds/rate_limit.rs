@@ -1,6 +1,6 @@
 //! `rateLimit`: how many requests of a client are let in.
 //!
-//! What it says; `active_limit` names the bucket of each request, and `proxy/phases/rate_limit/limiter.rs` has the buckets.
+//! What it says; `active_limit` names the bucket of each request, and `proxy/phases/rate_limit` has the buckets.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -122,7 +122,7 @@ impl Normal for Scope {
 /// Reads a rate such as `10/s`.
 fn rate(text: &str) -> Result<Rate, Flaw> {
     let wrong = || Flaw::new(format!("{} is not a rate", quoted(text)));
-    let usage = "write it such as 10/s, 100/min or 1000/h";
+    let usage = "write it such as 10/s, 100/min, 1000/h or 5000/day";
     let Some((count, unit)) = text.split_once('/') else { return Err(wrong().hint(usage)) };
     let (count, unit) = (count.trim(), unit.trim());
     let known = UNITS.iter().find(|(name, _)| *name == unit);
@@ -148,9 +148,9 @@ impl Normal for Rate {
     }
 }
 
-const UNITS: [(&str, u64); 3] = [("s", 1), ("min", 60), ("h", 3_600)];
+const UNITS: [(&str, u64); 4] = [("s", 1), ("min", 60), ("h", 3_600), ("day", 86_400)];
 /// What else people write, and what it means.
-const OTHER_UNITS: [(&str, &str); 9] = [
+const OTHER_UNITS: [(&str, &str); 12] = [
     ("sec", "s"),
     ("second", "s"),
     ("m", "min"),
@@ -160,6 +160,9 @@ const OTHER_UNITS: [(&str, &str); 9] = [
     ("1m", "min"),
     ("60s", "min"),
     ("1h", "h"),
+    ("d", "day"),
+    ("1d", "day"),
+    ("24h", "day"),
 ];
 /// The largest count and burst.
 const MOST: u32 = 1_000_000;
@@ -170,14 +173,14 @@ mod tests {
 
     #[test]
     fn rates_are_read_and_others_are_explained() {
-        for text in ["10/s", "5/min", "1000/h"] {
+        for text in ["10/s", "5/min", "1000/h", "5000/day"] {
             assert_eq!(rate(text).unwrap().normal(), text);
         }
         let hint = |text: &str| rate(text).unwrap_err().hint.unwrap_or_default();
         for (text, meant) in [("5r/m", "5/min"), ("10r/s", "10/s"), ("100/minute", "100/min")] {
             assert!(hint(text).contains(meant), "{text}: {}", hint(text));
         }
-        for text in ["10", "0/s", "-1/s", "10/day", "ten/s", "2000000/s", "/s"] {
+        for text in ["10", "0/s", "-1/s", "10/week", "ten/s", "2000000/s", "/s"] {
             assert!(hint(text).contains("write it such as 10/s"), "{text}: {}", hint(text));
         }
     }

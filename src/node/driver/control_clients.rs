@@ -65,6 +65,7 @@ impl ControlClients {
             announced: AnnouncedAddress::new(own),
             shared_limits: SharedLimits::new(
                 options.id.clone(),
+                &options.data,
                 clock,
                 proxy.limiter.clone(),
                 view.clone(),

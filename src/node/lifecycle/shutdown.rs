@@ -16,6 +16,7 @@ use crate::engine::port::Input;
 use crate::node::Node;
 use crate::node::disk::Disk;
 use crate::node::message::{End, Message};
+use crate::node::traffic::levels_file::LevelsFile;
 use crate::proxy::listener::quic::sockets::RunningSockets;
 use crate::proxy::listener::sockets::Datagrams;
 use crate::proxy::listener::threads::ProxyHandle;
@@ -35,8 +36,9 @@ impl Node {
     ) {
         let Node { peer_socket, messages, ended, server, disk, proxy, .. } = self;
         let proxy = Mutex::new(Some(proxy));
-        let resources =
-            HandedOver { disk, peer_socket, proxy: &proxy, rules: server.published.clone() };
+        let levels = &*server.shared_limits.file;
+        let rules = server.published.clone();
+        let resources = HandedOver { disk, levels, peer_socket, proxy: &proxy, rules };
         let replaced = async {
             match handover {
                 Some(handover) => resources.hand_over(handover).await,
@@ -71,6 +73,7 @@ impl Node {
             () = drained => {}
             () = replaced => {}
         }
+        levels.close().await;
         let (done, waiting) = oneshot::channel();
         if messages.send(Message::End(End::ForGood, done)).await.is_ok() {
             // The driver answers after the disk is closed.
@@ -101,6 +104,7 @@ impl Node {
 /// Resources that go to the successor.
 struct HandedOver<'a> {
     disk: Disk,
+    levels: &'a LevelsFile,
     peer_socket: TcpListener,
     /// None after this node has closed its traffic sockets; the successor then opens its own.
     proxy: &'a Mutex<Option<ProxyHandle>>,
@@ -124,12 +128,14 @@ impl HandedOver<'_> {
                 }
             }
             self.disk.take_back();
+            self.levels.reopen();
         }
     }
 
     async fn give(&self, stream: UnixStream) -> io::Result<()> {
         let blocking = tokio::task::spawn_blocking(|| hand_over::accept(stream));
         let (stream, serves_http3) = blocking.await??;
+        self.levels.close().await;
         // If the disk hangs, the successor finds the directory in use and gives up.
         let _ = tokio::time::timeout(LEND_DEADLINE, self.disk.lend()).await;
         let (sockets, has_rules) = (self.sockets()?, !self.rules.load().is_empty());

@@ -65,6 +65,16 @@ pub(super) async fn usage(State(server): State<Arc<PeerState>>, body: Bytes) -> 
     }
 }
 
+/// GET usage: the levels of the buckets of shared rate limits, for a node that has missed reports.
+pub(super) async fn levels(State(server): State<Arc<PeerState>>) -> Response {
+    let encode = || {
+        let mut levels = server.shared_limits.limiter.levels(server.clock.now());
+        levels.retain(|level| level.is_shared);
+        usage_proto::encode_levels(&levels, server.clock.wall())
+    };
+    ([(CONTENT_TYPE, PROTOBUF)], server.make(encode).await).into_response()
+}
+
 /// GET neighbours.
 pub(super) async fn neighbours(State(server): State<Arc<PeerState>>) -> Response {
     let view = server.view.load();

@@ -223,6 +223,7 @@ fn scrape(server: &PeerState) -> String {
     let mut text = String::new();
     write_process(server, &mut text);
     server.requests.write(&mut text);
+    server.shared_limits.write_metrics(&mut text);
     let verdicts = verdicts.into_iter().map(|(target, check, well)| {
         (format!("target=\"{target}\",check={check:?}"), u8::from(well))
     });

@@ -55,7 +55,7 @@ fn router(server: Arc<PeerState>) -> Router {
             get(configuration::one).post(write::one).delete(write::delete),
         )
         .route("/v1/configuration-update", post(gossip::update))
-        .route("/v1/usage", post(gossip::usage))
+        .route("/v1/usage", get(gossip::levels).post(gossip::usage))
         .route("/v1/neighbours", get(gossip::neighbours))
         .route("/v1/latency-info", get(gossip::latency_info))
         .route("/v1/status", get(look::status))

@@ -24,7 +24,7 @@ use crate::model::exchange::PullFrame;
 use crate::model::ids::{NodeId, PeerAddr, RuleId, Version};
 use crate::model::latency::LatencyInfoRow;
 use crate::model::peer::PeerCard;
-use crate::model::rate_limit::UsageReport;
+use crate::model::rate_limit::{BucketLevel, UsageReport};
 use crate::model::record;
 use crate::model::traffic::TrafficSummary;
 use crate::node::net::connect::Connector;
@@ -268,6 +268,18 @@ impl PeerClient {
         within(TIMES.peer_request, call).await
     }
 
+    /// GET usage: the levels of the peer's buckets of shared rate limits.
+    pub(crate) async fn bucket_levels(
+        &self,
+        from: PeerAddr,
+    ) -> Result<Vec<BucketLevel>, PeerError> {
+        let call = async {
+            let response = self.get(from, "/v1/usage", PROTOBUF).await?;
+            Ok(usage_proto::decode_levels(&gather(response, LEVELS_BYTES).await?)?.0)
+        };
+        within(LEVELS_TIMEOUT, call).await
+    }
+
     async fn get(
         &self,
         from: PeerAddr,
@@ -378,6 +390,9 @@ const JSON: &str = "application/json";
 const REPLY_BYTES: usize = 1 << 20;
 /// The largest latency table.
 const LATENCY_BYTES: usize = 8 << 20;
+/// The levels of all buckets of a node, at up to 50 bytes each, and the time to send them across an ocean.
+const LEVELS_BYTES: usize = 8 << 20;
+const LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest pull: the ledger of a large fleet.
 const PULL_BYTES: usize = 1 << 30;
 /// Rules requested from a plain peer at a time.

@@ -1,5 +1,6 @@
 //! Requests to other nodes, and the names of configured peers.
 
+pub(super) mod bucket_levels;
 pub(super) mod bytes;
 pub(super) mod client;
 pub(super) mod names;

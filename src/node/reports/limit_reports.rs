@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::model::rate_limit::UsageReport;
 use crate::node::message::Message;
 use crate::node::peers::client::PeerClient;
 use crate::node::traffic::shared_limits::SharedLimits;
@@ -20,23 +19,15 @@ pub(crate) async fn run(
     messages: mpsc::Sender<Message>,
     mut ended: watch::Receiver<bool>,
 ) {
-    let started = limits.clock.wall().0;
     let mut calls: JoinSet<()> = JoinSet::new();
-    for number in 1.. {
+    loop {
         tokio::select! {
             () = limits.limiter.used.notified() => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
         tokio::time::sleep(REPORT_INTERVAL).await;
         while calls.try_join_next().is_some() {}
-        let usage = limits.limiter.report(limits.clock.now());
-        let reports = {
-            let mut gossip = limits.gossip();
-            if !usage.is_empty() {
-                gossip.say(UsageReport { node: limits.node.clone(), started, number, usage });
-            }
-            gossip.take()
-        };
+        let reports = limits.take_reports();
         if reports.is_empty() {
             continue;
         }

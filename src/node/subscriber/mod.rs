@@ -24,7 +24,7 @@ use super::net::announced_address::AnnouncedAddress;
 use super::net::connect::Connector;
 use super::net::observed::Seen;
 use super::traffic::relays::FleetRelays;
-use super::traffic::shared_limits::SharedLimits;
+use super::traffic::shared_limits::{SharedLimits, StreamLimits};
 use crate::engine::port::{Input, StreamMessage, Ticket};
 use crate::engine::times::TIMES;
 use crate::model::exchange::{FromNode, FromOrchestrator};
@@ -53,6 +53,7 @@ pub(crate) async fn run(
     let received = seen.received.clone();
     let unknown_ca = seen.unknown_ca.clone();
     let own_progress = &progress;
+    let limits = limits.for_stream();
     let receiver =
         Receiver { ticket, inputs, progress: own_progress, policy, limits, relays, received };
     let (connected, is_connected) = oneshot::channel();
@@ -94,7 +95,7 @@ struct Receiver<'a> {
     inputs: mpsc::Sender<Input>,
     progress: &'a Progress,
     policy: PeerPolicy,
-    limits: SharedLimits,
+    limits: StreamLimits,
     relays: FleetRelays,
     /// Bytes so far.
     received: Arc<AtomicU64>,
@@ -185,7 +186,7 @@ impl Receiver<'_> {
             FromOrchestrator::Orchestrators(urls) => StreamMessage::Orchestrators(urls),
             FromOrchestrator::Usage(others) => {
                 // The engine decides nothing about requests.
-                self.limits.learn(&others);
+                self.limits.learn(others);
                 StreamMessage::Part
             }
             FromOrchestrator::Relays(relays) => {

@@ -1,5 +1,6 @@
 //! What the control side provides to the traffic threads besides rules.
 
+pub(super) mod levels_file;
 pub(super) mod limits;
 mod memory_pressure;
 pub(super) mod options;

@@ -2,68 +2,129 @@
 //!
 //! Invariant: each report counts once, whichever ways it takes.
 
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 
+use super::levels_file::LevelsFile;
 use crate::engine::usage::UsageGossip;
+use crate::engine::usage_delay::{NodeDelays, SenderDelay};
 use crate::model::ids::NodeId;
-use crate::model::rate_limit::{OthersUsage, UsageReport};
+use crate::model::moment::{Moment, WallTime, millis};
+use crate::model::rate_limit::{OthersUsage, REPORT_DELAY_MAX, UsageReport};
 use crate::node::view::View;
 use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::telemetry::clock::Clock;
+use crate::telemetry::metric_text;
 
 /// What this node knows of shared limits.
 #[derive(Clone)]
 pub(crate) struct SharedLimits {
-    pub(crate) node: NodeId,
+    node: NodeId,
+    started: WallTime,
     pub(crate) clock: Clock,
     pub(crate) limiter: Arc<RateLimiter>,
-    gossip: Arc<Mutex<UsageGossip>>,
+    pub(crate) file: Arc<LevelsFile>,
     pub(crate) view: Arc<ArcSwap<View>>,
+    gossip: Arc<Mutex<UsageGossip>>,
+    delays: Arc<Mutex<NodeDelays>>,
+}
+
+/// Counts the usage that one stream of an orchestrator delivers.
+pub(crate) struct StreamLimits {
+    limits: SharedLimits,
+    delay: Mutex<SenderDelay>,
 }
 
 impl SharedLimits {
+    /// Also restores the buckets that an earlier process has saved in the `data` directory.
     pub(crate) fn new(
         node: NodeId,
+        data: &Path,
         clock: Clock,
         limiter: Arc<RateLimiter>,
         view: Arc<ArcSwap<View>>,
     ) -> SharedLimits {
-        SharedLimits { node, clock, limiter, gossip: Arc::default(), view }
+        SharedLimits {
+            node,
+            started: clock.wall(),
+            clock,
+            file: Arc::new(LevelsFile::open(data, limiter.clone(), clock)),
+            limiter,
+            view,
+            gossip: Arc::default(),
+            delays: Arc::default(),
+        }
+    }
+
+    /// This node's new report, if there is one, and the reports of neighbours that it passes on.
+    pub(crate) fn take_reports(&self) -> Vec<UsageReport> {
+        let now = self.clock.now();
+        let usage = self.limiter.report(now);
+        let mut gossip = lock(&self.gossip);
+        if !usage.is_empty() {
+            let (node, number) = (self.node.clone(), self.report_number(now));
+            gossip.say(UsageReport { node, started: self.started.0, number, usage });
+        }
+        gossip.take()
     }
 
     /// Takes reports of neighbours. What an orchestrator receives of them comes back from it;
     /// without one they count at once. Gives what a neighbour without an orchestrator has to know.
-    pub(crate) fn heard(&self, reports: Vec<UsageReport>) -> Vec<UsageReport> {
-        let follows = self.follows();
-        let new: Vec<UsageReport> = {
-            let mut gossip = self.gossip();
-            reports.into_iter().filter(|report| gossip.heard(report)).collect()
-        };
-        if !new.is_empty() {
+    pub(crate) fn heard(&self, mut reports: Vec<UsageReport>) -> Vec<UsageReport> {
+        let now = self.clock.now();
+        reports.retain(|report| lock(&self.gossip).heard(report));
+        if !reports.is_empty() {
             self.limiter.used.notify_one();
         }
-        if follows {
-            return self.gossip().own();
+        if self.follows() {
+            // The neighbour may have counted older reports when it still had its orchestrator.
+            let oldest = self.report_number(now - REPORT_DELAY_MAX);
+            let mut own = lock(&self.gossip).own();
+            own.retain(|report| report.number >= oldest);
+            return own;
         }
-        let nodes = u32::try_from(self.view.load().neighbours.len() + 1).unwrap_or(u32::MAX);
-        for UsageReport { usage, .. } in new {
-            self.limiter.learn(&OthersUsage { nodes, usage }, self.clock.now());
+        for mut report in reports {
+            lock(&self.delays).discount(&mut report, now);
+            self.limiter.learn(&report.usage, now);
         }
         Vec::new()
     }
 
-    /// Takes what an orchestrator says of the other nodes.
-    pub(crate) fn learn(&self, others: &OthersUsage) {
-        self.limiter.learn(others, self.clock.now());
+    /// Begins to count the usage that a new stream delivers.
+    pub(crate) fn for_stream(self) -> StreamLimits {
+        StreamLimits { limits: self, delay: Mutex::default() }
     }
 
     pub(crate) fn follows(&self) -> bool {
         self.view.load().orchestrator.is_some()
     }
 
-    pub(crate) fn gossip(&self) -> MutexGuard<'_, UsageGossip> {
-        self.gossip.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Writes the metrics of rate limits as Prometheus text.
+    pub(crate) fn write_metrics(&self, out: &mut String) {
+        self.limiter.write_metrics(out);
+        let dropped = self.limiter.dropped.load(Relaxed) + lock(&self.gossip).dropped();
+        metric_text::usage_dropped(dropped, out);
     }
+
+    fn report_number(&self, at: Moment) -> u64 {
+        self.started.0 + millis(at.since(Moment::START))
+    }
+}
+
+impl StreamLimits {
+    /// Counts what the orchestrator reports of the other nodes.
+    pub(crate) fn learn(&self, mut others: OthersUsage) {
+        let now = self.limits.clock.now();
+        if let Some(uptime) = others.uptime {
+            lock(&self.delay).discount(&mut others.usage, uptime, now);
+        }
+        self.limits.limiter.learn(&others.usage, now);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,6 @@
 //! Sends every node what the others have used of rate limits that the fleet shares.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -7,64 +8,92 @@ use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::usage::{SeenReports, UsageSums};
+use crate::engine::usage_delay::NodeDelays;
 use crate::model::exchange::FromOrchestrator;
 use crate::model::ids::NodeId;
+use crate::model::moment::Moment;
 use crate::model::rate_limit::{OthersUsage, UsageReport};
+use crate::telemetry::clock::Clock;
 
 /// The reports of the last moment, and where their sums go.
 pub(crate) struct SharedLimits {
-    collected: Mutex<(SeenReports, UsageSums)>,
+    collected: Mutex<Collected>,
     changed: Notify,
-    sums: broadcast::Sender<Arc<UsageSums>>,
+    sums: broadcast::Sender<Arc<TimedSums>>,
+    /// Admitted requests that did not fit into the messages to nodes.
+    pub(crate) dropped: AtomicU64,
+}
+
+#[derive(Default)]
+struct Collected {
+    seen: SeenReports,
+    delays: NodeDelays,
+    sums: UsageSums,
+}
+
+/// The sums of one interval, and when it ended.
+pub(crate) struct TimedSums {
+    sums: UsageSums,
+    at: Moment,
 }
 
 impl Default for SharedLimits {
     fn default() -> SharedLimits {
-        let sums = broadcast::Sender::new(WAITING);
-        SharedLimits { collected: Mutex::default(), changed: Notify::new(), sums }
+        SharedLimits {
+            collected: Mutex::default(),
+            changed: Notify::new(),
+            sums: broadcast::Sender::new(WAITING),
+            dropped: AtomicU64::new(0),
+        }
     }
 }
 
 impl SharedLimits {
     /// Takes reports of nodes, some of which may have come before.
-    pub(crate) fn heard(&self, reports: Vec<UsageReport>) {
+    pub(crate) fn heard(&self, reports: Vec<UsageReport>, now: Moment) {
         let mut collected = self.collected();
-        let (seen, sums) = &mut *collected;
-        reports.into_iter().filter(|report| seen.is_new(report)).for_each(|one| sums.add(one));
+        for mut report in reports {
+            if collected.seen.is_new(&report) {
+                collected.delays.discount(&mut report, now);
+                collected.sums.add(report);
+            }
+        }
         self.changed.notify_one();
     }
 
     /// The sums from now on, about ten a second while there are any.
-    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<UsageSums>> {
+    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<TimedSums>> {
         self.sums.subscribe()
     }
 
-    fn collected(&self) -> MutexGuard<'_, (SeenReports, UsageSums)> {
+    fn collected(&self) -> MutexGuard<'_, Collected> {
         self.collected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Passes the sums on until the orchestrator ends.
-pub(crate) async fn run(limits: Arc<SharedLimits>, stopping: CancellationToken) {
+pub(crate) async fn run(limits: Arc<SharedLimits>, clock: Clock, stopping: CancellationToken) {
     loop {
         tokio::select! {
             () = limits.changed.notified() => {}
             () = stopping.cancelled() => return,
         }
         tokio::time::sleep(SUM_INTERVAL).await;
-        let sums = std::mem::take(&mut limits.collected().1);
+        let mut sums = std::mem::take(&mut limits.collected().sums);
+        limits.dropped.fetch_add(sums.keep_heaviest(), Relaxed);
         if !sums.is_empty() {
             // Fails while no node is connected.
-            let _ = limits.sums.send(Arc::new(sums));
+            let _ = limits.sums.send(Arc::new(TimedSums { sums, at: clock.now() }));
         }
     }
 }
 
 /// The message with these sums for one node, if anything.
-pub(crate) fn for_node(sums: &UsageSums, node: &NodeId, nodes: usize) -> Option<FromOrchestrator> {
-    let usage = sums.without(node);
+pub(crate) fn for_node(timed: &TimedSums, node: &NodeId, nodes: usize) -> Option<FromOrchestrator> {
+    let usage = timed.sums.without(node);
     let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-    (!usage.is_empty()).then(|| FromOrchestrator::Usage(OthersUsage { nodes, usage }))
+    let uptime = Some(timed.at.since(Moment::START));
+    (!usage.is_empty()).then(|| FromOrchestrator::Usage(OthersUsage { nodes, usage, uptime }))
 }
 
 /// The time over which reports are summed up.

@@ -1,13 +1,14 @@
 //! The text of `/metrics`. Gauges are read from the orchestrator's state at each scrape.
 
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::engine::fence::Fence;
 use crate::engine::node_state::{NodeState, node_state};
 use crate::orchestrator::metrics::Metrics;
 use crate::orchestrator::shared::Shared;
 use crate::telemetry::histogram;
-use crate::telemetry::metric_text::{own_expiry, samples, value};
+use crate::telemetry::metric_text::{own_expiry, samples, usage_dropped, value};
 
 /// All metrics as text.
 pub(super) fn text(shared: &Shared) -> String {
@@ -46,6 +47,7 @@ pub(super) fn text(shared: &Shared) -> String {
     ] {
         value(name, "counter", help, count.get(), &mut text);
     }
+    usage_dropped(shared.fleet.shared_limits.dropped.load(Relaxed), &mut text);
     let help = "From a commit to a node's report that it is active.";
     let propagation = propagation.lock().unwrap_or_else(PoisonError::into_inner);
     histogram::write("tradewind_propagation_seconds", help, &[("", &propagation)], &mut text);

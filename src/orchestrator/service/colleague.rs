@@ -170,7 +170,7 @@ impl RemoteNodes {
                 self.shared.fleet.followers().said_goodbye(&node, own, now);
                 drop(self.shared.records.commands.send(Command::ShutDown(node)).await);
             }
-            Some(FromNode::Usage(reports)) => self.shared.fleet.shared_limits.heard(reports),
+            Some(FromNode::Usage(reports)) => self.shared.fleet.shared_limits.heard(reports, now),
             Some(FromNode::Hello(_) | FromNode::HandIn(_) | FromNode::Ledger(_)) => {}
         }
     }

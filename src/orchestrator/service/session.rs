@@ -314,7 +314,7 @@ impl Following {
                 Ok(())
             }
             FromNode::Usage(reports) => {
-                self.shared.fleet.shared_limits.heard(reports);
+                self.shared.fleet.shared_limits.heard(reports, self.shared.clock.now());
                 Ok(())
             }
         }

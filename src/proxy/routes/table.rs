@@ -193,6 +193,9 @@ impl RoutesState {
             };
         let upstreams = targets.zip(known).zip(counted_at).map(upstream).collect();
         let policy = self.policies.of(id, rule, &self.auth_sources);
+        if let Some(replaced) = self.table.route(id) {
+            policy.filters.limits.succeed(&replaced.payload.policy.filters.limits);
+        }
         ActiveRule { upstreams, stats, policy, version }
     }
 

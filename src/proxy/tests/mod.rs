@@ -42,6 +42,7 @@ mod paused_transfers;
 mod policies;
 mod protection;
 mod proxy_protocol;
+mod rate_limits;
 mod records;
 mod redirects;
 mod refused_streams;

@@ -92,6 +92,7 @@ fn of_value(message: &str, field: &str, text: &str) -> u32 {
     match (message, field) {
         ("Cors", "origins") if filters::is_app_origin(text) => 3,
         (_, "template" | "pathTemplate") if filters::has_named_value(text) => 3,
+        ("RateLimit", "rate") if text.trim_end().ends_with("day") => 4,
         _ => 0,
     }
 }
@@ -151,6 +152,8 @@ mod tests {
             ("{ site: {}, filters: [{ cors: { origins: ['https://a', 'tauri://a'] } }] }", 3),
             ("{ redirect: { pathTemplate: '/{{query.a}}?{query}' } }", 1),
             ("{ redirect: { pathTemplate: '/{query.a}' } }", 3),
+            ("{ site: {}, filters: [{ rateLimit: { rate: 9/h } }] }", 1),
+            ("{ site: {}, filters: [{ rateLimit: { rate: 9/day } }] }", 4),
             (
                 "{ site: {}, filters: [{ rateLimit: { rate: 1/s, key: { template: '{header.a}' } } }] }",
                 3,

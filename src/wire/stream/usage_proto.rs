@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::model::limits::USAGE_BUCKETS;
-use crate::model::rate_limit::{BucketId, OthersUsage, RateLimit, Usage, UsageReport};
+use crate::model::limits::{NODE_BUCKETS, REPORTS_BUCKETS, USAGE_BUCKETS};
+use crate::model::moment::{WallTime, millis};
+use crate::model::rate_limit::{BucketId, BucketLevel, OthersUsage, RateLimit, Usage, UsageReport};
 use crate::wire::error::WireError;
 use crate::wire::field;
 use crate::wire::proto;
@@ -25,7 +26,7 @@ pub(crate) fn reports_message(reports: &[UsageReport]) -> proto::UsageReports {
 /// Reads the reports of nodes from a message.
 pub(crate) fn read_reports(message: &proto::UsageReports) -> Result<Vec<UsageReport>, WireError> {
     let all = message.reports.iter().map(|report| report.usage.len()).sum();
-    field::at_most(all, BUCKETS, "usage")?;
+    field::at_most(all, REPORTS_BUCKETS, "usage")?;
     let read = |report: &proto::UsageReport| {
         Ok(UsageReport {
             node: field::node_id(&report.node)?,
@@ -51,14 +52,43 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<UsageReport>, WireError> {
 /// What an orchestrator says of all other nodes.
 pub(crate) fn others_message(others: &OthersUsage) -> proto::OthersUsage {
     let usage = others.usage.iter().map(usage_message).collect();
-    proto::OthersUsage { nodes: others.nodes, usage }
+    proto::OthersUsage { nodes: others.nodes, usage, uptime_ms: others.uptime.map(millis) }
 }
 
 /// Reads from a message what the other nodes have used.
 pub(crate) fn read_others(message: &proto::OthersUsage) -> Result<OthersUsage, WireError> {
     field::at_most(message.usage.len(), USAGE_BUCKETS, "usage")?;
     let usage = message.usage.iter().map(read_usage).collect::<Result<_, _>>()?;
-    Ok(OthersUsage { nodes: message.nodes, usage })
+    let uptime = message.uptime_ms.map(Duration::from_millis);
+    Ok(OthersUsage { nodes: message.nodes, usage, uptime })
+}
+
+/// The levels of buckets at this time as bytes, for a peer or for the disk.
+pub(crate) fn encode_levels(levels: &[BucketLevel], time: WallTime) -> Vec<u8> {
+    let message = |level: &BucketLevel| {
+        let of = Usage { bucket: level.bucket, limit: level.limit, passed: 0, tried: 0 };
+        proto::BucketLevel {
+            of: Some(usage_message(&of)),
+            shared: level.is_shared,
+            remaining_ms: millis(level.remaining),
+        }
+    };
+    let levels = levels.iter().map(message).collect();
+    proto::BucketLevels { time_ms: time.0, levels }.encode_to_vec()
+}
+
+/// Reads the levels of buckets, and the time at which they were read.
+pub(crate) fn decode_levels(bytes: &[u8]) -> Result<(Vec<BucketLevel>, WallTime), WireError> {
+    let message = proto::BucketLevels::decode(bytes);
+    let message = message.map_err(|_| WireError::Undecodable("levels"))?;
+    field::at_most(message.levels.len(), NODE_BUCKETS, "levels")?;
+    let read = |level: &proto::BucketLevel| {
+        let of = read_usage(level.of.as_ref().ok_or(WireError::Invalid("bucket"))?)?;
+        let remaining = Duration::from_millis(level.remaining_ms);
+        Ok(BucketLevel { bucket: of.bucket, limit: of.limit, is_shared: level.shared, remaining })
+    };
+    let levels = message.levels.iter().map(read).collect::<Result<_, WireError>>()?;
+    Ok((levels, WallTime(message.time_ms)))
 }
 
 fn usage_message(usage: &Usage) -> proto::BucketUsage {
@@ -81,9 +111,6 @@ fn read_usage(message: &proto::BucketUsage) -> Result<Usage, WireError> {
     Ok(Usage { bucket: BucketId(field::exact(&message.bucket, "bucket")?), limit, passed, tried })
 }
 
-/// Buckets in a message: about 30 bytes each.
-const BUCKETS: usize = 16_384;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,7 +124,7 @@ mod tests {
         let reports = [report];
         assert_eq!(decode(&encode(&reports)).unwrap(), reports);
         let [UsageReport { usage, .. }] = reports;
-        let others = OthersUsage { nodes: 9, usage };
+        let others = OthersUsage { nodes: 9, usage, uptime: Some(Duration::from_secs(3)) };
         assert_eq!(read_others(&others_message(&others)).unwrap(), others);
         assert!(decode(b"{}").is_err());
     }

@@ -6,26 +6,22 @@ use super::limiter::RateLimiter;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::transport::failure::{Failure, Quota};
 
-/// Counts a request for the limits of its rule; fails with the first one that is reached.
+/// Counts a request for the limits of its rule; fails, and uses none of them, if one is reached.
 pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), Failure> {
     let Some(filters) = exchange.filters() else { return Ok(()) };
     if filters.limits.is_empty() {
         return Ok(());
     }
     let request = exchange.received();
-    let now = exchange.worker.clock.now();
-    for limit in filters.limits.applying(&exchange.input) {
-        if let Err(wait) = limiter.take(limit, &limit.client(&request), now)
-            && !limit.is_dry_run
-        {
-            return Err(Failure::Limited(Quota {
-                count: limit.limit.count,
-                window: whole_seconds(limit.limit.window),
-                wait: whole_seconds(wait).max(1),
-            }));
-        }
-    }
-    Ok(())
+    let limits = filters.limits.applying(&exchange.input);
+    let clients = limits.map(|limit| (limit, limit.client(&request)));
+    limiter.admit(clients, &exchange.worker.clock).map_err(|(limit, wait)| {
+        Failure::Limited(Quota {
+            count: limit.count,
+            window: whole_seconds(limit.window),
+            wait: whole_seconds(wait).max(1),
+        })
+    })
 }
 
 /// Rounds up.

@@ -1,208 +1,238 @@
-//! The buckets of all rate limits, which the traffic threads share.
+//! Decides whether a request is within all of its rate limits, and exchanges usage with the control side.
 //!
-//! Invariants: the node has at most `BUCKETS`, and forgets those first that have used the least of their
-//! limit.
+//! Invariant: a request uses either all of its limits or none of them.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::filters::ActiveLimit;
+use super::buckets::{Buckets, LockedBuckets};
+use super::refusals::Refusals;
+use crate::filters::{ActiveLimit, ClientBuckets, LimitClient};
+use crate::model::limits::REPORT_BUCKETS;
 use crate::model::moment::Moment;
-use crate::model::rate_limit::{BucketId, OthersUsage, Usage};
+use crate::model::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
 use crate::model::traffic::RefusedClient;
 use crate::routing::rate_limit::Bucket;
+use crate::telemetry::clock::Clock;
 
 /// Decides whether requests are within the limits of their rules.
-#[derive(Debug)]
-pub(crate) struct RateLimiter {
-    shards: Box<[Mutex<Shard>]>,
-    /// How many nodes share limits.
-    nodes: AtomicU32,
-    /// Something was used of a shared limit.
-    pub(crate) used: Notify,
-    refused: Mutex<Vec<RefusedClient>>,
-    /// Requests that were refused, and that would have been.
-    pub(crate) refusals: [AtomicU64; 2],
-}
-
 #[derive(Debug, Default)]
-struct Shard {
-    buckets: HashMap<BucketId, Entry>,
-    /// Buckets of shared limits that were used since the last report.
-    used: Vec<BucketId>,
+pub(crate) struct RateLimiter {
+    buckets: Buckets,
+    refusals: Mutex<Refusals>,
+    /// Notified when there is something to report.
+    pub(crate) used: Notify,
+    /// Admitted requests that did not fit into a report.
+    pub(crate) dropped: AtomicU64,
 }
 
-#[derive(Debug)]
-struct Entry {
-    bucket: Bucket,
-    filling: Duration,
-    is_noted: bool,
-}
-
-impl Default for RateLimiter {
-    fn default() -> RateLimiter {
-        RateLimiter {
-            shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
-            nodes: AtomicU32::new(1),
-            used: Notify::new(),
-            refused: Mutex::default(),
-            refusals: Default::default(),
-        }
-    }
+/// One limit of one request.
+struct Charge<'l> {
+    limit: &'l ActiveLimit,
+    client: LimitClient,
+    buckets: ClientBuckets,
+    /// When the client's bucket is full again, according to the earlier versions of the limit.
+    inherited: Option<Moment>,
+    /// Present if the limit refuses the request.
+    wait: Option<Duration>,
 }
 
 impl RateLimiter {
-    /// Lets a request of this client in, or says after which time the next one may come.
+    /// Admits a request that has these limits, each with the client that it sees.
     ///
     /// # Errors
-    /// The limit is reached.
-    pub(crate) fn take(
+    /// A limit that is no dry run is reached. The error names the one with the longest wait.
+    pub(crate) fn admit<'l>(
         &self,
-        limit: &ActiveLimit,
-        client: &str,
-        now: Moment,
-    ) -> Result<(), Duration> {
-        let id = limit.bucket(client);
-        let taken = {
-            let mut shard = self.shard(id);
-            let shard = &mut *shard;
-            shard.make_room(now);
-            let entry = shard.buckets.entry(id).or_insert_with(|| Entry {
-                bucket: match limit.is_shared {
-                    true => Bucket::shared(limit.limit, now),
-                    false => Bucket::new(now),
-                },
-                filling: limit.limit.filling(),
-                is_noted: false,
+        limits: impl Iterator<Item = (&'l ActiveLimit, LimitClient)>,
+        clock: &Clock,
+    ) -> Result<(), (RateLimit, Duration)> {
+        let now = clock.now();
+        let mut charges: Vec<Charge<'_>> = limits
+            .map(|(limit, client)| {
+                let inherited = self.inherited(limit, &client, clock, now);
+                Charge { limit, buckets: limit.buckets(&client), client, inherited, wait: None }
+            })
+            .collect();
+
+        let mut locked = self.buckets.lock(charges.iter().flat_map(|it| all_ids(it.buckets)));
+        for charge in &mut charges {
+            let id = deciding_id(charge.buckets, &mut locked);
+            if id != charge.buckets.own {
+                // The existence of this bucket shows the client's namesake that both are in use.
+                self.bucket(charge, charge.buckets.own, &mut locked, now);
+            }
+            let bucket = self.bucket(charge, id, &mut locked, now);
+            charge.wait = bucket.check(&charge.limit.limit, now).err();
+        }
+        let enforced = charges.iter().filter(|charge| !charge.limit.is_dry_run);
+        let refusing = enforced.filter_map(|charge| Some((charge.limit.limit, charge.wait?)));
+        let refusal = refusing.max_by_key(|(_, wait)| *wait);
+        if refusal.is_none() {
+            for charge in charges.iter().filter(|charge| charge.wait.is_none()) {
+                self.commit(charge, &mut locked, now);
+            }
+        }
+        drop(locked);
+
+        // A request that two limits of one rule refuse is one refusal.
+        let mut refused: Vec<_> = charges.iter().filter(|charge| charge.wait.is_some()).collect();
+        refused.dedup_by_key(|charge| (&charge.limit.rule, charge.limit.is_dry_run));
+        for Charge { limit, client, .. } in refused {
+            let client = limit.reported(client);
+            self.refusals().count(limit, client);
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// What was used of shared limits since the last call. If it does not fit into one report, clients with
+    /// admitted requests come first, and among them those that have used the largest part of their limit.
+    pub(crate) fn report(&self, now: Moment) -> Vec<Usage> {
+        let mut usage = self.buckets.take_usage(now);
+        if usage.len() > REPORT_BUCKETS {
+            usage.select_nth_unstable_by(REPORT_BUCKETS, |(a, a_part), (b, b_part)| {
+                (b.passed > 0).cmp(&(a.passed > 0)).then(b_part.total_cmp(a_part))
             });
-            if limit.is_shared && !std::mem::replace(&mut entry.is_noted, true) {
-                shard.used.push(id);
+            let left_out = usage.drain(REPORT_BUCKETS..);
+            self.dropped.fetch_add(left_out.map(|(it, _)| u64::from(it.passed)).sum(), Relaxed);
+        }
+        usage.into_iter().map(|(usage, _)| usage).collect()
+    }
+
+    /// Counts what other nodes have used of shared limits.
+    pub(crate) fn learn(&self, usage: &[Usage], now: Moment) {
+        for &Usage { bucket, limit, passed, tried } in usage {
+            let mut shard = self.buckets.shard(bucket);
+            shard.get_or_create(bucket, limit, true, now).learn(passed, tried, now, rand::random());
+        }
+    }
+
+    /// The levels of the buckets that are worth keeping across a restart.
+    pub(crate) fn levels(&self, now: Moment) -> Vec<BucketLevel> {
+        self.buckets.levels(now, |level| level.remaining >= KEPT_REMAINING_MIN)
+    }
+
+    /// Takes over levels that were read `age` ago, where they are higher than those of this node.
+    pub(crate) fn restore(&self, levels: &[BucketLevel], age: Duration, now: Moment) {
+        for level in levels.iter().filter(|level| level.remaining > age) {
+            let mut shard = self.buckets.shard(level.bucket);
+            let bucket = shard.get_or_create(level.bucket, level.limit, level.is_shared, now);
+            bucket.restore(now + level.remaining.saturating_sub(age));
+        }
+    }
+
+    /// The clients that were refused since the last call, the most frequent first.
+    pub(crate) fn refused(&self) -> Vec<RefusedClient> {
+        self.refusals().take_clients()
+    }
+
+    /// Writes the refusals by rule as Prometheus text.
+    pub(crate) fn write_metrics(&self, out: &mut String) {
+        self.refusals().write_metrics(out);
+    }
+
+    fn commit(&self, charge: &Charge<'_>, locked: &mut LockedBuckets<'_>, now: Moment) {
+        let deciding = deciding_id(charge.buckets, locked);
+        self.bucket(charge, deciding, locked, now).commit(&charge.limit.limit, now);
+        if deciding != charge.buckets.own {
+            self.bucket(charge, charge.buckets.own, locked, now).commit(&charge.limit.limit, now);
+        }
+    }
+
+    /// One of the client's buckets, brought up to date with its limit and listed for the next report.
+    fn bucket<'b>(
+        &self,
+        charge: &Charge<'_>,
+        id: BucketId,
+        locked: &'b mut LockedBuckets<'_>,
+        now: Moment,
+    ) -> &'b mut Bucket {
+        let ActiveLimit { limit, is_shared, .. } = *charge.limit;
+        let shard = locked.shard(id);
+        if is_shared {
+            shard.get_or_create(id, limit, is_shared, now);
+            if shard.list_for_report(id) {
                 self.used.notify_one();
             }
-            entry.bucket.take(&limit.limit, now)
-        };
-        if taken.is_err() {
-            self.note_refusal(limit, limit.reported(client));
         }
-        taken
+        let bucket = shard.get_or_create(id, limit, is_shared, now);
+        bucket.set_shared(is_shared.then_some(limit));
+        if let Some(full_at) = charge.inherited {
+            bucket.restore(full_at);
+        }
+        bucket
     }
 
-    /// What was used of shared limits since the last call, where it matters to others.
-    pub(crate) fn report(&self, now: Moment) -> Vec<Usage> {
-        let nodes = self.nodes.load(Relaxed) as usize;
-        let mut usage = Vec::new();
-        for shard in &self.shards {
-            let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
-            for bucket in std::mem::take(&mut shard.used) {
-                let Some(entry) = shard.buckets.get_mut(&bucket) else { continue };
-                entry.is_noted = false;
-                let Some(limit) = entry.bucket.limit().filter(|_| usage.len() < REPORTED) else {
-                    continue;
-                };
-                if let Some((passed, tried)) = entry.bucket.report(nodes, now) {
-                    usage.push(Usage { bucket, limit, passed, tried });
-                }
-            }
-        }
-        usage
-    }
-
-    /// What others have used of shared limits.
-    pub(crate) fn learn(&self, others: &OthersUsage, now: Moment) {
-        self.nodes.store(others.nodes.max(1), Relaxed);
-        for Usage { bucket, limit, passed, tried } in &others.usage {
-            let mut shard = self.shard(*bucket);
-            shard.make_room(now);
-            let entry = shard.buckets.entry(*bucket).or_insert_with(|| Entry {
-                bucket: Bucket::shared(*limit, now),
-                filling: limit.filling(),
-                is_noted: false,
-            });
-            entry.bucket.learn(*passed, *tried, now, rand::random());
-        }
-    }
-
-    /// Who was refused since the last call, the most frequent first.
-    pub(crate) fn refused(&self) -> Vec<RefusedClient> {
-        let mut refused =
-            std::mem::take(&mut *self.refused.lock().unwrap_or_else(PoisonError::into_inner));
-        refused.sort_by_key(|one| std::cmp::Reverse(one.requests));
-        refused
-    }
-
-    fn note_refusal(&self, limit: &ActiveLimit, client: String) {
-        self.refusals[usize::from(limit.is_dry_run)].fetch_add(1, Relaxed);
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_same = |one: &&mut RefusedClient| {
-            one.client == client && one.limit == limit.rate && one.rule == limit.rule
-        };
-        if let Some(known) = refused.iter_mut().find(is_same) {
-            known.requests += 1;
-            return;
-        }
-        let new = RefusedClient {
-            rule: limit.rule.clone(),
-            limit: limit.rate.clone(),
-            client,
-            requests: 1,
-            is_dry_run: limit.is_dry_run,
-        };
-        if refused.len() < REFUSED {
-            refused.push(new);
-        } else if let Some(least) = refused.iter_mut().min_by_key(|one| one.requests) {
-            // So a client that is refused often remains, whoever comes between.
-            *least = RefusedClient { requests: least.requests + 1, ..new };
-        }
-    }
-
-    fn shard(&self, id: BucketId) -> MutexGuard<'_, Shard> {
-        self.shards[usize::from(id.0[0]) % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Shard {
-    /// Forgets buckets if there is no room for another one: the full ones, which say nothing, or else the
-    /// quarter that is fullest.
-    fn make_room(&mut self, now: Moment) {
-        if self.buckets.len() < BUCKETS / SHARDS {
-            return;
-        }
-        self.buckets.retain(|_, entry| !entry.bucket.remaining(now).is_zero());
-        let most = BUCKETS / SHARDS * 3 / 4;
-        let Some(excess) = self.buckets.len().checked_sub(most).filter(|excess| *excess > 0) else {
-            return;
-        };
-        let used = |entry: &Entry| {
-            entry.bucket.remaining(now).as_secs_f64() / entry.filling.as_secs_f64().max(1e-9)
-        };
-        let mut shares: Vec<f64> = self.buckets.values().map(used).collect();
-        let (_, bound, _) = shares.select_nth_unstable_by(excess - 1, f64::total_cmp);
-        let (bound, mut left) = (*bound, excess);
-        self.buckets.retain(|_, entry| {
-            let goes = left > 0 && used(entry) <= bound;
-            left -= usize::from(goes);
-            !goes
+    /// When the client's bucket is full again, if the requests that it had not repaid when the limit was
+    /// edited are repaid at the new rate. At most the new burst is carried over.
+    fn inherited(
+        &self,
+        limit: &ActiveLimit,
+        client: &LimitClient,
+        clock: &Clock,
+        now: Moment,
+    ) -> Option<Moment> {
+        let filling = limit.limit.filling();
+        let recent = limit.earlier_buckets(client, |it| clock.at(it.replaced_at) + filling > now);
+        let carried = recent.filter_map(|(earlier, buckets)| {
+            let edited_at = clock.at(earlier.replaced_at);
+            let mut locked = self.buckets.lock(all_ids(buckets));
+            let id = deciding_id(buckets, &mut locked);
+            let remaining = locked.shard(id).get(id)?.remaining(edited_at);
+            let requests = remaining.div_duration_f64(earlier.limit.interval());
+            let requests = requests.min(f64::from(limit.limit.burst));
+            Some(edited_at + limit.limit.interval().mul_f64(requests))
         });
+        carried.max()
+    }
+
+    fn refusals(&self) -> MutexGuard<'_, Refusals> {
+        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Buckets at a node: about 100 bytes each, 300 of a shared limit.
-const BUCKETS: usize = 131_072;
-/// Threads seldom wait for each other.
-const SHARDS: usize = 64;
-/// Buckets in one report.
-const REPORTED: usize = 512;
-/// Clients that are counted when they are refused.
-const REFUSED: usize = 32;
+fn all_ids(buckets: ClientBuckets) -> impl Iterator<Item = BucketId> {
+    let further = buckets.ambiguous.into_iter().flat_map(|it| [it.common, it.namesake]);
+    std::iter::once(buckets.own).chain(further)
+}
+
+/// The bucket that decides about a client's request. The common bucket also counts the requests at nodes of
+/// release 870e675, so it decides unless a key and an address with the same text are both in use.
+fn deciding_id(buckets: ClientBuckets, locked: &mut LockedBuckets<'_>) -> BucketId {
+    match buckets.ambiguous {
+        Some(it) if locked.shard(it.namesake).get(it.namesake).is_none() => it.common,
+        _ => buckets.own,
+    }
+}
+
+/// A bucket that fills in less time is full again by the end of a restart.
+const KEPT_REMAINING_MIN: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::rate_limit::RateLimit;
+    use crate::model::limits::NODE_BUCKETS;
+
+    #[test]
+    fn a_full_report_has_the_heaviest_clients_and_counts_the_others() {
+        let (limiter, now) = (RateLimiter::default(), Moment::START);
+        let limit = RateLimit { count: 10, window: Duration::from_secs(60), burst: 10 };
+        let id = |number: u128| BucketId(number.to_le_bytes());
+        for number in 0..2_000 {
+            let mut shard = limiter.buckets.shard(id(number));
+            for _ in 0..if number % 100 == 63 { 5 } else { 1 } {
+                shard.get_or_create(id(number), limit, true, now).commit(&limit, now);
+            }
+            shard.list_for_report(id(number));
+        }
+        let report = limiter.report(now);
+        assert_eq!(report.len(), REPORT_BUCKETS);
+        assert_eq!(report.iter().filter(|usage| usage.passed == 5).count(), 20);
+        assert_eq!(limiter.dropped.load(Relaxed), 2_000 - REPORT_BUCKETS as u64);
+    }
 
     #[test]
     fn many_clients_do_not_displace_a_busy_one() {
@@ -211,16 +241,15 @@ mod tests {
         let usage = |number: u32, passed: u32| {
             let bucket =
                 BucketId(*blake3::hash(&number.to_le_bytes()).as_bytes().first_chunk().unwrap());
-            OthersUsage { nodes: 2, usage: vec![Usage { bucket, limit, passed, tried: passed }] }
+            Usage { bucket, limit, passed, tried: passed }
         };
-        limiter.learn(&usage(0, 9), now);
+        limiter.learn(&[usage(0, 9)], now);
         for number in 1..500_000 {
-            limiter.learn(&usage(number, 1), now);
+            limiter.learn(&[usage(number, 1)], now);
         }
-        let held: usize = limiter.shards.iter().map(|it| it.lock().unwrap().buckets.len()).sum();
-        assert!((BUCKETS / 2..=BUCKETS).contains(&held), "{held}");
-        let busy = usage(0, 0).usage[0].bucket;
-        let left = limiter.shard(busy).buckets[&busy].bucket.remaining(now);
-        assert_eq!(left, Duration::from_secs(54));
+        let levels = limiter.levels(now);
+        assert!((NODE_BUCKETS / 2..=NODE_BUCKETS).contains(&levels.len()), "{}", levels.len());
+        let busy = levels.iter().find(|level| level.bucket == usage(0, 0).bucket).unwrap();
+        assert_eq!(busy.remaining, Duration::from_secs(54));
     }
 }

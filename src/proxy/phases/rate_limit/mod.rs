@@ -1,6 +1,8 @@
-//! Rate limits: the phase, and the buckets that it counts in.
+//! Rate limits: the phase, the decision, the buckets that it counts in, and the record of refusals.
 
+mod buckets;
 mod check;
 pub(crate) mod limiter;
+mod refusals;
 
 pub(crate) use check::count;

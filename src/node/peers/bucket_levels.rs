@@ -1,0 +1,65 @@
+//! Copies from neighbours what clients have used of shared rate limits, where this node has missed reports.
+//!
+//! A level only ever raises a bucket, so the same level can be applied twice.
+
+use std::time::Duration;
+
+use rand::seq::IndexedRandom;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::client::PeerClient;
+use crate::model::rate_limit::REPORT_DELAY_MAX;
+use crate::node::blocking::run_blocking;
+use crate::node::traffic::shared_limits::SharedLimits;
+
+/// Copies the levels of shared limits from neighbours: as soon as a new process has neighbours, and again
+/// after each interval in which the node may have missed reports because it had no orchestrator.
+pub(crate) async fn run(limits: SharedLimits, peers: PeerClient, mut ended: watch::Receiver<bool>) {
+    let copying = async {
+        while limits.view.load().neighbours.is_empty() {
+            tokio::time::sleep(NEIGHBOUR_POLL_INTERVAL).await;
+        }
+        copy(&limits, &peers, Duration::ZERO).await;
+        // The first neighbours may have been new themselves, or unreachable.
+        let mut may_have_missed = true;
+        loop {
+            for _ in 0..COPY_INTERVAL_SECONDS {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                may_have_missed |= !limits.follows();
+            }
+            if std::mem::take(&mut may_have_missed) {
+                // Reports that the neighbour has counted may still be on their way here. If they arrived
+                // after its levels, they would count twice.
+                copy(&limits, &peers, REPORT_DELAY_MAX).await;
+            }
+        }
+    };
+    tokio::select! {
+        () = copying => {}
+        _ = ended.wait_for(|ended| *ended) => {}
+    }
+}
+
+/// Asks some neighbours for their levels, and applies each response after this delay.
+async fn copy(limits: &SharedLimits, peers: &PeerClient, delay: Duration) {
+    let mut calls = JoinSet::new();
+    for neighbour in limits.view.load().neighbours.sample(&mut rand::rng(), NEIGHBOURS_ASKED) {
+        let (address, limits, peers) = (neighbour.card.address, limits.clone(), peers.clone());
+        calls.spawn(async move {
+            // The neighbour may be down, or of a release without this endpoint.
+            let Ok(mut levels) = peers.bucket_levels(address).await else { return };
+            levels.retain(|level| level.is_shared);
+            if !levels.is_empty() {
+                tokio::time::sleep(delay).await;
+                run_blocking(|| limits.limiter.restore(&levels, delay, limits.clock.now()));
+            }
+        });
+    }
+    while calls.join_next().await.is_some() {}
+}
+
+const NEIGHBOUR_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const COPY_INTERVAL_SECONDS: u32 = 30;
+/// Enough to find one that is not new, also when the fleet doubles.
+const NEIGHBOURS_ASKED: usize = 3;

@@ -1,0 +1,144 @@
+//! Keeps what clients have used of rate limits across restarts, in a file in the data directory.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, watch};
+
+use crate::proxy::phases::rate_limit::limiter::RateLimiter;
+use crate::storage::private_file;
+use crate::telemetry::clock::Clock;
+use crate::wire::stream::usage_proto;
+
+/// The file with the levels of a node's buckets.
+pub(crate) struct LevelsFile {
+    path: PathBuf,
+    limiter: Arc<RateLimiter>,
+    clock: Clock,
+    /// Held while the file is written.
+    writing: Arc<Mutex<()>>,
+    /// Set while the data directory belongs to the next process.
+    is_closed: AtomicBool,
+}
+
+impl LevelsFile {
+    /// Restores the saved levels. A file that cannot be read does not keep the node from starting.
+    pub(super) fn open(data: &Path, limiter: Arc<RateLimiter>, clock: Clock) -> LevelsFile {
+        let path = data.join(FILE);
+        let read = std::fs::read(&path)
+            .and_then(|bytes| usage_proto::decode_levels(&bytes).map_err(io::Error::other));
+        match read {
+            Ok((levels, saved)) => {
+                let age = Duration::from_millis(clock.wall().0.saturating_sub(saved.0));
+                limiter.restore(&levels, age, clock.now());
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => tracing::warn!(
+                path = %path.display(), %error,
+                "cannot read what clients have used of rate limits; the file will be replaced"
+            ),
+        }
+        LevelsFile { path, limiter, clock, writing: Arc::default(), is_closed: false.into() }
+    }
+
+    /// Saves the levels for the next process, and then leaves the file to it.
+    pub(crate) async fn close(&self) {
+        if !self.is_closed.swap(true, Relaxed) {
+            // A disk that hangs must not hold up a hand-over or a shutdown.
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.save()).await;
+        }
+    }
+
+    /// Resumes saving after a hand-over has failed.
+    pub(crate) fn reopen(&self) {
+        self.is_closed.store(false, Relaxed);
+    }
+
+    async fn save(&self) {
+        let writing = self.writing.clone().lock_owned().await;
+        let (path, limiter, clock) = (self.path.clone(), self.limiter.clone(), self.clock);
+        let write = move || {
+            let _writing = writing;
+            let levels = limiter.levels(clock.now());
+            let written = if levels.is_empty() {
+                std::fs::remove_file(&path)
+            } else {
+                private_file::replace(&path, &usage_proto::encode_levels(&levels, clock.wall()))
+            };
+            if let Err(error) = written
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                let path = path.display();
+                tracing::warn!(%path, %error, "cannot save what clients have used of rate limits");
+            }
+        };
+        // Fails only while the runtime ends.
+        let _ = tokio::task::spawn_blocking(write).await;
+    }
+}
+
+/// Saves the levels until the node ends, so that a crash loses only the last interval.
+pub(crate) async fn save_regularly(file: Arc<LevelsFile>, mut ended: watch::Receiver<bool>) {
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(SAVE_INTERVAL) => {}
+            _ = ended.wait_for(|ended| *ended) => return,
+        }
+        if !file.is_closed.load(Relaxed) {
+            file.save().await;
+        }
+    }
+}
+
+/// In the data directory.
+const FILE: &str = "rate-limits";
+/// The file has at most 6 MB, and exists only while some bucket takes long to fill.
+const SAVE_INTERVAL: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::moment::WallTime;
+    use crate::model::rate_limit::{BucketId, BucketLevel, RateLimit};
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    fn level(id: u8, remaining: Duration) -> BucketLevel {
+        let limit = RateLimit { count: 60, window: HOUR, burst: 60 };
+        BucketLevel { bucket: BucketId([id; 16]), limit, is_shared: false, remaining }
+    }
+
+    fn restored(data: &Path) -> Vec<BucketLevel> {
+        let file = LevelsFile::open(data, Arc::default(), Clock::new());
+        file.limiter.levels(file.clock.now())
+    }
+
+    #[test]
+    fn buckets_keep_filling_while_the_node_is_down() {
+        let data = tempfile::tempdir().unwrap();
+        let half_an_hour_ago = WallTime(Clock::new().wall().0 - 1_800_000);
+        let saved =
+            usage_proto::encode_levels(&[level(1, HOUR), level(2, HOUR / 4)], half_an_hour_ago);
+        std::fs::write(data.path().join(FILE), saved).unwrap();
+        let [BucketLevel { remaining, .. }] = restored(data.path())[..] else {
+            panic!("one is left")
+        };
+        assert!((HOUR / 3..=HOUR / 2).contains(&remaining), "{remaining:?}");
+    }
+
+    #[tokio::test]
+    async fn a_damaged_file_is_replaced_and_a_closed_one_is_left_alone() {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::write(data.path().join(FILE), b"\xff\xff").unwrap();
+        let file = LevelsFile::open(data.path(), Arc::default(), Clock::new());
+        file.limiter.restore(&[level(1, HOUR)], Duration::ZERO, file.clock.now());
+        file.close().await;
+        file.limiter.restore(&[level(2, HOUR)], Duration::ZERO, file.clock.now());
+        file.close().await;
+        assert_eq!(restored(data.path()).len(), 1);
+    }
+}

@@ -1,0 +1,172 @@
+//! The buckets of all rate limits, in shards that the traffic threads share.
+//!
+//! Invariants: the node has at most `NODE_BUCKETS`, and forgets those first that have used the least of their
+//! limit. A thread that needs several shards locks them in ascending order.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::model::limits::NODE_BUCKETS;
+use crate::model::moment::Moment;
+use crate::model::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
+use crate::routing::rate_limit::Bucket;
+
+/// All buckets of a node.
+#[derive(Debug)]
+pub(super) struct Buckets(Box<[Mutex<Shard>]>);
+
+/// The shards of some buckets, locked together.
+pub(super) struct LockedBuckets<'b> {
+    /// One bit for each locked shard.
+    mask: u64,
+    shards: Vec<MutexGuard<'b, Shard>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Shard {
+    buckets: HashMap<BucketId, Entry>,
+    /// Buckets of shared limits that were used since the last report.
+    used: Vec<BucketId>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    bucket: Bucket,
+    limit: RateLimit,
+    /// Whether it is listed in `Shard::used`.
+    is_listed: bool,
+}
+
+impl Default for Buckets {
+    fn default() -> Buckets {
+        Buckets((0..SHARDS).map(|_| Mutex::default()).collect())
+    }
+}
+
+impl Buckets {
+    /// Locks the shard of one bucket.
+    pub(super) fn shard(&self, id: BucketId) -> MutexGuard<'_, Shard> {
+        lock(&self.0[shard_index(id)])
+    }
+
+    /// Locks the shards of all these buckets.
+    pub(super) fn lock(&self, ids: impl Iterator<Item = BucketId>) -> LockedBuckets<'_> {
+        let mask = ids.fold(0_u64, |mask, id| mask | 1 << shard_index(id));
+        let (mut shards, mut rest) = (Vec::new(), mask);
+        while rest != 0 {
+            shards.push(lock(&self.0[rest.trailing_zeros() as usize]));
+            rest &= rest - 1;
+        }
+        LockedBuckets { mask, shards }
+    }
+
+    /// What was used of shared limits since the last call, each with the used part of its bucket.
+    pub(super) fn take_usage(&self, now: Moment) -> Vec<(Usage, f64)> {
+        let mut usage = Vec::new();
+        for shard in &self.0 {
+            let mut shard = lock(shard);
+            for bucket in std::mem::take(&mut shard.used) {
+                let Some(entry) = shard.buckets.get_mut(&bucket) else { continue };
+                entry.is_listed = false;
+                if let Some((passed, tried)) = entry.bucket.report(1, now) {
+                    let limit = entry.limit;
+                    usage.push((Usage { bucket, limit, passed, tried }, entry.used_part(now)));
+                }
+            }
+        }
+        usage
+    }
+
+    /// The levels of the buckets that `keep` selects.
+    pub(super) fn levels(&self, now: Moment, keep: fn(&BucketLevel) -> bool) -> Vec<BucketLevel> {
+        let mut levels = Vec::new();
+        for shard in &self.0 {
+            let shard = lock(shard);
+            let all = shard.buckets.iter().map(|(id, entry)| BucketLevel {
+                bucket: *id,
+                limit: entry.limit,
+                is_shared: entry.bucket.limit().is_some(),
+                remaining: entry.bucket.remaining(now),
+            });
+            levels.extend(all.filter(keep));
+        }
+        levels
+    }
+}
+
+impl LockedBuckets<'_> {
+    /// The shard of a bucket that was named to `Buckets::lock`.
+    pub(super) fn shard(&mut self, id: BucketId) -> &mut Shard {
+        let below = self.mask & ((1 << shard_index(id)) - 1);
+        &mut self.shards[below.count_ones() as usize]
+    }
+}
+
+impl Shard {
+    /// The bucket, if the node has it.
+    pub(super) fn get(&self, id: BucketId) -> Option<&Bucket> {
+        self.buckets.get(&id).map(|entry| &entry.bucket)
+    }
+
+    /// The bucket, which is created with this scope if the node does not have it.
+    pub(super) fn get_or_create(
+        &mut self,
+        id: BucketId,
+        limit: RateLimit,
+        is_shared: bool,
+        now: Moment,
+    ) -> &mut Bucket {
+        if self.buckets.len() >= SHARD_BUCKETS && !self.buckets.contains_key(&id) {
+            self.make_room(now);
+        }
+        let create = || {
+            let bucket = if is_shared { Bucket::shared(limit, now) } else { Bucket::new(now) };
+            Entry { bucket, limit, is_listed: false }
+        };
+        &mut self.buckets.entry(id).or_insert_with(create).bucket
+    }
+
+    /// Lists a bucket for the next report; returns whether it was not listed before.
+    pub(super) fn list_for_report(&mut self, id: BucketId) -> bool {
+        let Some(entry) = self.buckets.get_mut(&id).filter(|entry| !entry.is_listed) else {
+            return false;
+        };
+        entry.is_listed = true;
+        self.used.push(id);
+        true
+    }
+
+    /// Forgets the full buckets, which say nothing, and then the fullest ones until a quarter is free.
+    fn make_room(&mut self, now: Moment) {
+        self.buckets.retain(|_, entry| !entry.bucket.remaining(now).is_zero());
+        let mut excess = self.buckets.len().saturating_sub(SHARD_BUCKETS * 3 / 4);
+        if excess == 0 {
+            return;
+        }
+        let mut parts: Vec<f64> = self.buckets.values().map(|it| it.used_part(now)).collect();
+        let bound = *parts.select_nth_unstable_by(excess - 1, f64::total_cmp).1;
+        self.buckets.retain(|_, entry| {
+            let goes = excess > 0 && entry.used_part(now) <= bound;
+            excess -= usize::from(goes);
+            !goes
+        });
+    }
+}
+
+impl Entry {
+    fn used_part(&self, now: Moment) -> f64 {
+        self.limit.used_part(self.bucket.remaining(now))
+    }
+}
+
+fn shard_index(id: BucketId) -> usize {
+    usize::from(id.0[0]) % SHARDS
+}
+
+fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
+    shard.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// So many that threads seldom wait for each other, and one for each bit of `LockedBuckets::mask`.
+const SHARDS: usize = 64;
+const SHARD_BUCKETS: usize = NODE_BUCKETS / SHARDS;

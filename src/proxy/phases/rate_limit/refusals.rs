@@ -1,0 +1,72 @@
+//! Counts the requests that rate limits refuse: by client for traffic summaries, by rule for metrics.
+
+use std::collections::BTreeMap;
+
+use crate::filters::ActiveLimit;
+use crate::model::ids::RuleId;
+use crate::model::traffic::RefusedClient;
+use crate::telemetry::metric_text;
+
+/// The refusals of one node.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    /// The most frequent clients since the last summary.
+    clients: Vec<RefusedClient>,
+    /// Since the start, by rule and by whether the limit is a dry run. `None` stands for all further rules.
+    rules: BTreeMap<(Option<RuleId>, bool), u64>,
+}
+
+impl Refusals {
+    /// Counts a request of this client, which is named as in reports.
+    pub(super) fn count(&mut self, limit: &ActiveLimit, client: String) {
+        let mut series = (Some(limit.rule.clone()), limit.is_dry_run);
+        if self.rules.len() >= SERIES_MAX && !self.rules.contains_key(&series) {
+            series.0 = None;
+        }
+        *self.rules.entry(series).or_default() += 1;
+
+        let is_same = |one: &&mut RefusedClient| {
+            one.client == client && one.limit == limit.rate && one.rule == limit.rule
+        };
+        if let Some(known) = self.clients.iter_mut().find(is_same) {
+            known.requests += 1;
+            return;
+        }
+        let new = RefusedClient {
+            rule: limit.rule.clone(),
+            limit: limit.rate.clone(),
+            client,
+            requests: 1,
+            is_dry_run: limit.is_dry_run,
+        };
+        if self.clients.len() < CLIENTS_MAX {
+            self.clients.push(new);
+        } else if let Some(least) = self.clients.iter_mut().min_by_key(|one| one.requests) {
+            // This keeps a client that is refused often, however many others come between.
+            *least = RefusedClient { requests: least.requests + 1, ..new };
+        }
+    }
+
+    /// The clients that were refused since the last call, the most frequent first.
+    pub(super) fn take_clients(&mut self) -> Vec<RefusedClient> {
+        let mut clients = std::mem::take(&mut self.clients);
+        clients.sort_by_key(|one| std::cmp::Reverse(one.requests));
+        clients
+    }
+
+    /// Writes the counts by rule as Prometheus text.
+    pub(super) fn write_metrics(&self, out: &mut String) {
+        let counts = self.rules.iter().map(|((rule, is_dry_run), count)| {
+            let rule = rule.as_ref().map_or("_other", RuleId::as_str);
+            (format!("rule=\"{rule}\",dry_run=\"{is_dry_run}\""), count)
+        });
+        let help =
+            "Requests that a rate limit of this rule or site refused, or would have refused.";
+        metric_text::samples("tradewind_rate_limited_requests_total", "counter", help, counts, out);
+    }
+}
+
+/// Clients that are counted between two summaries.
+const CLIENTS_MAX: usize = 32;
+/// Series of the metric, before further rules are counted together.
+const SERIES_MAX: usize = 1_000;
