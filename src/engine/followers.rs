@@ -3,7 +3,7 @@
 //! Not their streams and not the ledger. Invariants: at most `limits::FOLLOWERS` are remembered,
 //! those gone longest forgotten first; a stream that was replaced cannot speak for its node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -23,6 +23,8 @@ use crate::model::moment::Moment;
 pub struct Followers {
     known: BTreeMap<NodeId, Follower>,
     streams: u64,
+    /// Relays that were forgotten or came back as ordinary nodes, the latest last.
+    former_relays: VecDeque<NodeId>,
     /// How far each commit has come.
     pub propagation: Propagation,
 }
@@ -142,6 +144,19 @@ impl Followers {
         }
     }
 
+    /// Notes that a node is no relay any more. Only the latest `limits::RELAYS` names are kept.
+    pub fn add_former_relay(&mut self, node: NodeId) {
+        if self.former_relays.len() >= limits::RELAYS {
+            self.former_relays.pop_front();
+        }
+        self.former_relays.push_back(node);
+    }
+
+    /// Relays that were forgotten, or came back as ordinary nodes.
+    pub fn former_relays(&self) -> impl Iterator<Item = &NodeId> {
+        self.former_relays.iter()
+    }
+
     /// What `forget` would come to.
     pub fn may_forget(&self, node: &NodeId) -> Forgetting {
         match self.known.get(node) {
@@ -155,7 +170,9 @@ impl Followers {
     pub fn forget(&mut self, node: &NodeId) -> Forgetting {
         let forgetting = self.may_forget(node);
         if forgetting == Forgetting::Done {
-            self.known.remove(node);
+            if self.known.remove(node).is_some_and(|follower| follower.hello.is_relay()) {
+                self.add_former_relay(node.clone());
+            }
             self.propagation.forget(node);
         }
         forgetting
@@ -174,6 +191,11 @@ impl Followers {
             let oldest = idle.min_by_key(|follower| follower.last_seen)?.hello.node.clone();
             self.known.remove(&oldest);
             self.propagation.forget(&oldest);
+        }
+        if hello.is_relay() {
+            self.former_relays.retain(|node| *node != hello.node);
+        } else if self.known.get(&hello.node).is_some_and(|held| held.hello.is_relay()) {
+            self.add_former_relay(hello.node.clone());
         }
         self.streams += 1;
         let stream = StreamId(self.streams);
@@ -430,6 +452,11 @@ impl Since {
 }
 
 impl Hello {
+    /// Whether the node takes requests of other regions.
+    pub fn is_relay(&self) -> bool {
+        self.relay_address.parse::<SocketAddr>().is_ok()
+    }
+
     fn addresses(&self) -> Addresses {
         (self.peer_address, self.traffic_addresses.clone())
     }

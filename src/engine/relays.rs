@@ -1,18 +1,32 @@
-//! Which nodes pass requests of other regions on, and which of them a node is told of.
+//! Which nodes pass requests of other regions on, and which of them an orchestrator lists to a node.
 //!
-//! A node that lost its orchestrator still serves, so it stays listed for a while. Each node is told of a
-//! few relays a region, and different nodes of different ones: so the load is spread, and the list is
-//! short in any fleet. Cost: O(nodes) a second at the orchestrator, O(relays) for each node and change.
+//! A relay that lost its stream may still serve, so it stays listed until it shuts down, is forgotten or
+//! is revoked. Each node receives a few relays a region, and different nodes different ones: so the load
+//! is spread, and the list is short in any fleet. Cost: O(nodes) a second at the orchestrator,
+//! O(relays log relays) for each node and change. `directory` and `health` are the side of the node.
 
-use std::collections::BTreeMap;
+pub mod directory;
+pub mod health;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::followers::{Follower, Followers};
-use crate::model::follow::RelayNode;
-use crate::model::ids::NodeId;
+use crate::model::follow::{RelayList, RelayNode};
+use crate::model::ids::{NodeId, RuleId};
+use crate::model::ledger::Ledger;
 use crate::model::limits;
+use crate::model::marks::{JOINED, revocation_of_node};
 use crate::model::moment::Moment;
+
+/// Everything that an orchestrator knows about relays.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AnnouncedRelays {
+    /// By name of the node.
+    relays: Vec<AnnouncedRelay>,
+    removed: Vec<NodeId>,
+}
 
 /// A relay, as its node announced it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,28 +34,69 @@ pub struct AnnouncedRelay {
     relay: RelayNode,
     /// The address is a guess: others reach it where they reach this orchestrator.
     is_here: bool,
+    presence: Presence,
+    is_draining: bool,
 }
 
-/// All relays of the fleet, by name of the node.
+/// How likely a relay is to be running, the most likely first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Presence {
+    Connected,
+    RecentlyLost,
+    Lost,
+}
+
+impl AnnouncedRelays {
+    /// The relays among the followers, without those that are revoked.
+    pub fn of(
+        followers: &Followers,
+        is_revoked: impl Fn(&NodeId) -> bool,
+        now: Moment,
+    ) -> AnnouncedRelays {
+        let mut relays = announced(followers, now);
+        relays.retain(|one| !is_revoked(&one.relay.node));
+        AnnouncedRelays { relays, removed: followers.former_relays().cloned().collect() }
+    }
+
+    /// The list for a node in this region, which reaches the orchestrator at `here`.
+    pub fn list_for(&self, node: &NodeId, region: &str, here: Option<IpAddr>) -> RelayList {
+        let relays = for_node(&self.relays, node, region, here);
+        let is_draining = |node: &NodeId| {
+            let found = self.relays.binary_search_by(|one| one.relay.node.cmp(node));
+            found.is_ok_and(|at| self.relays[at].is_draining)
+        };
+        let draining = relays.iter().map(|relay| relay.node.clone()).filter(is_draining).collect();
+        RelayList { relays, draining, removed: self.removed.clone() }
+    }
+}
+
+/// All relays of the fleet that have not shut down, by name of the node.
 pub fn announced(followers: &Followers, now: Moment) -> Vec<AnnouncedRelay> {
-    let serves = |node: &&Follower| {
-        // Those from before the start of this orchestrator may be about to come back.
-        let lost = node.lost.unwrap_or(Moment::START);
-        !node.shut_down && (node.stream.is_some() || now.since(lost) < KEPT)
-    };
     let relay = |node: &Follower| {
         let at: SocketAddr = node.hello.relay_address.parse().ok()?;
         let is_everywhere = at.ip().is_unspecified();
         let ip = if is_everywhere { node.hello.peer_address?.0.ip() } else { at.ip() };
         let (region, address) = (node.hello.region.clone(), SocketAddr::new(ip, at.port()));
-        let relay = RelayNode { region, node: node.hello.node.clone(), address };
-        let is_here = is_everywhere && node.hello.beside_orchestrator && node.via.is_none();
-        Some(AnnouncedRelay { relay, is_here }).filter(|it| !it.relay.region.is_empty())
+        let presence = if node.stream.is_some() {
+            Presence::Connected
+        } else if node.lost.is_some_and(|lost| now.since(lost) < RECENT_LOSS) {
+            Presence::RecentlyLost
+        } else {
+            Presence::Lost
+        };
+        Some(AnnouncedRelay {
+            relay: RelayNode { region, node: node.hello.node.clone(), address },
+            is_here: is_everywhere && node.hello.beside_orchestrator && node.via.is_none(),
+            presence,
+            is_draining: node.report.as_ref().is_some_and(|report| report.draining),
+        })
     };
-    followers.iter().filter(serves).filter_map(relay).collect()
+    let running = followers.iter().filter(|node| !node.shut_down && !node.hello.region.is_empty());
+    running.filter_map(relay).collect()
 }
 
-/// What a node in this region is told, which reaches the orchestrator at `here`.
+/// The relays for a node in this region, which reaches the orchestrator at `here`. Where a region has
+/// too many, those that are connected and in service take precedence.
 pub fn for_node(
     all: &[AnnouncedRelay],
     node: &NodeId,
@@ -52,65 +107,37 @@ pub fn for_node(
     // Those that follow the node by name, going round.
     let next = all.partition_point(|one| one.relay.node <= *node);
     let (before, after) = all.split_at(next);
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut told = Vec::new();
-    for AnnouncedRelay { relay, is_here } in after.iter().chain(before) {
-        let count = counts.entry(&relay.region).or_default();
-        if relay.region == region || *count >= PER_REGION || told.len() >= limits::RELAYS {
-            continue;
+    let elsewhere = after.iter().chain(before).filter(|one| one.relay.region != region);
+    let mut candidates: Vec<_> = elsewhere.enumerate().collect();
+    candidates.sort_by_key(|(_, one)| (one.presence, one.is_draining));
+    let mut addresses: BTreeMap<&str, BTreeSet<SocketAddr>> = BTreeMap::new();
+    // In the order of names, which does not change when a relay reconnects.
+    let mut listed = BTreeMap::new();
+    for (place, AnnouncedRelay { relay, is_here, .. }) in candidates {
+        let mut address = relay.address;
+        if *is_here && let Some(ip) = here {
+            address.set_ip(ip);
         }
-        *count += 1;
-        let mut relay = relay.clone();
-        if let Some(ip) = here.filter(|_| *is_here) {
-            relay.address.set_ip(ip);
+        let of_region = addresses.entry(&relay.region).or_default();
+        let has_room = of_region.len() < limits::RELAYS_PER_REGION && listed.len() < limits::RELAYS;
+        // A new node may have the address of one that is gone.
+        if has_room && of_region.insert(address) {
+            listed.insert(place, RelayNode { address, ..relay.clone() });
         }
-        told.push(relay);
     }
-    told
+    listed.into_values().collect()
 }
 
-/// Relays of one region that a node is told of: enough for it to find one that works.
-const PER_REGION: usize = 8;
-/// How long a node without a stream stays listed.
-const KEPT: Duration = Duration::from_secs(60);
+/// Whether a node was revoked, and no node has joined under its name since.
+pub fn is_revoked(ledger: &Ledger, node: &NodeId) -> bool {
+    let written = |id: Option<RuleId>| Some(ledger.record(&id?)?.created);
+    let Some(revoked) = written(revocation_of_node(node.as_str())) else { return false };
+    written(RuleId::parse(&format!("{JOINED}{node}"))).is_none_or(|joined| joined <= revoked)
+}
+
+/// For so long after the end of its stream, a relay is expected to reconnect.
+const RECENT_LOSS: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::engine::followers::tests::hello;
-    use crate::model::follow::Hello;
-    use crate::model::ids::PeerAddr;
-
-    #[test]
-    fn a_node_is_told_of_a_few_relays_of_each_other_region() {
-        let (mut followers, now) = (Followers::default(), Moment::START + KEPT * 2);
-        let mut says = |name: String, region: &str, relay_address: &str| {
-            let (region, relay_address) = (region.to_owned(), relay_address.to_owned());
-            let peer_address = PeerAddr::parse("http://10.0.0.1:7500");
-            let said = Hello { region, relay_address, peer_address, ..hello(&name) };
-            let node = said.node.clone();
-            (node, followers.hello(said, now).unwrap().0)
-        };
-        for number in 0..20 {
-            says(format!("sin{number:02}"), "sin", "0.0.0.0:7600");
-        }
-        says("iad".into(), "iad", "10.9.0.1:7600");
-        let (fra, stream) = says("fra".into(), "fra", "10.8.0.1:7600");
-        says("old".into(), "sin", "");
-        says("none".into(), "sin", "none");
-        let told = |followers: &Followers, name: &str, region: &str, at| {
-            let all = announced(followers, at);
-            let told = for_node(&all, &NodeId::parse(name).unwrap(), region, None);
-            told.into_iter().map(|it| format!("{} {}", it.node, it.address)).collect::<Vec<_>>()
-        };
-        let first = told(&followers, "fra", "fra", now);
-        assert_eq!(first.len(), 1 + PER_REGION, "{first:?}");
-        assert!(first.contains(&"iad 10.9.0.1:7600".to_owned()), "{first:?}");
-        assert!(first.contains(&"sin00 10.0.0.1:7600".to_owned()), "{first:?}");
-        assert!(!told(&followers, "sin07", "fra", now).contains(&first[1]), "others get others");
-        assert_eq!(told(&followers, "sin07", "sin", now).len(), 2, "none of its own region");
-        followers.gone(&fra, stream, now);
-        assert_eq!(told(&followers, "sin07", "sin", now + KEPT / 2).len(), 2, "it still serves");
-        assert_eq!(told(&followers, "sin07", "sin", now + KEPT).len(), 1);
-    }
-}
+#[path = "tests/relays.rs"]
+mod tests;

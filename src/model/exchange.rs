@@ -4,7 +4,7 @@
 //! `delta`, `head` and `manual`. Every list is bounded where it enters and where it leaves.
 
 use super::delta::Delta;
-use super::follow::{Hello, RelayNode, Report, Settled, Welcome};
+use super::follow::{Hello, RelayList, Report, Settled, Welcome};
 use super::head::Beacon;
 use super::key::KeyLink;
 use super::overrides::Override;
@@ -54,7 +54,7 @@ pub enum FromOrchestrator {
     /// What clients have used of shared rate limits at other nodes. Only for a node that knows sites.
     Usage(OthersUsage),
     /// Relays of other regions, in place of those before. Only for a node that knows relays.
-    Relays(Vec<RelayNode>),
+    Relays(RelayList),
 }
 
 /// One thing in a peer's answer to a pull.

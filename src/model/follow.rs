@@ -68,6 +68,17 @@ pub struct RelayNode {
     pub address: SocketAddr,
 }
 
+/// What an orchestrator says to one node about the relays of other regions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RelayList {
+    /// Some relays of each other region. One that is missing here may still work.
+    pub relays: Vec<RelayNode>,
+    /// Those of `relays` that are taken out of service.
+    pub draining: Vec<NodeId>,
+    /// Nodes that must not be used as relays any more, for example after `forget`.
+    pub removed: Vec<NodeId>,
+}
+
 /// The orchestrator's answer to hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {

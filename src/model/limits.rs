@@ -239,8 +239,12 @@ pub const OFFERED_LEDGERS: usize = 8;
 /// Nodes named in one recovery.
 pub const RECOVER_FROM: usize = 64;
 
-/// Relays that a node is told of.
+/// Relays in one list from an orchestrator or a neighbour, and names of removed relays.
 pub const RELAYS: usize = 256;
+/// Relays of one region in such a list: enough for a node to find one that works.
+pub const RELAYS_PER_REGION: usize = 8;
+/// Addresses of relays from neighbours that wait for their first probe.
+pub const RELAY_HINTS: usize = 64;
 /// Buckets of shared rate limits in one message of an orchestrator.
 pub const USAGE_BUCKETS: usize = 2_048;
 /// Buckets in one report of a node.

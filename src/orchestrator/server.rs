@@ -54,7 +54,7 @@ use crate::control_port::connections;
 use crate::control_port::token::Token;
 use crate::engine::fence::Fence;
 use crate::engine::followers::Followers;
-use crate::engine::relays::announced;
+use crate::engine::relays::{AnnouncedRelays, is_revoked};
 use crate::model::head::SignedHead;
 use crate::model::ids::ClusterId;
 use crate::model::key::PublicKey;
@@ -371,7 +371,7 @@ fn spawn_tasks(shared: &Arc<Shared>, data: PathBuf) -> Vec<JoinHandle<()>> {
         background::spawn(dependencies::watch(shared.dependencies.clone(), *clock, stopping())),
         background::spawn(identity::renew(cluster.clone(), data, stopping())),
         background::spawn(keeper::run(shared.clone())),
-        background::spawn(follow_relays(fleet.clone(), stopping())),
+        background::spawn(follow_relays(shared.clone(), stopping())),
         background::spawn(shared_limits::run(fleet.shared_limits.clone(), *clock, stopping())),
     ]
 }
@@ -402,6 +402,7 @@ fn known_followers(known: StoredNodes, head: SignedHead) -> Followers {
     let mut followers = Followers::default();
     known.hellos.into_iter().for_each(|hello| followers.remember(hello));
     known.shut_down.iter().for_each(|node| followers.remember_shut_down(node));
+    known.forgotten_relays.into_iter().for_each(|node| followers.add_former_relay(node));
     followers.propagation.committed(head, None);
     followers
 }
@@ -426,9 +427,12 @@ fn start_tracer(
 }
 
 /// Sends nodes the addresses of the relays of other regions.
-async fn follow_relays(fleet: Arc<FleetState>, stopping: CancellationToken) {
-    let relays = || announced(&fleet.followers(), fleet.clock.now());
-    relays::run(fleet.relays.clone(), relays, stopping).await;
+async fn follow_relays(shared: Arc<Shared>, stopping: CancellationToken) {
+    let relays = || {
+        let (view, now) = (shared.records.view(), shared.clock.now());
+        AnnouncedRelays::of(&shared.fleet.followers(), |node| is_revoked(&view.ledger, node), now)
+    };
+    relays::run(shared.fleet.relays.clone(), relays, stopping).await;
 }
 
 /// Uses an inherited socket of this address, or opens one.

@@ -32,6 +32,7 @@ mod priors;
 mod protected_writes;
 mod proxy;
 mod regex_memory;
+mod relay_discovery;
 mod relays;
 mod released;
 mod rights;

@@ -12,7 +12,7 @@ use crate::identity::Cluster;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A target that answers each connection once, and counts them.
-fn target() -> (SocketAddr, Arc<AtomicUsize>) {
+pub fn target() -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, served) = (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
     let count = served.clone();

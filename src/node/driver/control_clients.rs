@@ -48,7 +48,8 @@ impl ControlClients {
         let metadata = bearer.as_ref().and_then(|text| MetadataValue::try_from(text).ok());
         let header = bearer.as_ref().and_then(|text| http::HeaderValue::from_str(text).ok());
         let urls = options.orchestrator_urls();
-        let relays = FleetRelays::open(&options.data, &options.relays);
+        let relays =
+            FleetRelays::open(&options.data, &options.id, &options.region, &options.relays, clock);
         let certificate = options.joined.as_ref().map(|joined| joined.tls.clone());
         let certificate = certificate.map(|tls| (tls, options.port_token(view, clock)));
         let listen = options.traffic.relay_addresses(&proxy.sockets.addresses);

@@ -46,6 +46,7 @@ use crate::node::peers::bucket_levels;
 use crate::node::peers::client::PeerClient;
 use crate::node::peers::names;
 use crate::node::peers::priors;
+use crate::node::peers::relay_hints;
 use crate::node::reports::dashboard::FleetPage;
 use crate::node::reports::limit_reports;
 use crate::node::reports::metrics::NodeMetrics;
@@ -56,6 +57,7 @@ use crate::node::rules_file;
 use crate::node::traffic::levels_file;
 use crate::node::traffic::limits::limit_dns_threads;
 use crate::node::traffic::options;
+use crate::node::traffic::relay_prober::RelayProber;
 use crate::node::view::View;
 use crate::proxy::exchange::shedding::Shedding;
 use crate::proxy::listener::quic::sockets::Http3Sockets;
@@ -191,6 +193,25 @@ fn read_for_traffic(
     let (policy, tls) = (proxy.policy.clone(), proxy.target_tls.clone());
     let loader = AuthLoader::new(server.auth_sources.clone(), &options.data, policy, tls);
     background::spawn(loader.run(over.clone()));
+    // Relays need certificates.
+    if options.joined.is_some() {
+        follow_relays(server, proxy, &clients.peers, over);
+    }
+}
+
+/// Probes the relays that this node knows, learns others from its neighbours, and stores them.
+fn follow_relays(
+    server: &peer_server::PeerState,
+    proxy: &ProxyConfig,
+    peers: &PeerClient,
+    over: &watch::Receiver<bool>,
+) {
+    let (relays, view) = (server.relays.clone(), server.view.clone());
+    let prober = RelayProber::new(relays.clone(), proxy.relaying.clone(), view.clone());
+    background::spawn(prober.run(over.clone()));
+    background::spawn(relays.clone().keep_stored(over.clone()));
+    let policy = server.policy.clone();
+    background::spawn(relay_hints::run(relays, view, peers.clone(), policy, over.clone()));
 }
 
 /// Serves the certificates that the fleet has ordered, and answers for its names.

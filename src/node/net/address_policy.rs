@@ -40,12 +40,17 @@ impl PeerPolicy {
 
     /// Whether the node may contact this address.
     pub(crate) fn allows(&self, address: PeerAddr) -> bool {
-        let configured = self.configured.load();
-        if configured.contains(&address) {
+        if self.configured.load().contains(&address) {
             return true;
         }
+        self.allows_host(address.0.ip()) && address.0.port() >= 1024 && !self.own.is_own(address.0)
+    }
+
+    /// Whether another node of the fleet can have this IP address.
+    pub(crate) fn allows_host(&self, ip: IpAddr) -> bool {
+        let configured = self.configured.load();
         // An IPv4-mapped IPv6 address reaches the same host as the IPv4 address.
-        let ip = address.0.ip().to_canonical();
+        let ip = ip.to_canonical();
         let local = match ip {
             IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
             IpAddr::V6(ip) => ip.is_unicast_link_local(),
@@ -59,7 +64,7 @@ impl PeerPolicy {
             }
             false => !self.on_loopback || self.own.varies(),
         };
-        !unusable && address.0.port() >= 1024 && is_reached && !self.own.is_own(address.0)
+        !unusable && is_reached
     }
 }
 

@@ -1,4 +1,4 @@
-//! The requests that nodes send each other regularly: digests, neighbours, latency.
+//! The requests that nodes send each other regularly: digests, neighbours, relays, latency.
 
 use std::sync::{Arc, PoisonError};
 
@@ -85,6 +85,11 @@ pub(super) async fn neighbours(State(server): State<Arc<PeerState>>) -> Response
         since: Some(server.clock.wall_at(neighbour.since)),
     });
     json_bytes(json::neighbour_list_to_json(&list.collect::<Vec<_>>()))
+}
+
+/// GET relays.
+pub(super) async fn relays(State(server): State<Arc<PeerState>>) -> Response {
+    json_bytes(json::relay_list_to_json(&server.relays.for_neighbours()))
 }
 
 /// GET latency-info.

@@ -57,6 +57,7 @@ fn router(server: Arc<PeerState>) -> Router {
         .route("/v1/configuration-update", post(gossip::update))
         .route("/v1/usage", get(gossip::levels).post(gossip::usage))
         .route("/v1/neighbours", get(gossip::neighbours))
+        .route("/v1/relays", get(gossip::relays))
         .route("/v1/latency-info", get(gossip::latency_info))
         .route("/v1/status", get(look::status))
         .route("/v1/explain", get(explain::explain))

@@ -21,6 +21,7 @@ use crate::http_client::client::{HttpClient, HttpError, Options};
 use crate::identity::sealing::SealingKey;
 use crate::model::digest::{Digest, DigestReply};
 use crate::model::exchange::PullFrame;
+use crate::model::follow::RelayNode;
 use crate::model::ids::{NodeId, PeerAddr, RuleId, Version};
 use crate::model::latency::LatencyInfoRow;
 use crate::model::peer::PeerCard;
@@ -209,6 +210,15 @@ impl PeerClient {
             let bytes = gather(response, REPLY_BYTES).await?;
             let list = json::neighbour_list_from_json(&bytes)?;
             Ok((list.into_iter().map(|listed| listed.card).collect(), card, sent.elapsed()))
+        };
+        within(TIMES.peer_request, call).await
+    }
+
+    /// GET relays: those that the peer reaches, and the peer itself if it is one.
+    pub(crate) async fn relays(&self, from: PeerAddr) -> Result<Vec<RelayNode>, PeerError> {
+        let call = async {
+            let response = self.get(from, "/v1/relays", JSON).await?;
+            Ok(json::relay_list_from_json(&gather(response, REPLY_BYTES).await?)?)
         };
         within(TIMES.peer_request, call).await
     }

@@ -5,3 +5,4 @@ pub(super) mod bytes;
 pub(super) mod client;
 pub(super) mod names;
 pub(super) mod priors;
+pub(super) mod relay_hints;

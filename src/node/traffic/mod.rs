@@ -4,5 +4,6 @@ pub(super) mod levels_file;
 pub(super) mod limits;
 mod memory_pressure;
 pub(super) mod options;
+pub(super) mod relay_prober;
 pub(crate) mod relays;
 pub(super) mod shared_limits;

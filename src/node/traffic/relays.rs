@@ -1,7 +1,8 @@
 //! What this node needs to relay requests: its certificate, and where the relays of other regions are.
 //!
-//! Relays are named by the operator and by orchestrators. Those of orchestrators are kept on disk, so that a
-//! node reaches other regions when it starts while no orchestrator runs.
+//! `engine::relays::directory` decides which relays the node knows and what their states are. This file
+//! publishes the result to the traffic threads and keeps it on disk, so that a node reaches other
+//! regions when it starts while no orchestrator runs.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,29 +11,41 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
+use tokio::sync::watch;
 
 use crate::control_port::token::Token;
+use crate::engine::relays::directory::{KnownRelay, RelayDirectory};
+use crate::engine::relays::health::RelayState;
 use crate::identity::tls::ControlTls;
-use crate::model::follow::RelayNode;
+use crate::model::follow::{RelayList, RelayNode};
+use crate::model::ids::NodeId;
+use crate::model::moment::Moment;
 use crate::proxy::transport::node_identity::{NodeIdentity, NodePeer};
 use crate::proxy::upstream::relays::{Relaying, Relays};
 use crate::storage::private_file;
+use crate::telemetry::clock::Clock;
 
 /// A relay that the operator names: the region, and the address of its `--relay-listen`.
 pub(crate) type NamedRelay = (String, SocketAddr);
 
-/// A relay with its region and the name of its node.
-type KnownRelay = (String, String, SocketAddr);
+/// A relay in the file: its region, the name of its node, and its address.
+type StoredRelay = (String, String, SocketAddr);
 
 /// The relays that this node knows.
 #[derive(Clone)]
 pub(crate) struct FleetRelays {
     table: Arc<ArcSwap<Relays>>,
-    /// By the operator. They have no other name than their address.
-    named: Arc<[NamedRelay]>,
-    /// What orchestrators said last.
-    told: Arc<Mutex<Vec<KnownRelay>>>,
+    state: Arc<Mutex<State>>,
+    /// What the file should contain.
+    stored: watch::Sender<Vec<RelayNode>>,
     path: PathBuf,
+    clock: Clock,
+}
+
+struct State {
+    directory: RelayDirectory,
+    /// What `table` shows.
+    published: Vec<KnownRelay>,
 }
 
 /// The certificates of the cluster, as they count at the peer port.
@@ -42,40 +55,34 @@ struct Certificates {
 }
 
 impl FleetRelays {
-    /// Those that the operator names, and those that this node knew before.
-    pub(crate) fn open(data: &Path, named: &[NamedRelay]) -> FleetRelays {
+    /// Those that the operator names, and those that this node of this region knew before.
+    pub(crate) fn open(
+        data: &Path,
+        node: &NodeId,
+        region: &str,
+        named: &[NamedRelay],
+        clock: Clock,
+    ) -> FleetRelays {
         let path = data.join(FILE);
-        let stored = std::fs::read(&path).ok();
-        let told = stored.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
+        let mut directory = RelayDirectory::new(node.clone(), region.to_owned(), rand::random());
+        directory.restore(read_file(&path), clock.now());
+        for (region, address) in named {
+            directory.add_named(region.clone(), *address, clock.now());
+        }
         let relays = FleetRelays {
             table: Arc::default(),
-            named: named.into(),
-            told: Arc::new(Mutex::new(told)),
+            stored: watch::Sender::new(directory.to_store()),
+            state: Arc::new(Mutex::new(State { directory, published: Vec::new() })),
             path,
+            clock,
         };
-        relays.publish();
+        relays.update(|_, _| ());
         relays
     }
 
-    /// Takes what an orchestrator says, in place of what one said before.
-    pub(crate) fn learn(&self, relays: Vec<RelayNode>) {
-        let known = |it: RelayNode| (it.region, it.node.as_str().to_owned(), it.address);
-        let relays: Vec<KnownRelay> = relays.into_iter().map(known).collect();
-        {
-            let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-            if *told == relays {
-                return;
-            }
-            told.clone_from(&relays);
-        }
-        self.publish();
-        let path = self.path.clone();
-        tokio::task::spawn_blocking(move || {
-            let text = serde_json::to_vec(&relays).unwrap_or_default();
-            if let Err(why) = private_file::replace(&path, &text) {
-                tracing::warn!(path = %path.display(), %why, "cannot store the relays");
-            }
-        });
+    /// Takes the list of an orchestrator.
+    pub(crate) fn learn(&self, list: RelayList) {
+        self.update(|directory, now| directory.take_list(list, now));
     }
 
     /// How many there are in a region.
@@ -83,12 +90,58 @@ impl FleetRelays {
         self.table.load().count(region)
     }
 
-    fn publish(&self) {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let named = self.named.iter().map(|(region, at)| (region.clone(), at.to_string(), *at));
-        // The first name of an address counts.
-        let relays = Relays::new(told.iter().cloned().chain(named), &self.table.load());
-        self.table.store(Arc::new(relays));
+    /// The relays that neighbours may learn from this node.
+    pub(crate) fn for_neighbours(&self) -> Vec<RelayNode> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).directory.for_neighbours()
+    }
+
+    /// Changes the directory, and passes the result on to the traffic threads and the disk.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut RelayDirectory, Moment) -> T) -> T {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut state.directory, self.clock.now());
+        let known = state.directory.for_traffic();
+        if known != state.published {
+            self.publish(&known);
+            state.published = known;
+        }
+        let stored = state.directory.to_store();
+        if *self.stored.borrow() != stored {
+            self.stored.send_replace(stored);
+        }
+        result
+    }
+
+    /// Writes the file after each change, one write at a time, until the node ends.
+    pub(crate) async fn keep_stored(self, mut ended: watch::Receiver<bool>) {
+        let mut stored = self.stored.subscribe();
+        // A list may have arrived before this task started.
+        let mut written = read_file(&self.path);
+        loop {
+            let relays = stored.borrow_and_update().clone();
+            if relays != written {
+                written.clone_from(&relays);
+                let path = self.path.clone();
+                // Fails only while the runtime ends.
+                let _ = tokio::task::spawn_blocking(move || write_file(&path, relays)).await;
+            }
+            tokio::select! {
+                _ = stored.changed() => {}
+                _ = ended.wait_for(|ended| *ended) => return,
+            }
+        }
+    }
+
+    fn publish(&self, known: &[KnownRelay]) {
+        let named =
+            known.iter().map(|one| (one.id.region.clone(), one.name.clone(), one.id.address));
+        let table = Relays::new(named, &self.table.load());
+        for one in known {
+            let mut of_region = table.of_region(&one.id.region).iter();
+            if let Some(relay) = of_region.find(|relay| relay.address == one.id.address) {
+                log_change(one, relay.replace_state(one.state));
+            }
+        }
+        self.table.store(Arc::new(table));
     }
 
     /// What traffic threads need of a node in this region, which has this certificate.
@@ -100,7 +153,11 @@ impl FleetRelays {
     ) -> Relaying {
         let identity = certificate
             .map(|(tls, token)| Arc::new(Certificates { tls, token }) as Arc<dyn NodeIdentity>);
-        Relaying { region: region.into(), relays: self.table.clone(), identity, listen }
+        if let Some(address) = listen.first() {
+            self.update(|directory, _| directory.set_own_address(*address));
+        }
+        let (relays, is_draining) = (self.table.clone(), Arc::default());
+        Relaying { region: region.into(), relays, identity, listen, is_draining }
     }
 }
 
@@ -124,5 +181,66 @@ impl NodeIdentity for Certificates {
     }
 }
 
+fn log_change(known: &KnownRelay, before: RelayState) {
+    let (relay, region, address) = (&known.name, &known.id.region, known.id.address);
+    match (before, known.state) {
+        (before, after) if before == after => {}
+        (_, RelayState::Unreachable) => tracing::warn!(
+            %relay, %region, %address, cause = known.cause,
+            "a relay is unreachable; other relays of its region take precedence until it answers a probe"
+        ),
+        (_, RelayState::Draining) => tracing::info!(
+            %relay, %region, %address,
+            "a relay is draining; other relays of its region take precedence"
+        ),
+        (RelayState::Unreachable, _) => {
+            tracing::info!(%relay, %region, %address, "a relay is reachable again");
+        }
+        (RelayState::Draining, _) => {
+            tracing::info!(%relay, %region, %address, "a relay is back in service");
+        }
+        (RelayState::Serving | RelayState::Unprobed, _) => {}
+    }
+}
+
+/// The relays in the file; none if it is missing or damaged, as they can be learned again.
+fn read_file(path: &Path) -> Vec<RelayNode> {
+    let text = std::fs::read(path).unwrap_or_default();
+    let stored: Vec<StoredRelay> = serde_json::from_slice(&text).unwrap_or_default();
+    let relay = |(region, node, address): StoredRelay| {
+        Some(RelayNode { region, node: NodeId::parse(&node)?, address })
+    };
+    stored.into_iter().filter_map(relay).collect()
+}
+
+fn write_file(path: &Path, relays: Vec<RelayNode>) {
+    let stored = |relay: RelayNode| (relay.region, relay.node.as_str().to_owned(), relay.address);
+    let stored: Vec<StoredRelay> = relays.into_iter().map(stored).collect();
+    let text = serde_json::to_vec(&stored).unwrap_or_default();
+    if let Err(why) = private_file::replace(path, &text) {
+        tracing::warn!(path = %path.display(), %why, "cannot store the relays");
+    }
+}
+
 /// In the data directory.
 const FILE: &str = "relays.json";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_has_the_format_of_released_versions() {
+        const RELEASED: &str = r#"[["iad","iad1","[::1]:7600"],["sin","sin1","127.0.0.1:7600"]]"#;
+        let data = tempfile::tempdir().unwrap();
+        let (path, node) = (data.path().join(FILE), NodeId::parse("fra1").unwrap());
+        let open = || FleetRelays::open(data.path(), &node, "fra", &[], Clock::new());
+        std::fs::write(&path, RELEASED).unwrap();
+        let relays = open();
+        assert_eq!((relays.count("iad"), relays.count("sin")), (1, 1));
+        std::fs::write(&path, "damaged").unwrap();
+        assert_eq!(open().count("sin"), 0);
+        write_file(&path, relays.stored.borrow().clone());
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), RELEASED);
+    }
+}

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::engine::relays::AnnouncedRelay;
+use crate::engine::relays::AnnouncedRelays;
 
 /// The relays of the fleet, as they were last seen to change.
-pub(crate) struct FleetRelays(watch::Sender<Arc<Vec<AnnouncedRelay>>>);
+pub(crate) struct FleetRelays(watch::Sender<Arc<AnnouncedRelays>>);
 
 impl Default for FleetRelays {
     fn default() -> FleetRelays {
@@ -19,9 +19,9 @@ impl Default for FleetRelays {
 
 impl FleetRelays {
     /// The relays now, and each change from now on.
-    pub(crate) fn listen(&self) -> watch::Receiver<Arc<Vec<AnnouncedRelay>>> {
+    pub(crate) fn listen(&self) -> watch::Receiver<Arc<AnnouncedRelays>> {
         let mut listening = self.0.subscribe();
-        if !listening.borrow().is_empty() {
+        if **listening.borrow() != AnnouncedRelays::default() {
             listening.mark_changed();
         }
         listening
@@ -31,7 +31,7 @@ impl FleetRelays {
 /// Looks for changes until the orchestrator ends; `announced` are the relays at the moment.
 pub(crate) async fn run(
     known_relays: Arc<FleetRelays>,
-    announced: impl Fn() -> Vec<AnnouncedRelay>,
+    announced: impl Fn() -> AnnouncedRelays,
     stopping: CancellationToken,
 ) {
     loop {

@@ -19,7 +19,6 @@ use super::status;
 use crate::engine::fence::{HeadVerdict, judge_head};
 use crate::engine::followers::{StreamId, reconnect_spread};
 use crate::engine::recovery::{Offer, offered_ledger};
-use crate::engine::relays::for_node as relays_for;
 use crate::engine::times::TIMES;
 use crate::identity::grant::REVOKED_CERTIFICATE;
 use crate::identity::name::Identity;
@@ -406,6 +405,9 @@ impl Following {
                 // Something may have come while that was sent.
                 continue;
             }
+            // A fenced orchestrator may have lost its store, and with it the relays. Nodes of earlier
+            // releases would replace their list with an incomplete one.
+            let sends_relays = self.takes_relays && view.fence.is_none();
             drop(view);
             tokio::select! {
                 next = changed.changed() => {
@@ -417,9 +419,9 @@ impl Following {
                     send(out, follow_frames(&FromOrchestrator::Orchestrators(named))).await?;
                 }
                 Some(frames) = spoken.recv() => send(out, frames).await?,
-                Ok(()) = relays.changed(), if self.takes_relays => {
+                Ok(()) = relays.changed(), if sends_relays => {
                     let all = relays.borrow_and_update().clone();
-                    let relays = relays_for(&all, &self.node, &self.region, self.here);
+                    let relays = all.list_for(&self.node, &self.region, self.here);
                     send(out, follow_frames(&FromOrchestrator::Relays(relays))).await?;
                 }
                 // One that is too slow misses some.

@@ -103,7 +103,7 @@ impl Node {
         ledger: Option<Ledger>,
         key: PrivateKey,
     ) -> Result<Node, Status> {
-        Node::connect(orchestrator, name, ledger, key, RULE_FORMAT).await
+        Node::connect(orchestrator, name, ledger, key, |_| {}).await
     }
 
     /// As a node of the release with this format of rules.
@@ -112,7 +112,21 @@ impl Node {
         name: &str,
         rule_format: u32,
     ) -> Node {
-        Node::connect(orchestrator, name, None, node_key(9), rule_format).await.unwrap()
+        let change = |hello: &mut Hello| hello.rule_format = rule_format;
+        Node::connect(orchestrator, name, None, node_key(9), change).await.unwrap()
+    }
+
+    /// As a relay, in a region that has the name of the node.
+    pub(super) async fn join_as_relay(
+        orchestrator: &Orchestrator,
+        name: &str,
+        ledger: Option<Ledger>,
+    ) -> Node {
+        let change = |hello: &mut Hello| {
+            hello.region = name.to_owned();
+            hello.relay_address = "127.0.0.1:7600".to_owned();
+        };
+        Node::connect(orchestrator, name, ledger, node_key(9), change).await.unwrap()
     }
 
     async fn connect(
@@ -120,11 +134,11 @@ impl Node {
         name: &str,
         ledger: Option<Ledger>,
         key: PrivateKey,
-        rule_format: u32,
+        change: impl FnOnce(&mut Hello),
     ) -> Result<Node, Status> {
         let (out, requests) = mpsc::channel(64);
         let id = NodeId::parse(name).unwrap();
-        let hello = Hello {
+        let mut hello = Hello {
             node: id.clone(),
             region: "eu".to_owned(),
             labels: BTreeMap::new(),
@@ -141,9 +155,10 @@ impl Node {
             program_version: "test".to_owned(),
             link_serial: 0,
             takes_drain_order: false,
-            rule_format,
+            rule_format: RULE_FORMAT,
             beacon_tick: 0,
         };
+        change(&mut hello);
         say(&out, &FromNode::Hello(Box::new(hello))).await;
         let mut client = FollowServiceClient::new(channel(orchestrator).await);
         let inbound = client.follow(ReceiverStream::new(requests)).await?.into_inner();

@@ -100,6 +100,29 @@ async fn a_lost_store_takes_no_writes_until_it_recovers_from_a_follower() {
 }
 
 #[tokio::test]
+async fn a_lost_store_lists_no_relays_until_it_has_recovered() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let ledger = fleet(&orchestrator).await;
+    orchestrator.shutdown().await;
+    fs::remove_file(home.path().join("store.redb")).unwrap();
+    let orchestrator = start(home.path()).await;
+    let mut listed = orchestrator.shared().fleet.relays.listen();
+    let _relay = Node::join_as_relay(&orchestrator, "sin", None).await;
+    eventually(listed.changed()).await.unwrap();
+    let node = Node::join_as_relay(&orchestrator, "fra", Some(ledger)).await;
+    let (mut node, recovered) = tokio::join!(give(node), recover(&orchestrator, Vec::new()));
+    recovered.unwrap();
+    let relays = |said: &FromOrchestrator| match said {
+        FromOrchestrator::Relays(list) => Some(list.relays.len()),
+        _ => None,
+    };
+    assert_eq!(node.hear(relays).await.unwrap(), 1);
+    assert_eq!(node.ledger.as_ref().unwrap().head().epoch, Epoch(2), "the recovery came first");
+    orchestrator.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_named_node_is_enough_and_others_are_reported() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;

@@ -49,30 +49,36 @@ impl TargetAttempt<'_> {
         waited: &mut Duration,
     ) -> Result<TargetResponse, FailedAttempt> {
         let worker = self.worker;
-        let relays = worker.relaying.relays.load();
-        let mut next = relays.in_order(region, worker.turn, worker.clock.now()).into_iter();
+        let mut untried = worker.relaying.relays.load().in_order(region, worker.turn);
         let (mut refusing, mut pauses) = (Vec::new(), PAUSES.into_iter());
         loop {
-            let Some(relay) = next.next() else {
-                // The rule may be new here, and on its way to them.
-                let Some(pause) = pauses.next().filter(|_| !refusing.is_empty()) else { break };
+            // A relay may have become unreachable while this request waited for another one.
+            let reachable = untried.iter().position(|relay| relay.is_reachable());
+            if reachable.is_none()
+                && !refusing.is_empty()
+                && let Some(pause) = pauses.next()
+            {
+                // The rule may be new here, and on its way to the relays that refused the request.
                 tokio::time::sleep(pause).await;
-                next = std::mem::take(&mut refusing).into_iter();
+                untried.append(&mut refusing);
                 continue;
-            };
+            }
+            if untried.is_empty() {
+                break;
+            }
+            let relay = untried.remove(reachable.unwrap_or(0));
+            relay.note_request();
             self.way = Way::Relay(relay.clone());
             exchange.recorder.relay(&relay);
             let failed = match self.send(exchange, retries, body, waited).await {
                 Ok(mut response) => match RelayFailure::of(response.head.headers()) {
                     None => {
-                        relay.works();
                         self.learn_waited(&mut response);
                         return Ok(response);
                     }
                     Some(reported) => {
                         let failed = self.reported_failure(reported, response, retries);
                         if reported != RelayFailure::Relay {
-                            relay.works();
                             return Err(failed);
                         }
                         refusing.push(relay);
@@ -80,7 +86,10 @@ impl TargetAttempt<'_> {
                     }
                 },
                 Err(failed) if is_of_relay(failed.failure) => {
-                    relay.avoid(worker.clock.now());
+                    // A request that had little time left says nothing about the relay.
+                    if !(failed.failure == Failure::ConnectTimeout && self.cut_short) {
+                        relay.note_failure();
+                    }
                     failed
                 }
                 Err(failed) => return Err(failed),

@@ -16,8 +16,7 @@ pub(crate) fn measure_distance(worker: &Worker, upstream: &Upstream) {
     let known = upstream.known.clone();
     let mut endpoint = known.endpoint.clone();
     if let Some(region) = worker.relaying.elsewhere(&endpoint.address) {
-        let relays =
-            worker.relaying.relays.load().in_order(region, worker.turn, worker.clock.now());
+        let relays = worker.relaying.relays.load().in_order(region, worker.turn);
         let Some(relay) = relays.first() else { return };
         endpoint = relay.endpoint.clone();
     }

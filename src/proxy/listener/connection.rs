@@ -22,11 +22,11 @@ use crate::proxy::downstream::http2;
 use crate::proxy::downstream::lingering::linger;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::exchange::client::{Client, Gateway};
-use crate::proxy::listener::proxy_protocol;
+use crate::proxy::listener::{proxy_protocol, relay_probes};
 use crate::proxy::pipeline::Pipeline;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::node_identity::{
-    NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, server_config,
+    NodeIdentity, NodePeer, RELAY_ALPN, RELAY_PROBE_ALPN, RELAY_PROTOCOLS, server_config,
 };
 use crate::proxy::transport::stall::WriteTimeout;
 use crate::tls::store::{Certificates, Identity, refusal};
@@ -130,6 +130,10 @@ async fn serve_node(
 ) {
     let client = service.client.clone();
     let Some(node) = client.node() else { return };
+    if stream.get_ref().1.alpn_protocol() == Some(RELAY_PROBE_ALPN) {
+        let is_draining = &service.pipeline.worker.relaying.is_draining;
+        return relay_probes::answer(stream, node, is_draining, phase).await;
+    }
     tokio::select! {
         () = serve_http(stream, service, phase) => {}
         // A tunnel that has not begun yet would keep `client` alive.
@@ -178,7 +182,7 @@ async fn handshake(
         return Ok(Handshake::PlainHttp(stream));
     }
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-    let is_for_nodes = |alpn: &[u8]| alpn == RELAY_ALPN || alpn == RELAY_HTTP1_ALPN;
+    let is_for_nodes = |alpn: &[u8]| RELAY_PROTOCOLS.contains(&alpn);
     if let Some(nodes) = nodes
         && hello.client_hello().alpn().is_some_and(|mut offered| offered.any(is_for_nodes))
     {

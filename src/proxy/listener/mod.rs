@@ -4,5 +4,6 @@
 mod connection;
 pub(in crate::proxy) mod proxy_protocol;
 pub(crate) mod quic;
+mod relay_probes;
 pub(crate) mod sockets;
 pub(crate) mod threads;

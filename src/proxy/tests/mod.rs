@@ -46,6 +46,7 @@ mod rate_limits;
 mod records;
 mod redirects;
 mod refused_streams;
+mod relay_probes;
 mod relays;
 mod retries;
 mod rule_changes;

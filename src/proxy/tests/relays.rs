@@ -52,7 +52,7 @@ impl NodeIdentity for Certificate {
 }
 
 /// A node of a region, which shares its cluster with all others here.
-fn node(region: &str, revoked: &Arc<AtomicBool>) -> Relaying {
+pub(super) fn node(region: &str, revoked: &Arc<AtomicBool>) -> Relaying {
     let home = tempfile::tempdir().unwrap();
     let key = PrivateKey::from_seed([7; 32]);
     let cluster = key.public().cluster();

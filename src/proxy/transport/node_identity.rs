@@ -44,17 +44,25 @@ const REVOCATION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) const RELAY_ALPN: &[u8] = b"tradewind-relay";
 /// The same in HTTP/1.1, for a connection that becomes a tunnel or belongs to one client.
 pub(crate) const RELAY_HTTP1_ALPN: &[u8] = b"tradewind-relay-http1";
+/// The protocol of probes: the relay answers each byte with `PROBE_SERVING` or `PROBE_DRAINING`.
+pub(crate) const RELAY_PROBE_ALPN: &[u8] = b"tradewind-relay-probe";
+/// The answer to a probe from a relay that is in service.
+pub(crate) const PROBE_SERVING: u8 = b's';
+/// The answer to a probe from a relay that is taken out of service.
+pub(crate) const PROBE_DRAINING: u8 = b'd';
+/// The protocols that a relay speaks, in the order of its preference.
+pub(crate) const RELAY_PROTOCOLS: [&[u8]; 3] = [RELAY_PROBE_ALPN, RELAY_ALPN, RELAY_HTTP1_ALPN];
 
 /// The settings for a connection to a relay.
-pub(crate) fn client_config(identity: &dyn NodeIdentity, alpn: &[u8]) -> ClientConfig {
+pub(crate) fn client_config(identity: &dyn NodeIdentity, protocols: &[&[u8]]) -> ClientConfig {
     let mut config = ClientConfig::clone(&identity.client());
-    config.alpn_protocols = vec![alpn.to_vec()];
+    config.alpn_protocols = protocols.iter().map(|alpn| alpn.to_vec()).collect();
     config
 }
 
 /// The settings for a connection of another node.
 pub(crate) fn server_config(identity: &dyn NodeIdentity) -> Option<Arc<ServerConfig>> {
     let mut config = ServerConfig::clone(&*identity.server()?);
-    config.alpn_protocols = vec![RELAY_ALPN.to_vec(), RELAY_HTTP1_ALPN.to_vec()];
+    config.alpn_protocols = RELAY_PROTOCOLS.map(<[u8]>::to_vec).into();
     Some(Arc::new(config))
 }

@@ -1,23 +1,26 @@
 //! Relays: nodes of other regions, which pass requests on to targets that only their region reaches.
 //!
-//! Which requests use one is decided in `forward/by_relay.rs`. Invariant: a relay shows the certificate of
-//! a node of its region, so that no other program gets requests.
+//! Which requests use one is decided in `forward/by_relay.rs`. The state of a relay is decided in
+//! `engine::relays::health`: traffic threads only read it, and note their requests and failures.
+//! Invariant: a relay shows the certificate of a node of its region, so that no other program gets
+//! requests.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
-use crate::model::moment::Moment;
+use crate::engine::relays::health::RelayState;
 use crate::model::rule::TargetAddress;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::node_identity::{
-    NodeIdentity, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
+    NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
 };
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::proxy::upstream::relay_stream::RelayStream;
@@ -34,6 +37,8 @@ pub(crate) struct Relaying {
     pub(crate) identity: Option<Arc<dyn NodeIdentity>>,
     /// Where other nodes send requests.
     pub(crate) listen: Vec<SocketAddr>,
+    /// Whether this node is taken out of service, which it says in its answers to probes.
+    pub(crate) is_draining: Arc<AtomicBool>,
 }
 
 /// The relays that this node knows, by region.
@@ -45,10 +50,15 @@ pub(crate) struct Relay {
     /// The name of the node; its address where that is not known.
     pub(crate) node: Box<str>,
     pub(crate) endpoint: Endpoint,
-    /// Until when others of the region are tried first, in nanoseconds of the clock.
-    avoided_until: AtomicU64,
-    /// How often in a row it was avoided.
-    failures: AtomicU32,
+    pub(crate) address: SocketAddr,
+    /// A random number, from which each thread derives its own order of relays.
+    seed: u64,
+    /// The discriminant of a `RelayState`.
+    state: AtomicU8,
+    /// Whether it got a request since `take_requested`.
+    requested: AtomicBool,
+    /// Whether a request failed at it since `take_failed`. It is unreachable while this is set.
+    failed: AtomicBool,
 }
 
 impl Relaying {
@@ -64,9 +74,20 @@ impl Relaying {
         region: Option<&str>,
         for_tunnel: bool,
     ) -> Result<Box<dyn Stream>, Failure> {
-        let identity = self.identity.as_deref().ok_or(Failure::TlsCertificate)?;
         let alpn = if for_tunnel { RELAY_HTTP1_ALPN } else { RELAY_ALPN };
-        let connector = TlsConnector::from(Arc::new(client_config(identity, alpn)));
+        let (stream, relay) = self.handshake(stream, region, &[alpn]).await?;
+        Ok(Box::new(RelayStream::new(ClosingTls::new(stream), relay)))
+    }
+
+    /// Sets up TLS and one of these protocols with a node whose certificate names this region.
+    pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        region: Option<&str>,
+        protocols: &[&[u8]],
+    ) -> Result<(TlsStream<S>, NodePeer), Failure> {
+        let identity = self.identity.as_deref().ok_or(Failure::TlsCertificate)?;
+        let connector = TlsConnector::from(Arc::new(client_config(identity, protocols)));
         // Certificates tell who their holders are; the name is not compared.
         let name = ServerName::try_from("tradewind").map_err(|_| Failure::Internal)?;
         let stream = connector.connect(name, stream).await.map_err(|why| {
@@ -77,10 +98,10 @@ impl Relaying {
         let peer = identity.peer(session.peer_certificates().unwrap_or_default());
         let relay = peer.filter(|peer| Some(&*peer.region) == region);
         let relay = relay.ok_or(Failure::TlsCertificate)?;
-        if session.alpn_protocol() != Some(alpn) {
+        if !session.alpn_protocol().is_some_and(|alpn| protocols.contains(&alpn)) {
             return Err(Failure::TlsFailed);
         }
-        Ok(Box::new(RelayStream::new(ClosingTls::new(stream), relay)))
+        Ok((stream, relay))
     }
 }
 
@@ -97,8 +118,15 @@ impl Relays {
             let same = |held: &&Arc<Relay>| held.endpoint == endpoint && *held.node == *node;
             let known = before.0.get(&region).into_iter().flatten().find(same).cloned();
             let relay = known.unwrap_or_else(|| {
-                let (avoided_until, failures) = Default::default();
-                Arc::new(Relay { node: node.into(), endpoint, avoided_until, failures })
+                Arc::new(Relay {
+                    node: node.into(),
+                    endpoint,
+                    address,
+                    seed: rand::random(),
+                    state: AtomicU8::new(RelayState::Unprobed as u8),
+                    requested: AtomicBool::new(false),
+                    failed: AtomicBool::new(false),
+                })
             });
             let of_region = relays.0.entry(region).or_default();
             if !of_region.iter().any(|other| other.endpoint == relay.endpoint) {
@@ -108,76 +136,138 @@ impl Relays {
         relays
     }
 
-    /// How many there are in a region.
-    pub(crate) fn count(&self, region: &str) -> usize {
-        self.0.get(region).map_or(0, Vec::len)
+    /// The relays of a region.
+    pub(crate) fn of_region(&self, region: &str) -> &[Arc<Relay>] {
+        self.0.get(region).map_or(&[], Vec::as_slice)
     }
 
-    /// The relays of a region in the order in which a thread tries them. Each thread begins with
-    /// another one and stays with it, so that its connections are in use.
-    pub(crate) fn in_order(&self, region: &str, turn: usize, now: Moment) -> Vec<Arc<Relay>> {
-        let Some(all) = self.0.get(region) else { return Vec::new() };
-        let first = turn % all.len().max(1);
-        let mut ordered: Vec<_> = all[first..].iter().chain(&all[..first]).cloned().collect();
-        ordered.sort_by_key(|relay| relay.is_avoided(now));
+    /// How many there are in a region.
+    pub(crate) fn count(&self, region: &str) -> usize {
+        self.of_region(region).len()
+    }
+
+    /// All relays, each with its region.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Arc<Relay>)> {
+        self.0.iter().flat_map(|(region, all)| all.iter().map(move |relay| (&**region, relay)))
+    }
+
+    /// The relays of a region in the order in which a thread tries them: by their state, and then in an
+    /// order that depends on `turn` (rendezvous hashing). So threads spread over the relays, and each
+    /// stays with its relay and its connections while other relays come and go.
+    pub(crate) fn in_order(&self, region: &str, turn: usize) -> Vec<Arc<Relay>> {
+        let mut ordered = self.of_region(region).to_vec();
+        let weight = |relay: &Relay| (relay.seed ^ turn as u64).wrapping_mul(HASH_MULTIPLIER);
+        // Cached, because another thread may change a state during the sort.
+        ordered.sort_by_cached_key(|relay| (relay.state(), weight(relay)));
         ordered.truncate(TRIED_MAX);
         ordered
     }
 }
 
 impl Relay {
-    /// Others are tried first for a while, which doubles each time.
-    pub(crate) fn avoid(&self, now: Moment) {
-        // Requests that fail together count once.
-        if !self.is_avoided(now) {
-            let doublings = self.failures.fetch_add(1, Relaxed).min(DOUBLINGS);
-            self.avoided_until.store((now + AVOIDED * (1 << doublings)).as_nanos(), Relaxed);
+    /// False from a failed request or probe until a probe succeeds.
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.state() != RelayState::Unreachable
+    }
+
+    /// Whether it is reachable, but taken out of service.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.state() == RelayState::Draining
+    }
+
+    /// A request is sent to it.
+    pub(crate) fn note_request(&self) {
+        // Reading first keeps the cache line shared between the threads.
+        if !self.requested.load(Relaxed) {
+            self.requested.store(true, Relaxed);
         }
     }
 
-    /// It has passed on a request.
-    pub(crate) fn works(&self) {
-        if self.avoided_until.load(Relaxed) != 0 {
-            self.avoided_until.store(0, Relaxed);
-            self.failures.store(0, Relaxed);
+    /// A request has failed between this node and the relay. All threads avoid it from now on.
+    pub(crate) fn note_failure(&self) {
+        if self.is_reachable() {
+            self.failed.store(true, Relaxed);
         }
     }
 
-    fn is_avoided(&self, now: Moment) -> bool {
-        self.avoided_until.load(Relaxed) > now.as_nanos()
+    /// Whether it got a request since the last call.
+    pub(crate) fn take_requested(&self) -> bool {
+        self.requested.swap(false, Relaxed)
     }
+
+    /// Whether a request failed since the last call. The caller has to set the state then.
+    pub(crate) fn take_failed(&self) -> bool {
+        self.failed.swap(false, Relaxed)
+    }
+
+    /// Sets the state, and returns the one that was set before.
+    pub(crate) fn replace_state(&self, state: RelayState) -> RelayState {
+        state_of(self.state.swap(state as u8, Relaxed))
+    }
+
+    fn state(&self) -> RelayState {
+        if self.failed.load(Relaxed) {
+            return RelayState::Unreachable;
+        }
+        state_of(self.state.load(Relaxed))
+    }
+}
+
+fn state_of(discriminant: u8) -> RelayState {
+    let working = [RelayState::Serving, RelayState::Unprobed, RelayState::Draining];
+    let found = working.into_iter().find(|state| *state as u8 == discriminant);
+    found.unwrap_or(RelayState::Unreachable)
 }
 
 /// Relays of a region that one attempt of a rule tries.
 const TRIED_MAX: usize = 4;
-/// How long a relay that failed is tried last: a node restarts within that time.
-const AVOIDED: Duration = Duration::from_secs(5);
-/// So a relay that is gone costs one request in 80 s the time to find out.
-const DOUBLINGS: u32 = 4;
+/// 2^64 divided by the golden ratio, as in Fibonacci hashing.
+const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
-    #[test]
-    fn a_relay_that_failed_is_tried_last_and_threads_begin_with_different_ones() {
-        let relay = |last: u8| {
-            let address = SocketAddr::from(([127, 0, 0, last], 7600));
+    fn relays(numbers: &[u8], before: &Relays) -> Relays {
+        let relay = |last: &u8| {
+            let address = SocketAddr::from(([127, 0, 0, *last], 7600));
             ("sin".to_owned(), format!("sin{last}"), address)
         };
-        let relays = Relays::new([relay(1), relay(2), relay(3), relay(3)], &Relays::default());
-        let now = Moment::from_nanos(1);
-        let names = |relays: &Relays, turn, now| {
-            let ordered = relays.in_order("sin", turn, now);
-            ordered.iter().map(|relay| relay.node.to_string()).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(names(&relays, 0, now), "sin1 sin2 sin3");
-        assert_eq!(names(&relays, 4, now), "sin2 sin3 sin1");
-        relays.in_order("sin", 0, now)[0].avoid(now);
-        assert_eq!(names(&relays, 0, now), "sin2 sin3 sin1");
-        let changed = Relays::new([relay(2), relay(1)], &relays);
-        assert_eq!(names(&changed, 1, now), "sin2 sin1", "what is known of it stays");
-        assert_eq!(names(&changed, 1, now + AVOIDED), "sin1 sin2");
-        assert!(relays.in_order("fra", 0, now).is_empty());
+        Relays::new(numbers.iter().map(relay), before)
+    }
+
+    fn names(relays: &Relays, turn: usize) -> Vec<String> {
+        relays.in_order("sin", turn).iter().map(|relay| relay.node.to_string()).collect()
+    }
+
+    #[test]
+    fn draining_relays_come_after_those_in_service_and_failed_ones_last() {
+        let relays = relays(&[1, 2, 3, 4, 4], &Relays::default());
+        let [failed, draining, _unprobed, serving] = relays.of_region("sin") else { panic!() };
+        failed.replace_state(RelayState::Serving);
+        failed.note_failure();
+        draining.replace_state(RelayState::Draining);
+        serving.replace_state(RelayState::Serving);
+        for turn in 0..100 {
+            assert_eq!(names(&relays, turn), ["sin4", "sin3", "sin2", "sin1"]);
+        }
+        assert!(!failed.is_reachable());
+        assert!(draining.is_reachable() && draining.is_draining());
+        assert!(relays.in_order("fra", 0).is_empty());
+    }
+
+    #[test]
+    fn threads_spread_over_the_relays_and_keep_theirs_when_another_one_goes() {
+        let all = relays(&[1, 2, 3], &Relays::default());
+        let fewer = relays(&[2, 1], &all);
+        let mut used = BTreeSet::new();
+        for turn in 0..1 << 16 {
+            let first = names(&all, turn).remove(0);
+            assert!(first == "sin3" || names(&fewer, turn)[0] == first, "{turn}");
+            used.insert(first);
+        }
+        assert_eq!(used.len(), 3);
     }
 }

@@ -1,4 +1,4 @@
-//! The JSON of the peer port: digests, replies, neighbour lists and latency info.
+//! The JSON of the peer port: digests, replies, neighbours, relays and latency info.
 //!
 //! Not the configuration itself, which is rules. Binary fields are base64 (RFC 4648, padded).
 //! Unknown keys are ignored, so that releases can differ within a fleet; known keys are read
@@ -8,12 +8,14 @@ mod digest;
 mod latency_info;
 mod neighbour_list;
 mod parts;
+mod relay_list;
 
 pub(crate) use digest::{digest_from_json, digest_to_json, reply_from_json, reply_to_json};
 pub(crate) use latency_info::{latency_info_from_json, latency_info_to_json};
 pub(crate) use neighbour_list::{
     ListedNeighbour, neighbour_list_from_json, neighbour_list_to_json,
 };
+pub(crate) use relay_list::{relay_list_from_json, relay_list_to_json};
 
 #[cfg(test)]
 mod tests;

@@ -1,23 +1,29 @@
 //! The relays that an orchestrator sends to a node, as protobuf.
 
-use crate::model::follow::RelayNode;
+use crate::model::follow::{RelayList, RelayNode};
+use crate::model::ids::NodeId;
 use crate::model::limits;
 use crate::wire::error::WireError;
 use crate::wire::field;
 use crate::wire::proto;
 
 /// Relays as a message.
-pub(crate) fn message(relays: &[RelayNode]) -> proto::Relays {
+pub(crate) fn message(list: &RelayList) -> proto::Relays {
     let message = |relay: &RelayNode| proto::Relay {
         region: relay.region.clone(),
         node: relay.node.as_str().to_owned(),
         address: relay.address.to_string(),
     };
-    proto::Relays { relays: relays.iter().map(message).collect() }
+    let names = |nodes: &[NodeId]| nodes.iter().map(|node| node.as_str().to_owned()).collect();
+    proto::Relays {
+        relays: list.relays.iter().map(message).collect(),
+        draining: names(&list.draining),
+        removed: names(&list.removed),
+    }
 }
 
 /// Reads relays from a message.
-pub(crate) fn read(message: &proto::Relays) -> Result<Vec<RelayNode>, WireError> {
+pub(crate) fn read(message: &proto::Relays) -> Result<RelayList, WireError> {
     field::at_most(message.relays.len(), limits::RELAYS, "relays")?;
     let read = |relay: &proto::Relay| {
         Ok(RelayNode {
@@ -26,5 +32,14 @@ pub(crate) fn read(message: &proto::Relays) -> Result<Vec<RelayNode>, WireError>
             address: relay.address.parse().map_err(|_| WireError::Undecodable("address"))?,
         })
     };
-    message.relays.iter().map(read).collect()
+    Ok(RelayList {
+        relays: message.relays.iter().map(read).collect::<Result<_, WireError>>()?,
+        draining: read_names(&message.draining, "draining")?,
+        removed: read_names(&message.removed, "removed")?,
+    })
+}
+
+fn read_names(names: &[String], field: &'static str) -> Result<Vec<NodeId>, WireError> {
+    field::at_most(names.len(), limits::RELAYS, field)?;
+    names.iter().map(|name| field::node_id(name)).collect()
 }

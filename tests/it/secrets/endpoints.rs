@@ -39,6 +39,7 @@ fn question(method: &str, path: &str) -> Question {
         ("GET", "/" | "/login" | "/livez" | "/readyz" | "/healthz" | "/version" | "/metrics")
         | ("GET", "/v1/fleet" | "/v1/rules" | "/v1/nodes" | "/v1/neighbours" | "/v1/status")
         | ("GET", "/v1/latency-info" | "/v1/traffic" | "/v1/sealing-keys" | "/v1/usage")
+        | ("GET", "/v1/relays")
         | ("POST", "/login" | "/v1/configuration" | "/v1/configuration-update" | "/v1/usage")
         | ("POST", "/v1/drain" | "/v1/undrain") => PLAIN,
         ("GET", "/page/{}") => Question::Urls(&["app.js"]),

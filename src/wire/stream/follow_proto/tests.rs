@@ -6,7 +6,9 @@ use proptest::prelude::*;
 use prost::Message;
 
 use super::*;
-use crate::model::follow::{FeedState, Path, RejectedRule, RelayNode, Report, SettledOutcome};
+use crate::model::follow::{
+    FeedState, Path, RejectedRule, RelayList, RelayNode, Report, SettledOutcome,
+};
 use crate::wire::samples;
 
 fn hello() -> Hello {
@@ -106,11 +108,15 @@ fn what_the_orchestrator_says_arrives() {
         FromOrchestrator::Drain(true),
         FromOrchestrator::Drain(false),
         FromOrchestrator::Orchestrators(vec!["http://a:7400".to_owned()]),
-        FromOrchestrator::Relays(vec![RelayNode {
-            region: "sin".to_owned(),
-            node: samples::node(),
-            address: "10.0.0.1:7600".parse().unwrap(),
-        }]),
+        FromOrchestrator::Relays(RelayList {
+            relays: vec![RelayNode {
+                region: "sin".to_owned(),
+                node: samples::node(),
+                address: "10.0.0.1:7600".parse().unwrap(),
+            }],
+            draining: vec![samples::node()],
+            removed: vec![samples::node(); 2],
+        }),
     ];
     let mut reader = OrchestratorReader::default();
     for one in said {

@@ -1,0 +1,357 @@
+//! The relays that one node knows: from orchestrators, its disk, the operator and its neighbours.
+//!
+//! A node judges relays by its own probes. A relay that an orchestrator stops listing is kept, because
+//! the orchestrator may know less than the node; it goes when it is forgotten or revoked, or when better
+//! relays need its place. Relays of the node's own region are known only to be passed on to neighbours.
+//!
+//! Invariant: an address from a neighbour gets no request, is not stored and is not passed on until a
+//! probe has seen the certificate of a node of that region there. So an address at which no relay runs
+//! does not circulate.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::health::{Health, RelayState};
+use crate::model::follow::{RelayList, RelayNode};
+use crate::model::ids::NodeId;
+use crate::model::limits;
+use crate::model::moment::Moment;
+
+/// The relays that a node knows.
+#[derive(Debug)]
+pub struct RelayDirectory {
+    node: NodeId,
+    region: String,
+    /// Where this node is a relay itself.
+    own_address: Option<SocketAddr>,
+    entries: BTreeMap<RelayId, Entry>,
+    /// The removed relays of the last list of an orchestrator; none before the first list.
+    removed: Option<BTreeSet<NodeId>>,
+    rng: ChaCha8Rng,
+}
+
+/// What identifies a relay. Regions may reuse private addresses.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RelayId {
+    /// The region that its certificate has to name.
+    pub region: String,
+    /// Where it takes requests.
+    pub address: SocketAddr,
+}
+
+/// A relay that requests may use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KnownRelay {
+    /// Where it is.
+    pub id: RelayId,
+    /// The name of its node; its address where that is not known.
+    pub name: String,
+    /// Its state.
+    pub state: RelayState,
+    /// Why it is unreachable.
+    pub cause: Option<&'static str>,
+}
+
+/// What a successful probe has shown.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProbeAnswer {
+    /// The name in the certificate.
+    pub node: NodeId,
+    /// None from a release that does not say.
+    pub is_draining: Option<bool>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// None for a relay that the operator named, until it has answered.
+    node: Option<NodeId>,
+    source: Source,
+    /// The operator named it, so it is never dropped.
+    is_named: bool,
+    /// Whether the last list that had it said that it is draining.
+    is_listed_draining: bool,
+    /// A listed relay that is revoked is hidden and not dropped: the ledger of this node may not yet
+    /// show that it has joined again, and the list is not sent a second time.
+    is_revoked: bool,
+    health: Health,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    /// It is in the last list of an orchestrator.
+    Listed,
+    /// It was listed earlier, was named by the operator, or has answered a probe.
+    Remembered,
+    /// A neighbour has named it, and its first probe has not ended.
+    Hint,
+}
+
+impl RelayDirectory {
+    /// An empty directory for this node.
+    pub fn new(node: NodeId, region: String, seed: u64) -> RelayDirectory {
+        let (entries, rng) = (BTreeMap::new(), ChaCha8Rng::seed_from_u64(seed));
+        RelayDirectory { node, region, own_address: None, entries, removed: None, rng }
+    }
+
+    /// This node is a relay at this address.
+    pub fn set_own_address(&mut self, address: SocketAddr) {
+        self.own_address = Some(address);
+    }
+
+    /// Adds what `to_store` returned in an earlier process.
+    pub fn restore(&mut self, stored: Vec<RelayNode>, now: Moment) {
+        for RelayNode { region, node, address } in stored.into_iter().take(2 * limits::RELAYS) {
+            self.entry(RelayId { region, address }, Duration::ZERO, now).node = Some(node);
+        }
+    }
+
+    /// Adds a relay that the operator names.
+    pub fn add_named(&mut self, region: String, address: SocketAddr, now: Moment) {
+        self.entry(RelayId { region, address }, Duration::ZERO, now).is_named = true;
+    }
+
+    /// Takes the list of an orchestrator.
+    pub fn take_list(&mut self, list: RelayList, now: Moment) {
+        for entry in self.entries.values_mut().filter(|entry| entry.source == Source::Listed) {
+            entry.source = Source::Remembered;
+        }
+        for RelayNode { region, node, address } in list.relays {
+            let is_draining = list.draining.contains(&node);
+            let entry = self.entry(RelayId { region, address }, FIRST_PROBE_SPREAD, now);
+            // Only a change is news: a probe may have shown a later state than the orchestrator has.
+            if entry.is_listed_draining != is_draining {
+                entry.is_listed_draining = is_draining;
+                entry.health.set_draining(is_draining);
+            }
+            entry.node = Some(node);
+            entry.source = Source::Listed;
+        }
+        self.removed = Some(list.removed.into_iter().collect());
+        self.prune(now);
+    }
+
+    /// Takes the relays that a neighbour names, as far as their regions need more.
+    pub fn take_hints(&mut self, hints: Vec<RelayNode>, now: Moment) {
+        let is_hint = |entry: &&Entry| entry.source == Source::Hint;
+        let waiting = self.entries.values().filter(is_hint).count();
+        let mut room = limits::RELAY_HINTS.saturating_sub(waiting);
+        for RelayNode { region, node, address } in hints {
+            let id = RelayId { region, address };
+            let (mut useful, mut is_reached) = (0, false);
+            for entry in self.of_region(&id.region) {
+                useful += usize::from(is_hint(&entry) || entry.is_serving());
+                is_reached |= entry.node.as_ref() == Some(&node) && entry.health.is_reached();
+            }
+            let is_new = !is_reached && !self.entries.contains_key(&id) && !self.excludes(&node);
+            if is_new && room > 0 && useful < limits::RELAYS_PER_REGION {
+                room -= 1;
+                let entry = self.entry(id, Duration::ZERO, now);
+                entry.node = Some(node);
+                entry.source = Source::Hint;
+            }
+        }
+    }
+
+    /// Applies the revocations of the ledger.
+    pub fn apply_revocations(&mut self, is_revoked: impl Fn(&NodeId) -> bool, now: Moment) {
+        for entry in self.entries.values_mut().filter(|entry| !entry.is_named) {
+            entry.is_revoked = entry.node.as_ref().is_some_and(&is_revoked);
+        }
+        self.prune(now);
+    }
+
+    /// A request was sent to a relay.
+    pub fn requested(&mut self, id: &RelayId, now: Moment) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.health.requested(now);
+        }
+    }
+
+    /// A request has failed between this node and a relay.
+    pub fn request_failed(&mut self, id: &RelayId, now: Moment) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.health.request_failed(now);
+        }
+    }
+
+    /// Up to `most` relays to probe now, those that get requests first. Each needs a call of `probed`.
+    pub fn begin_probes(&mut self, most: usize, now: Moment) -> Vec<RelayId> {
+        let regions = |has: &dyn Fn(&Entry) -> bool| -> BTreeSet<String> {
+            let entries = self.entries.iter().filter(|(_, entry)| has(entry));
+            entries.map(|(id, _)| id.region.clone()).collect()
+        };
+        let in_use = regions(&|entry| entry.health.is_in_use(now));
+        let served = regions(&Entry::is_serving);
+        let is_needed = |id: &RelayId| in_use.contains(&id.region) && !served.contains(&id.region);
+        let mut due: Vec<_> = self.entries.iter_mut().collect();
+        due.retain(|(id, entry)| {
+            !entry.is_revoked && entry.health.is_probe_due(is_needed(id), now)
+        });
+        due.sort_by_key(|(id, _)| !in_use.contains(&id.region));
+        let begin = |(id, entry): (&RelayId, &mut Entry)| {
+            entry.health.begin_probe();
+            id.clone()
+        };
+        due.into_iter().take(most).map(begin).collect()
+    }
+
+    /// A probe has ended with an answer, or with the cause of its failure.
+    pub fn probed(&mut self, id: &RelayId, result: Result<ProbeAnswer, &'static str>, now: Moment) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        match result {
+            Ok(ProbeAnswer { node, is_draining }) => {
+                entry.health.probe_succeeded(now);
+                if let Some(is_draining) = is_draining {
+                    entry.health.set_draining(is_draining);
+                }
+                if entry.source != Source::Listed {
+                    entry.node = Some(node);
+                    entry.source = Source::Remembered;
+                }
+            }
+            Err(_) if entry.source == Source::Hint => drop(self.entries.remove(id)),
+            Err(cause) => entry.health.probe_failed(cause, now),
+        }
+        self.prune(now);
+    }
+
+    /// Whether a relay is probed so often that the connection for its probes should be kept.
+    pub fn is_in_use(&self, id: &RelayId, now: Moment) -> bool {
+        self.entries.get(id).is_some_and(|entry| entry.health.is_in_use(now))
+    }
+
+    /// The relays that requests may use.
+    pub fn for_traffic(&self) -> Vec<KnownRelay> {
+        let known = |(id, entry): (&RelayId, &Entry)| KnownRelay {
+            id: id.clone(),
+            name: entry.node.as_ref().map_or_else(|| id.address.to_string(), NodeId::to_string),
+            state: entry.health.state(),
+            cause: entry.health.failure().map(|(_, cause)| cause),
+        };
+        self.usable().filter(|(id, _)| id.region != self.region).map(known).collect()
+    }
+
+    /// The relays that neighbours may learn: this node if it is one, and those that answer its probes.
+    pub fn for_neighbours(&self) -> Vec<RelayNode> {
+        let own = self.own_address.map(|address| RelayNode {
+            region: self.region.clone(),
+            node: self.node.clone(),
+            address,
+        });
+        let reached = self.usable().filter(|(_, entry)| entry.health.is_reached());
+        let reached = reached.filter_map(relay_node).filter(|relay| !self.excludes(&relay.node));
+        own.into_iter().chain(reached).take(limits::RELAYS).collect()
+    }
+
+    /// The relays that the next process should know. The operator has to name the others again.
+    pub fn to_store(&self) -> Vec<RelayNode> {
+        let learned = |entry: &Entry| entry.source == Source::Listed || !entry.is_named;
+        self.usable().filter(|(_, entry)| learned(entry)).filter_map(relay_node).collect()
+    }
+
+    /// The entry of a relay. A new one is remembered, and first probed within `spread`.
+    fn entry(&mut self, id: RelayId, spread: Duration, now: Moment) -> &mut Entry {
+        self.entries.entry(id).or_insert_with(|| Entry {
+            node: None,
+            source: Source::Remembered,
+            is_named: false,
+            is_listed_draining: false,
+            is_revoked: false,
+            health: Health::new(spread, self.rng.random_range(0.0..1.0), now),
+        })
+    }
+
+    fn usable(&self) -> impl Iterator<Item = (&RelayId, &Entry)> {
+        self.entries.iter().filter(|(_, entry)| entry.source != Source::Hint && !entry.is_revoked)
+    }
+
+    fn of_region<'a>(&'a self, region: &'a str) -> impl Iterator<Item = &'a Entry> {
+        // The least of all addresses.
+        let first = RelayId { region: region.to_owned(), address: ([0, 0, 0, 0], 0).into() };
+        let entries = self.entries.range(first..).take_while(move |(id, _)| id.region == region);
+        entries.map(|(_, entry)| entry)
+    }
+
+    /// Whether this node must not use or pass on a relay of this name, unless it is listed or named.
+    fn excludes(&self, node: &NodeId) -> bool {
+        *node == self.node || self.removed.as_ref().is_some_and(|removed| removed.contains(node))
+    }
+
+    /// Drops relays that are obsolete, and then the worst of those for which there is no room.
+    fn prune(&mut self, now: Moment) {
+        let obsolete = self.entries.iter().filter(|(id, entry)| self.is_obsolete(id, entry, now));
+        let obsolete: BTreeSet<RelayId> = obsolete.map(|(id, _)| id.clone()).collect();
+        self.entries.retain(|id, _| !obsolete.contains(id));
+        let surplus = self.surplus();
+        self.entries.retain(|id, _| !surplus.contains(id));
+    }
+
+    fn is_obsolete(&self, id: &RelayId, entry: &Entry, now: Moment) -> bool {
+        if entry.is_named || entry.source == Source::Listed {
+            return false;
+        }
+        let is_excluded = entry.node.as_ref().is_some_and(|node| self.excludes(node));
+        let failed_since = entry.health.failure().map(|(since, _)| since);
+        let is_expired = self.removed.is_some()
+            && failed_since.is_some_and(|since| now.since(since) >= UNLISTED_LIFETIME);
+        let has_moved = self.of_region(&id.region).any(|other| {
+            let is_better = other.source == Source::Listed || failed_since.is_some();
+            other.node == entry.node && other.health.is_reached() && is_better
+        });
+        entry.is_revoked || is_excluded || is_expired || has_moved
+    }
+
+    /// The remembered relays beyond the limits. Listed relays take up room only while they serve, so
+    /// dead ones cannot displace a relay that works.
+    fn surplus(&self) -> BTreeSet<RelayId> {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut remembered = Vec::new();
+        for (id, entry) in &self.entries {
+            match entry.source {
+                Source::Listed if entry.is_serving() => *counts.entry(&id.region).or_default() += 1,
+                Source::Remembered if !entry.is_named => remembered.push((id, &entry.health)),
+                _ => {}
+            }
+        }
+        // Among unreachable relays, those that worked last are kept.
+        remembered.sort_by_key(|(_, health)| (health.state(), Reverse(health.failure())));
+        let (mut kept, mut surplus) = (0, BTreeSet::new());
+        for (id, health) in remembered {
+            let count = counts.entry(&id.region).or_default();
+            // A relay that waits for its first probe may be the only one that works.
+            let has_room =
+                *count < limits::RELAYS_PER_REGION || health.state() == RelayState::Unprobed;
+            if has_room && kept < limits::RELAYS {
+                *count += 1;
+                kept += 1;
+            } else {
+                surplus.insert(id.clone());
+            }
+        }
+        surplus
+    }
+}
+
+impl Entry {
+    fn is_serving(&self) -> bool {
+        !self.is_revoked && self.health.state() == RelayState::Serving
+    }
+}
+
+fn relay_node((id, entry): (&RelayId, &Entry)) -> Option<RelayNode> {
+    Some(RelayNode { region: id.region.clone(), node: entry.node.clone()?, address: id.address })
+}
+
+/// All nodes receive a new relay at the same time. They spread their first probes over this time.
+const FIRST_PROBE_SPREAD: Duration = Duration::from_secs(5);
+/// How long a relay is kept that is unreachable and that the orchestrator does not list.
+const UNLISTED_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
+
+#[cfg(test)]
+#[path = "../tests/relay_directory.rs"]
+mod tests;

@@ -1,0 +1,165 @@
+//! What a node knows about one relay from its own probes and requests, and when it probes next.
+//!
+//! Invariant: only a successful probe makes an unreachable relay reachable again.
+//!
+//! Cost at a relay that all of 4,000 nodes know: nodes that send it no requests cause 70 to 90 TLS
+//! handshakes a second together, and keep no connection. Each node that does send it requests keeps one
+//! connection for probes, and exchanges one byte over it about every two seconds.
+
+use std::time::Duration;
+
+use crate::model::moment::Moment;
+
+/// The state of a relay. Requests try relays in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RelayState {
+    /// It has answered its last probe, and no request has failed at it since.
+    Serving,
+    /// Nothing is known about it yet.
+    Unprobed,
+    /// It is taken out of service, and not known to be unreachable.
+    Draining,
+    /// A probe or a request has failed, and no probe has succeeded since.
+    Unreachable,
+}
+
+/// The health of one relay.
+#[derive(Clone, Debug)]
+pub(super) struct Health {
+    reach: Reach,
+    is_draining: bool,
+    /// Failures since it last worked for `STABLE_AFTER`.
+    failures: u32,
+    /// The interval until the next probe begins here.
+    checked: Moment,
+    first_probe_delay: Duration,
+    is_probing: bool,
+    last_request: Option<Moment>,
+    /// Intervals are multiplied by this, so that the nodes of a fleet probe at different times.
+    jitter: f64,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Reach {
+    Unknown,
+    Reached { since: Moment },
+    Failed { since: Moment, cause: &'static str },
+}
+
+impl Health {
+    /// A relay that is first probed within `spread`; `unit` is a random number from 0 to 1.
+    pub(super) fn new(spread: Duration, unit: f64, now: Moment) -> Health {
+        Health {
+            reach: Reach::Unknown,
+            is_draining: false,
+            failures: 0,
+            checked: now,
+            first_probe_delay: spread.mul_f64(unit),
+            is_probing: false,
+            last_request: None,
+            jitter: 1.0 - MAX_JITTER * unit,
+        }
+    }
+
+    pub(super) fn state(&self) -> RelayState {
+        match self.reach {
+            Reach::Failed { .. } => RelayState::Unreachable,
+            _ if self.is_draining => RelayState::Draining,
+            Reach::Unknown => RelayState::Unprobed,
+            Reach::Reached { .. } => RelayState::Serving,
+        }
+    }
+
+    /// Whether it has answered its last probe, in service or not.
+    pub(super) fn is_reached(&self) -> bool {
+        matches!(self.reach, Reach::Reached { .. })
+    }
+
+    /// Since when and why it is unreachable.
+    pub(super) fn failure(&self) -> Option<(Moment, &'static str)> {
+        match self.reach {
+            Reach::Failed { since, cause } => Some((since, cause)),
+            Reach::Unknown | Reach::Reached { .. } => None,
+        }
+    }
+
+    /// Whether it got a request lately.
+    pub(super) fn is_in_use(&self, now: Moment) -> bool {
+        self.last_request.is_some_and(|at| now.since(at) < IN_USE_PERIOD)
+    }
+
+    /// `is_needed` says that its region gets requests and has no relay in service.
+    pub(super) fn is_probe_due(&self, is_needed: bool, now: Moment) -> bool {
+        let interval = match self.reach {
+            Reach::Failed { .. } if is_needed => self.backoff().min(ACTIVE_INTERVAL),
+            Reach::Failed { .. } => self.backoff(),
+            Reach::Unknown if self.is_in_use(now) => Duration::ZERO,
+            Reach::Unknown => self.first_probe_delay,
+            Reach::Reached { .. } if is_needed || self.is_in_use(now) => ACTIVE_INTERVAL,
+            Reach::Reached { .. } => IDLE_INTERVAL,
+        };
+        !self.is_probing && now.since(self.checked) >= interval.mul_f64(self.jitter)
+    }
+
+    pub(super) fn set_draining(&mut self, is_draining: bool) {
+        self.is_draining = is_draining;
+    }
+
+    pub(super) fn requested(&mut self, now: Moment) {
+        self.last_request = Some(now);
+    }
+
+    pub(super) fn request_failed(&mut self, now: Moment) {
+        if self.failure().is_none() {
+            self.fail("a request failed", now);
+        }
+    }
+
+    pub(super) fn begin_probe(&mut self) {
+        self.is_probing = true;
+    }
+
+    pub(super) fn probe_succeeded(&mut self, now: Moment) {
+        self.is_probing = false;
+        self.checked = now;
+        if !self.is_reached() {
+            self.reach = Reach::Reached { since: now };
+        }
+    }
+
+    pub(super) fn probe_failed(&mut self, cause: &'static str, now: Moment) {
+        self.is_probing = false;
+        self.fail(cause, now);
+    }
+
+    fn fail(&mut self, cause: &'static str, now: Moment) {
+        if matches!(self.reach, Reach::Reached { since } if now.since(since) >= STABLE_AFTER) {
+            self.failures = 0;
+        }
+        self.failures = self.failures.saturating_add(1);
+        self.checked = now;
+        let since = self.failure().map_or(now, |(since, _)| since);
+        self.reach = Reach::Failed { since, cause };
+    }
+
+    fn backoff(&self) -> Duration {
+        let factor = 2_u32.saturating_pow(self.failures.saturating_sub(1));
+        MIN_BACKOFF.saturating_mul(factor).min(MAX_BACKOFF)
+    }
+}
+
+/// Between probes of a relay that gets requests: bounds the time to notice a freeze or a drain.
+const ACTIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// Between probes of a relay that gets no requests.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// For so long after its last request, a relay is probed at `ACTIVE_INTERVAL`.
+const IN_USE_PERIOD: Duration = Duration::from_secs(60);
+/// From the first failure to the next probe; doubles with each further failure.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+/// The longest time between probes of an unreachable relay.
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// The backoff starts over only after so long without a failure. Otherwise a relay that answers probes
+/// but fails requests would get requests again every second.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+/// The share by which an interval may be shorter.
+const MAX_JITTER: f64 = 0.25;

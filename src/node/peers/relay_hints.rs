@@ -1,0 +1,115 @@
+//! Asks neighbours for their relays, so that a node finds relays that no orchestrator lists to it.
+//!
+//! The answers are only hints, which `engine::relays::directory` has verified by a probe. Cost: three
+//! small requests a minute for a node that follows an orchestrator, and three in ten seconds otherwise.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use rand::seq::SliceRandom;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::client::PeerClient;
+use crate::model::follow::RelayNode;
+use crate::model::ids::PeerAddr;
+use crate::node::net::address_policy::PeerPolicy;
+use crate::node::traffic::relays::FleetRelays;
+use crate::node::view::View;
+
+/// Asks until the node ends: as soon as there is a neighbour, and then at growing intervals.
+pub(crate) async fn run(
+    relays: FleetRelays,
+    view: Arc<ArcSwap<View>>,
+    peers: PeerClient,
+    policy: Arc<PeerPolicy>,
+    mut ended: watch::Receiver<bool>,
+) {
+    let (mut asked, mut interval) = (Instant::now(), Duration::ZERO);
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(MIN_INTERVAL) => {}
+            _ = ended.wait_for(|ended| *ended) => return,
+        }
+        let view = view.load_full();
+        let longest = if view.orchestrator.is_some() { MAX_INTERVAL } else { OUTAGE_INTERVAL };
+        if view.neighbours.is_empty() || asked.elapsed() < interval.min(longest) {
+            continue;
+        }
+        let mut answers = JoinSet::new();
+        for neighbour in choose_neighbours(&view) {
+            let peers = peers.clone();
+            answers.spawn(async move { (neighbour, peers.relays(neighbour).await) });
+        }
+        while let Some(answer) = answers.join_next().await {
+            // Neighbours of earlier releases do not have the endpoint.
+            if let Ok((neighbour, Ok(named))) = answer {
+                let hints = usable_hints(named, neighbour, &policy);
+                relays.update(|directory, now| directory.take_hints(hints, now));
+            }
+        }
+        asked = Instant::now();
+        interval = (interval * 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
+    }
+}
+
+fn choose_neighbours(view: &View) -> Vec<PeerAddr> {
+    let mut addresses: Vec<_> = view.neighbours.iter().map(|one| one.card.address).collect();
+    addresses.shuffle(&mut rand::rng());
+    addresses.truncate(NEIGHBOURS);
+    addresses
+}
+
+/// The relays at addresses that a node of the fleet can have. They are shuffled, so that nodes which
+/// have room for only some of them take different ones.
+fn usable_hints(
+    mut relays: Vec<RelayNode>,
+    neighbour: PeerAddr,
+    policy: &PeerPolicy,
+) -> Vec<RelayNode> {
+    // This is the neighbour itself, which listens on all interfaces.
+    for relay in relays.iter_mut().filter(|relay| relay.address.ip().is_unspecified()) {
+        relay.address.set_ip(neighbour.0.ip());
+    }
+    relays.retain(|relay| policy.allows_host(relay.address.ip()));
+    relays.shuffle(&mut rand::rng());
+    relays
+}
+
+/// Neighbours that are asked at a time.
+const NEIGHBOURS: usize = 3;
+/// The first interval, which then doubles.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest interval while the node follows no orchestrator.
+const OUTAGE_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest interval while it follows one.
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use super::*;
+    use crate::control_port::own_address::OwnAddress;
+    use crate::model::ids::NodeId;
+
+    #[test]
+    fn a_hint_needs_an_address_that_a_node_can_have() {
+        let address = |text: &str| text.parse::<SocketAddr>().unwrap();
+        let own = OwnAddress::new(None, address("192.0.2.1:7500"), false);
+        let policy = PeerPolicy::new(own, Vec::new());
+        let usable = |text: &str| {
+            let node = NodeId::parse("sin1").unwrap();
+            let relay = RelayNode { region: "sin".to_owned(), node, address: address(text) };
+            let hints = usable_hints(vec![relay], PeerAddr(address("192.0.2.2:7500")), &policy);
+            hints.first().map(|hint| hint.address.to_string())
+        };
+        assert_eq!(usable("192.0.2.3:443").as_deref(), Some("192.0.2.3:443"));
+        assert_eq!(usable("0.0.0.0:7600").as_deref(), Some("192.0.2.2:7600"));
+        for text in ["127.0.0.1:7600", "[fe80::1]:7600", "224.0.0.1:7600"] {
+            assert_eq!(usable(text), None, "{text}");
+        }
+    }
+}

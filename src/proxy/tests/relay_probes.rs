@@ -1,0 +1,145 @@
+//! Probes of relays, and requests beside a relay that has failed.
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use arc_swap::ArcSwap;
+use tokio::sync::oneshot;
+use tokio_rustls::TlsAcceptor;
+
+use super::bed::{Bed, Origin, Setup, block_on, closed_port, eventually, ok, status, with_runtime};
+use super::relays::{node, only_from_sin, relay};
+use crate::engine::relays::health::RelayState;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::node_identity::RELAY_ALPN;
+use crate::proxy::upstream::relay_probe::probe;
+use crate::proxy::upstream::relays::{Relaying, Relays};
+
+#[test]
+fn a_probe_shows_the_name_and_a_drain_and_is_no_request() {
+    let mut relaying = node("sin", &Arc::default());
+    relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
+    let is_draining = relaying.is_draining.clone();
+    let relay =
+        Bed::set_up(only_from_sin(&[closed_port()]), Setup { relaying, ..Setup::default() });
+    let (fra, address) = (node("fra", &Arc::default()), relay.proxy.addresses()[0]);
+    with_runtime(async {
+        let (answer, kept) = probe(&fra, "sin", address, None).await.unwrap();
+        assert_eq!((answer.node.as_str(), answer.is_draining), ("sin1", Some(false)));
+        is_draining.store(true, Relaxed);
+        // With a wrong address, only the kept connection can give an answer.
+        let (answer, _) = probe(&fra, "sin", closed_port(), Some(kept)).await.unwrap();
+        assert_eq!(answer.is_draining, Some(true));
+        let elsewhere = probe(&fra, "iad", address, None).await;
+        assert_eq!(elsewhere.err(), Some(Failure::TlsCertificate));
+    });
+    assert_eq!(relay.metrics.relayed.load(Relaxed), 0);
+}
+
+#[test]
+fn a_probe_fails_once_either_node_is_revoked() {
+    for informed in [0, 1] {
+        let revoked = [(); 2].map(|()| Arc::<AtomicBool>::default());
+        let relay = relay(only_from_sin(&[closed_port()]), &revoked[0]);
+        let (fra, address) = (node("fra", &revoked[1]), relay.proxy.addresses()[0]);
+        with_runtime(async {
+            let (_, kept) = probe(&fra, "sin", address, None).await.unwrap();
+            revoked[informed].store(true, Relaxed);
+            assert!(probe(&fra, "sin", address, Some(kept)).await.is_err());
+        });
+    }
+}
+
+#[test]
+fn a_connection_that_the_relay_has_closed_is_no_failed_probe() {
+    let [old, new] = [(); 2].map(|()| relay(only_from_sin(&[closed_port()]), &Arc::default()));
+    let fra = node("fra", &Arc::default());
+    with_runtime(async {
+        let (_, kept) = probe(&fra, "sin", old.proxy.addresses()[0], None).await.unwrap();
+        drop(old);
+        assert!(probe(&fra, "sin", new.proxy.addresses()[0], Some(kept)).await.is_ok());
+    });
+}
+
+#[test]
+fn a_relay_of_an_earlier_release_is_pinged_and_fails_when_it_freezes() {
+    let identity = node("sin", &Arc::default()).identity.unwrap();
+    let mut config = rustls::ServerConfig::clone(&identity.server().unwrap());
+    config.alpn_protocols = vec![RELAY_ALPN.to_vec()];
+    let fra = node("fra", &Arc::default());
+    block_on(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (freeze, frozen) = oneshot::channel();
+        let serving = tokio::spawn(async move {
+            let stream = listener.accept().await.unwrap().0;
+            let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await.unwrap();
+            let mut connection = h2::server::handshake(stream).await.unwrap();
+            tokio::select! {
+                _ = connection.accept() => panic!("a probe sends no request"),
+                _ = frozen => {}
+            }
+            (listener, connection)
+        });
+        let (answer, kept) = probe(&fra, "sin", address, None).await.unwrap();
+        assert_eq!(answer.is_draining, None);
+        let (_, kept) = probe(&fra, "sin", address, Some(kept)).await.unwrap();
+        freeze.send(()).unwrap();
+        let _still_open = serving.await.unwrap();
+        tokio::time::pause();
+        let over_kept = probe(&fra, "sin", address, Some(kept)).await;
+        assert_eq!(over_kept.err(), Some(Failure::ResponseTimeout));
+        let over_new = probe(&fra, "sin", address, None).await;
+        assert_eq!(over_new.err(), Some(Failure::ConnectTimeout));
+    });
+}
+
+#[test]
+fn requests_prefer_a_relay_in_service_then_a_draining_one_then_an_unreachable_one() {
+    let origin = Origin::start(ok);
+    let rule = only_from_sin(&[origin.address]);
+    let mut beds = Vec::from([(); 3].map(|()| relay(rule.clone(), &Arc::default())));
+    let addresses: Vec<_> = beds.iter().map(|bed| bed.proxy.addresses()[0]).collect();
+    let states = [RelayState::Unreachable, RelayState::Draining, RelayState::Serving];
+    let relaying = knowing(&addresses, &states);
+    let table = relaying.relays.load_full();
+    let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+    while let Some(expected) = beds.pop() {
+        // The relay that was dropped before may still serve for a moment.
+        eventually("the best relay that runs gets the requests", || {
+            assert_eq!(status(&first.get()), 200);
+            expected.metrics.relayed.load(Relaxed) > 0
+        });
+        assert!(beds.iter().all(|worse| worse.metrics.relayed.load(Relaxed) == 0));
+    }
+    assert!(table.of_region("sin").iter().all(|relay| !relay.is_reachable()));
+}
+
+#[test]
+fn a_relay_that_waits_for_the_rule_is_asked_again_before_an_unreachable_one() {
+    let (origin, silent) = (Origin::start(ok), TcpListener::bind("127.0.0.1:0").unwrap());
+    let rule = only_from_sin(&[origin.address]);
+    let mut behind = relay(only_from_sin(&[closed_port()]), &Arc::default());
+    let addresses = [silent.local_addr().unwrap(), behind.proxy.addresses()[0]];
+    let relaying = knowing(&addresses, &[RelayState::Unreachable, RelayState::Serving]);
+    let table = relaying.relays.load_full();
+    let first = Bed::set_up(rule.clone(), Setup { relaying, ..Setup::default() });
+    std::thread::scope(|scope| {
+        let asking = scope.spawn(|| first.get());
+        eventually("the relay was asked", || behind.metrics.relayed.load(Relaxed) > 0);
+        behind.put("one", rule);
+        assert_eq!(status(&asking.join().unwrap()), 200);
+    });
+    assert!(!table.of_region("sin")[0].take_requested());
+}
+
+/// A node in `fra` that knows relays of `sin` in these states.
+fn knowing(addresses: &[SocketAddr], states: &[RelayState]) -> Relaying {
+    let named = addresses.iter().map(|at| ("sin".to_owned(), at.to_string(), *at));
+    let relays = Relays::new(named, &Relays::default());
+    for (relay, state) in relays.of_region("sin").iter().zip(states) {
+        relay.replace_state(*state);
+    }
+    Relaying { relays: Arc::new(ArcSwap::from_pointee(relays)), ..node("fra", &Arc::default()) }
+}

@@ -1,0 +1,122 @@
+//! Sends one probe to a relay. `engine::relays::health` decides when, and `listener::relay_probes` answers.
+//!
+//! A probe needs an answer from the process of the relay, so it fails where only the kernel still
+//! accepts connections. Relays of releases without the protocol for probes get a PING of HTTP/2, which
+//! they neither log nor count.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use h2::client::{Connection, SendRequest};
+use h2::{Ping, PingPong};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::client::TlsStream;
+
+use crate::engine::relays::directory::ProbeAnswer;
+use crate::model::ids::NodeId;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::node_identity::{
+    NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PROBE_ALPN,
+};
+use crate::proxy::upstream::relays::Relaying;
+
+/// The answer to a probe with the connection for the next one, or why there is no answer.
+pub(crate) type ProbeResult = Result<(ProbeAnswer, ProbeConnection), Failure>;
+
+/// A connection that carries only probes.
+pub(crate) struct ProbeConnection {
+    relay: NodePeer,
+    protocol: Protocol,
+}
+
+enum Protocol {
+    Probes(Box<TlsStream<TcpStream>>),
+    Http2 {
+        connection: Box<Connection<TlsStream<TcpStream>>>,
+        pings: PingPong,
+        /// The connection closes when this is dropped.
+        _sender: SendRequest<bytes::Bytes>,
+    },
+}
+
+/// Probes a relay over the connection of an earlier probe, or over a new one.
+pub(crate) async fn probe(
+    relaying: &Relaying,
+    region: &str,
+    address: SocketAddr,
+    kept: Option<ProbeConnection>,
+) -> ProbeResult {
+    if let Some(kept) = kept {
+        match kept.ask().await {
+            // The relay may have closed the connection, for example in a hand-over.
+            Err(Failure::ConnectionEnded) => {}
+            result => return result,
+        }
+    }
+    let opened = timeout(CONNECT_TIMEOUT, ProbeConnection::open(relaying, region, address)).await;
+    opened.map_err(|_| Failure::ConnectTimeout)??.ask().await
+}
+
+impl ProbeConnection {
+    async fn open(
+        relaying: &Relaying,
+        region: &str,
+        address: SocketAddr,
+    ) -> Result<ProbeConnection, Failure> {
+        let stream = TcpStream::connect(address).await.map_err(|_| Failure::ConnectRefused)?;
+        // Without the option a probe is slower, not wrong.
+        let _ = stream.set_nodelay(true);
+        let protocols = [RELAY_PROBE_ALPN, RELAY_ALPN];
+        let (stream, relay) = relaying.handshake(stream, Some(region), &protocols).await?;
+        if stream.get_ref().1.alpn_protocol() == Some(RELAY_PROBE_ALPN) {
+            return Ok(ProbeConnection { relay, protocol: Protocol::Probes(Box::new(stream)) });
+        }
+        let opened = h2::client::handshake(stream).await;
+        let (_sender, mut connection) = opened.map_err(|_| Failure::ConnectionEnded)?;
+        let pings = connection.ping_pong().ok_or(Failure::Internal)?;
+        let protocol = Protocol::Http2 { connection: Box::new(connection), pings, _sender };
+        Ok(ProbeConnection { relay, protocol })
+    }
+
+    async fn ask(mut self) -> ProbeResult {
+        if !(self.relay.counts)() {
+            return Err(Failure::TlsCertificate);
+        }
+        let node = NodeId::parse(&self.relay.name).ok_or(Failure::TlsCertificate)?;
+        let answered = timeout(ANSWER_TIMEOUT, self.protocol.exchange()).await;
+        let is_draining = answered.map_err(|_| Failure::ResponseTimeout)??;
+        Ok((ProbeAnswer { node, is_draining }, self))
+    }
+}
+
+impl Protocol {
+    /// Sends a probe and waits for the answer. Returns whether the relay is draining, if it says.
+    async fn exchange(&mut self) -> Result<Option<bool>, Failure> {
+        match self {
+            Protocol::Probes(stream) => {
+                let answer = async {
+                    stream.write_u8(PROBE).await?;
+                    stream.flush().await?;
+                    stream.read_u8().await
+                };
+                let answer = answer.await.map_err(|_| Failure::ConnectionEnded)?;
+                Ok(Some(answer == PROBE_DRAINING))
+            }
+            Protocol::Http2 { connection, pings, .. } => tokio::select! {
+                pong = pings.ping(Ping::opaque()) => {
+                    pong.map(|_| None).map_err(|_| Failure::ConnectionEnded)
+                }
+                _ = &mut **connection => Err(Failure::ConnectionEnded),
+            },
+        }
+    }
+}
+
+/// The byte that is sent. Relays answer any value.
+const PROBE: u8 = b'?';
+/// For TCP and TLS: two round trips between continents, and one lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// For the answer: one round trip, and one lost packet.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
