@@ -19,7 +19,7 @@ use crate::model::follow::RejectedRule;
 use crate::model::head::Position;
 use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::moment::WallTime;
-use crate::model::rule::{Action, Rule, Target};
+use crate::model::rule::{Action, Rule, Target, TargetAddress};
 use crate::model::rule_set::{RuleSet, Serving};
 use crate::model::traffic::Figures;
 use crate::node::disk::Disk;
@@ -290,8 +290,7 @@ impl LocalNode {
         let mut usable = rule.targets().is_empty();
         let mut control_port = None;
         for address in rule.targets().iter().map(|target| &target.address) {
-            let at = address.literal().map(|ip| SocketAddr::new(ip.to_canonical(), address.port));
-            match at.filter(|at| !self.policy.allows(*at)) {
+            match self.refused_address(address) {
                 None => usable = true,
                 // The known addresses of a fleet change: the other targets must not depend on them.
                 Some(at) if self.policy.fleet.load().contains(&at) => control_port = Some(address),
@@ -313,6 +312,13 @@ impl LocalNode {
             self.expect_distances(targets);
         }
         Ok(Some(Arc::new(rule)))
+    }
+
+    /// The literal address of a target, if this node would connect to it and the address policy
+    /// forbids that. The relays of another region apply their own policy to its targets.
+    pub(super) fn refused_address(&self, target: &TargetAddress) -> Option<SocketAddr> {
+        let address = SocketAddr::new(target.literal()?.to_canonical(), target.port);
+        (target.is_reached_from(&self.region) && !self.policy.allows(address)).then_some(address)
     }
 
     /// Where there is a target in this node's region, those in others count as far away until they

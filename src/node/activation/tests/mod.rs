@@ -96,6 +96,19 @@ fn targets_of_other_regions_count_as_far_until_they_are_measured() {
     }
 }
 
+#[test]
+fn a_loopback_target_is_refused_only_by_nodes_that_would_connect_to_it() {
+    let is_accepted = |region: &str, via: &str| {
+        let target = format!("{{ url: 'http://127.0.0.1:8080', region: sin{via} }}");
+        let text = format!("id: one\ndata: {{ targets: [{target}] }}");
+        let data = rules_from_yaml_or_json(&text).unwrap().remove(0).data;
+        LocalNode { region: region.to_string(), ..local_node() }.check(&data).is_ok()
+    };
+    assert!(is_accepted("fra", ", via: region"));
+    assert!(!is_accepted("sin", ", via: region"));
+    assert!(!is_accepted("fra", ""));
+}
+
 fn worker(directory: &Path, fallback: BTreeMap<RuleId, (Version, Bytes)>) -> Worker {
     Worker {
         active_at: watch::channel(None).0,
