@@ -6,6 +6,7 @@
 //! that version for the next start. Requests that the newest version would protect get a 503. Costs O(changed rules).
 
 mod rejections;
+mod relayed;
 mod staged;
 #[cfg(test)]
 mod tests;

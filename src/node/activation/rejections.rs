@@ -25,6 +25,13 @@ struct Earlier {
     rejected: Option<Version>,
 }
 
+impl Before {
+    /// The rules of the activation.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &RuleId> {
+        self.0.keys()
+    }
+}
+
 impl Worker {
     /// Notes the state of rules that are about to be activated.
     pub(super) fn before(&self, ids: &BTreeSet<RuleId>) -> Before {

@@ -99,8 +99,8 @@ impl Worker {
             Changed::Rules(ids) => ids.into_iter().collect(),
             Changed::Everything => {
                 let states = lock(&self.states);
-                let known = self.active.keys().chain(states.rejected.keys()).cloned();
-                set.ids().into_iter().chain(known).collect()
+                let known = self.active.keys().chain(states.rejected.keys());
+                set.ids().into_iter().chain(known.chain(&states.elsewhere).cloned()).collect()
             }
         };
         ids.extend(self.refused.drain(..self.refused.len().min(RETRIED)));
@@ -132,6 +132,7 @@ impl Worker {
             }
         }
         self.apply(changes, accepted);
+        self.update_relayed(set, before.ids());
         self.publish(set, &before);
         lock(&self.states).rejected.values().cloned().collect()
     }

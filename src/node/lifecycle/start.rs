@@ -116,6 +116,7 @@ impl Node {
         let engine = Engine::new(config, opened.state, rand::random(), clock.now());
         let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
+        serving.start_prober(&proxy, &_served)?;
         let server = Arc::new(peer_server::PeerState {
             node: options.id.clone(),
             region: options.region.clone(),
@@ -385,6 +386,9 @@ impl Serving {
         let mut state = RoutesState::new(requests.clone());
         state.limit_expressions(options.traffic.ceilings.expressions());
         state.set_region(&options.region);
+        if !options.traffic.listen_relay.is_empty() {
+            state.serve_as_relay();
+        }
         let (published, auth_sources) = (state.published(), state.auth_sources());
         let routes = Arc::new(Mutex::new(state));
         let loopback = options.loopback_targets();
@@ -420,8 +424,8 @@ impl Serving {
         })
     }
 
-    /// The configuration of the traffic threads. Starts the memory watch and the health checks,
-    /// which end when the returned sender is dropped.
+    /// The configuration of the traffic threads. Starts the memory watch, which ends when the
+    /// returned sender is dropped.
     fn proxy(
         &self,
         options: &NodeOptions,
@@ -430,19 +434,8 @@ impl Serving {
     ) -> Result<(ProxyConfig, watch::Sender<()>), NodeError> {
         let (served, last_served) = watch::channel(());
         let ceilings = options.traffic.ceilings;
-        background::spawn(ceilings.watch_memory(self.shedding.clone(), clock, last_served.clone()));
+        background::spawn(ceilings.watch_memory(self.shedding.clone(), clock, last_served));
         let target_tls = options.traffic.target_tls()?;
-        // Targets of other regions are none of its business.
-        let relaying = Relaying { region: options.region.as_str().into(), ..Relaying::default() };
-        let prober = Prober {
-            routes: self.routes.clone(),
-            policy: self.policy.clone(),
-            distance: options.target_distance(),
-            target_tls: target_tls.clone(),
-            clock,
-            relaying: relaying.clone(),
-        };
-        prober.start(last_served).map_err(NodeError::Thread)?;
         let resource = vec![
             ("service.name", "tradewind".to_owned()),
             ("service.instance.id", options.id.to_string()),
@@ -474,9 +467,26 @@ impl Serving {
             clock,
             bounds: ceilings.bounds(options.traffic_threads),
             shedding: self.shedding.clone(),
-            relaying,
+            relaying: Relaying::default(),
         };
         Ok((proxy, served))
+    }
+
+    /// Starts the health checks, once `proxy` knows the relays. They end when `served` is dropped.
+    fn start_prober(
+        &self,
+        proxy: &ProxyConfig,
+        served: &watch::Sender<()>,
+    ) -> Result<(), NodeError> {
+        let prober = Prober {
+            routes: self.routes.clone(),
+            policy: self.policy.clone(),
+            distance: proxy.distance.clone(),
+            target_tls: proxy.target_tls.clone(),
+            clock: proxy.clock,
+            relaying: proxy.relaying.clone(),
+        };
+        prober.start(served.subscribe()).map_err(NodeError::Thread)
     }
 }
 

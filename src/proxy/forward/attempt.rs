@@ -154,6 +154,8 @@ impl<'r> TargetAttempt<'r> {
         let failed = Outcome::ServerFailure { retry_after: None };
         let (end, outcome) = match failure {
             _ if self.spares_target => (AttemptEnd::ConnectError, Outcome::Aborted),
+            // The health check keeps requests away. An ejection would outlast the recovery.
+            _ if self.is_reported_down(failure) => (AttemptEnd::Aborted, Outcome::Aborted),
             Failure::ResponseTimeout | Failure::ConnectTimeout if self.cut_short => {
                 (AttemptEnd::Timeout, Outcome::CutShort)
             }
@@ -173,6 +175,12 @@ impl<'r> TargetAttempt<'r> {
             _ => (AttemptEnd::ConnectError, failed),
         };
         self.end(end, outcome, self.worker.clock.now());
+    }
+
+    /// Whether this failure means that a relay has refused the request because the target fails the
+    /// rule's health check.
+    pub(crate) fn is_reported_down(&self, failure: Failure) -> bool {
+        failure == Failure::NoTarget && self.upstream().check.is_some()
     }
 
     /// The attempt ended with a response, whose head was complete at this moment.

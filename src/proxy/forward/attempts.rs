@@ -13,7 +13,7 @@ use crate::model::rule::Balance;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::worker::Worker;
-use crate::proxy::forward::attempt::{TargetAttempt, TargetResponse};
+use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::proxy::forward::distances::measure_distance;
 use crate::proxy::forward::response;
 use crate::proxy::forward::retry::{self, Retries};
@@ -80,8 +80,8 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
                 let failure = failed.failure;
                 recorder.attempt_ended(Err(failure));
                 attempt.fail(failure);
-                let mut next = None;
-                if retries.allows(&failed) {
+                let mut next = replace_down_target(&attempt, &failed, exchange, &mut retries);
+                if next.is_none() && retries.allows(&failed) {
                     next = next_target(exchange, &mut retries, target, &mut waited).await;
                 }
                 if next.is_none()
@@ -141,6 +141,21 @@ fn first_target(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Option
         return Some(chosen);
     };
     pick_target(&exchange.worker, route, exchange.hash_key, &avoided, now).or(Some(chosen))
+}
+
+/// The target in place of one that its relays have just reported as down. This uses no retry.
+fn replace_down_target(
+    attempt: &TargetAttempt<'_>,
+    failed: &FailedAttempt,
+    exchange: &Exchange,
+    retries: &mut Retries<'_>,
+) -> Option<usize> {
+    let is_unsent = attempt.is_reported_down(failed.failure) && failed.body.is_some();
+    if !is_unsent || !retries.may_replace_target() {
+        return None;
+    }
+    let Exchange { worker, hash_key, .. } = exchange;
+    pick_target(worker, attempt.route, *hash_key, retries.tried(), worker.clock.now())
 }
 
 /// The target for another attempt, after the pause that this takes; none where no time, no

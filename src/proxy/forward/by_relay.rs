@@ -10,9 +10,11 @@ use http::header::HeaderValue;
 use tokio::time::Instant;
 
 use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::worker::Worker;
 use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::proxy::forward::retry::Retries;
 use crate::proxy::forward::way::Way;
+use crate::proxy::routes::relay_routes::settings_digest;
 use crate::proxy::transport::body::RequestBody;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::relay_headers::{self, RelayFailure};
@@ -33,14 +35,14 @@ impl TargetAttempt<'_> {
             None => self.send(exchange, retries, body, waited).await,
             // Boxed, as most targets are reached directly.
             Some(region) => {
-                let sending = self.send_by_relay(region, exchange, retries, body, waited);
+                let sending = self.send_to_region(region, exchange, retries, body, waited);
                 Box::pin(sending).await
             }
         }
     }
 
     /// Sends the request over the relays of a region, one after the other, until one has passed it on.
-    async fn send_by_relay(
+    pub(super) async fn send_by_relay(
         &mut self,
         region: &str,
         exchange: &Exchange,
@@ -49,8 +51,9 @@ impl TargetAttempt<'_> {
         waited: &mut Duration,
     ) -> Result<TargetResponse, FailedAttempt> {
         let worker = self.worker;
-        let mut untried = worker.relaying.relays.load().in_order(region, worker.turn);
-        let (mut refusing, mut pauses) = (Vec::new(), PAUSES.into_iter());
+        let order = worker.relaying.relays.load().in_order(region, worker.turn);
+        let mut untried = self.passing_first(region, order);
+        let (mut refusing, mut pauses) = (Vec::new(), pauses(worker));
         loop {
             // A relay may have become unreachable while this request waited for another one.
             let reachable = untried.iter().position(|relay| relay.is_reachable());
@@ -142,7 +145,7 @@ impl TargetAttempt<'_> {
     pub(crate) fn relay_fields(
         &self,
         exchange: &Exchange,
-    ) -> Option<[(http::HeaderName, HeaderValue); 3]> {
+    ) -> Option<[(http::HeaderName, HeaderValue); 4]> {
         let Way::Relay(_) = &self.way else { return None };
         let begun = exchange.begun().max(self.progress.moved());
         let millis = |end: Instant| end.saturating_duration_since(Instant::now()).as_millis();
@@ -150,16 +153,28 @@ impl TargetAttempt<'_> {
         if let Some(until) = exchange.deadline {
             deadline.push_str(&format!(" {}", millis(until)));
         }
+        let settings = format!("{:x}", settings_digest(self.route, self.index));
         Some([
             (relay_headers::TARGET, HeaderValue::from_str(&self.target().text).ok()?),
             (relay_headers::RULE, HeaderValue::from_str(self.route.id.as_str()).ok()?),
+            (relay_headers::SETTINGS, HeaderValue::try_from(settings).ok()?),
             (relay_headers::DEADLINE, HeaderValue::try_from(deadline).ok()?),
         ])
     }
 }
 
-/// Before relays that have refused a request are asked again: rules reach all nodes within these times.
+/// The pauses before relays that have refused a request are asked again. There are more of them just
+/// after the rules of this node have changed, because the change may be on its way to the relays.
+fn pauses(worker: &Worker) -> impl Iterator<Item = Duration> {
+    let is_recent = |_: &Duration| worker.routes.load().published.elapsed() < PROPAGATION_TIME;
+    PAUSES.into_iter().chain(PAUSES_AFTER_CHANGE.into_iter().take_while(is_recent))
+}
+
+/// Most changes reach all nodes within these times.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
+const PAUSES_AFTER_CHANGE: [Duration; 6] = [Duration::from_millis(500); 6];
+/// How much later than this node a relay may receive a change without failed requests.
+const PROPAGATION_TIME: Duration = Duration::from_secs(3);
 
 /// Whether this failure lies between this node and the relay. A relay reports the failures of its
 /// target in a header, so a failure of the connection is always the relay's.

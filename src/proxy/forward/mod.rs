@@ -5,6 +5,7 @@ pub(super) mod attempts;
 pub(super) mod by_relay;
 mod distances;
 pub(super) mod outgoing_head;
+mod relay_health;
 pub(super) mod response;
 pub(super) mod retry;
 mod returned_urls;

@@ -34,6 +34,8 @@ pub(crate) struct Retries<'r> {
     body: Option<Option<Box<Replay>>>,
     /// Sending the request twice has the effect of sending it once.
     idempotent: bool,
+    /// Targets that were replaced because relays reported them as down.
+    replaced: u16,
 }
 
 impl<'r> Retries<'r> {
@@ -57,12 +59,12 @@ impl<'r> Retries<'r> {
         } else {
             None
         };
-        Retries { route, left, tried: Vec::new(), body, idempotent }
+        Retries { route, left, tried: Vec::new(), body, idempotent, replaced: 0 }
     }
 
     /// No retries: another node decides on them.
     pub(crate) fn none(route: &'r ActiveRoute) -> Retries<'r> {
-        Retries { route, left: 0, tried: Vec::new(), body: None, idempotent: false }
+        Retries { route, left: 0, tried: Vec::new(), body: None, idempotent: false, replaced: 0 }
     }
 
     /// Whether a response with this status is discarded for another attempt.
@@ -113,6 +115,12 @@ impl<'r> Retries<'r> {
         let granted = self.left > 0 && self.route.payload.stats.budget.spend(policy, now);
         self.left = if granted { self.left - 1 } else { 0 };
         granted
+    }
+
+    /// Whether another target may replace one that is down: as often as the rule has targets.
+    pub(crate) fn may_replace_target(&mut self) -> bool {
+        self.replaced = self.replaced.saturating_add(1);
+        usize::from(self.replaced) <= self.route.payload.upstreams.len()
     }
 
     /// This target failed. Few requests get here, so that most allocate nothing.

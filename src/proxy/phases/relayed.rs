@@ -1,8 +1,8 @@
 //! Serves a request that another node relays: passes it on as it came, to the target that it names.
 //!
 //! The other node has matched, filtered and counted it, and tries again where that is right: so nothing of
-//! that happens here. Invariants: only a target gets the request that this node's own copy of the rule names
-//! for its own region, and no request is relayed twice.
+//! that happens here. Invariants: only a target in this node's `RelayRoutes` gets the request, and no
+//! request is relayed twice.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,6 +33,9 @@ use crate::telemetry::request_record::Outcome;
 
 /// Responds to a request of another node. A failure says whether it is the relay's or the target's.
 pub(crate) async fn serve(exchange: &mut Exchange) -> Response<ProxyBody> {
+    if let Some(report) = health_report(exchange) {
+        return report;
+    }
     let recorder = exchange.recorder.clone();
     recorder.describe(&exchange.parts, exchange.client_text(), None);
     recorder.relayed_from(exchange.client.node().map_or("", |node| &node.name));
@@ -65,13 +68,21 @@ fn relayed_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {
     }
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let (rule, target) = (text(relay_headers::RULE)?, text(relay_headers::TARGET)?);
-    let route = worker.routes.load().route(&RuleId::parse(rule)?)?.clone();
-    let here = |region: &Arc<str>| *region == worker.relaying.region;
-    let place = route.payload.upstreams.iter().position(|upstream| {
-        let known = &upstream.known;
-        *known.text == *target && known.endpoint.address.via.as_ref().is_some_and(here)
-    })?;
-    Some((route, place))
+    let digest = text(relay_headers::SETTINGS).and_then(|text| u64::from_str_radix(text, 16).ok());
+    worker.routes.load().relay_routes.as_ref()?.find(&RuleId::parse(rule)?, target, digest)
+}
+
+/// The response to a request for the health report, which is neither logged nor counted.
+fn health_report(exchange: &Exchange) -> Option<Response<ProxyBody>> {
+    if !exchange.parts.headers.contains_key(relay_headers::HEALTH) {
+        return None;
+    }
+    let node = exchange.client.node().filter(|node| (node.counts)())?;
+    let report = exchange.worker.routes.load().relay_routes.as_ref()?.failing.report();
+    exchange.recorder.relayed_from(&node.name);
+    let mut response = Response::new(ProxyBody::full(report.encode()));
+    response.headers_mut().insert(relay_headers::HEALTH, HeaderValue::from_static("1"));
+    Some(response)
 }
 
 /// Sends a request to a target, once.

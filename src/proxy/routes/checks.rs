@@ -3,31 +3,40 @@
 //! Rules that check a target in the same way share one check. It lives as long as an active rule
 //! uses it: the registry and the prober have weak references. A new check of a target starts with
 //! the result of an existing one with the same probe, so that editing a rule does not reset it.
+//!
+//! A target that only another region reaches is not probed: its check follows that region's relays.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI32};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use crate::model::moment::{Moment, millis};
 use crate::model::rule::{
     ActiveHealth, Filter, HostPattern, Probe, Rule, Scheme, Target, TargetAddress,
 };
+use crate::proxy::routes::relay_verdicts::RelayVerdicts;
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::proxy::upstream::known_addresses::FailingCheck;
+use crate::routing::hash;
 
 /// A health check of one target, and its results.
 #[derive(Debug)]
 pub(crate) struct Check {
+    /// The same at every node that checks this target in this way. Health reports list it.
+    pub(crate) id: u64,
     pub(crate) endpoint: Endpoint,
     pub(crate) health: ActiveHealth,
     results: Results,
     /// The addresses of the target, where it has several.
     addresses: Mutex<Vec<CheckedAddress>>,
+    /// What relays say, if the target is in another region.
+    relay_verdicts: Mutex<RelayVerdicts>,
     /// Notified of the first result.
     first_result: Notify,
 }
@@ -103,6 +112,31 @@ impl Check {
         }
         changed
     }
+
+    /// What relays say about this check.
+    pub(crate) fn relay_verdicts(&self) -> MutexGuard<'_, RelayVerdicts> {
+        self.relay_verdicts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Updates what relays say, and applies the result at once: they have waited for `THRESHOLD`.
+    pub(crate) fn follow_relays(&self, now: Moment, update: impl FnOnce(&mut RelayVerdicts)) {
+        let mut verdicts = self.relay_verdicts();
+        update(&mut verdicts);
+        let down = verdicts.is_down(now);
+        let changed = self.results.down.swap(down, Relaxed) != down;
+        let is_first = self.results.streak.swap(if down { -1 } else { 1 }, Release) == 0;
+        drop(verdicts);
+        if is_first {
+            self.first_result.notify_waiters();
+        }
+        let (target, check) = (&self.endpoint.address, &self.health.probe);
+        if changed && down {
+            tracing::warn!(%target, %check, "the target fails its health check at its relays");
+        } else if changed {
+            tracing::info!(%target, %check, "relays no longer report that the target is down");
+        }
+    }
+
     /// Waits for the first result.
     async fn has_result(&self) {
         let mut notified = pin!(self.first_result.notified());
@@ -159,10 +193,12 @@ impl Checks {
         }
         let (down, streak) = self.initial_state(&key);
         let check = Arc::new(Check {
+            id: check_id(&key),
             endpoint: endpoint.clone(),
             health: health.clone(),
             results: Results { down: AtomicBool::new(down), streak: AtomicI32::new(streak) },
             addresses: Mutex::default(),
+            relay_verdicts: Mutex::default(),
             first_result: Notify::new(),
         });
         self.all.insert(key, Arc::downgrade(&check));
@@ -253,6 +289,26 @@ impl Pending {
     }
 }
 
+/// The id of the check with this key. Nodes of different releases have to compute the same one.
+fn check_id((address, health, server_name, http1_only): &Key) -> u64 {
+    let (kind, subject) = match &health.probe {
+        Probe::Http(path) => ("http", path.as_str()),
+        Probe::Grpc(service) => ("grpc", service.as_str()),
+        Probe::Tcp => ("tcp", ""),
+    };
+    let parts: [&str; 8] = [
+        &address.to_string(),
+        kind,
+        subject,
+        health.host.as_deref().unwrap_or_default(),
+        &millis(health.interval).to_string(),
+        &millis(health.timeout).to_string(),
+        server_name.as_deref().unwrap_or_default(),
+        if *http1_only { "http1" } else { "" },
+    ];
+    hash::identity(parts.join("\n").as_bytes())
+}
+
 /// The Host of the rule's requests to this target, if the rule determines it.
 fn request_host(rule: &Rule, target: &Target) -> Option<String> {
     // One for some requests only says nothing about the others.
@@ -311,6 +367,13 @@ mod tests {
         assert!(!check.record(false) && check.is_down(), "no news");
         let other = checks.find_or_start(&endpoint(2), &health("/"));
         assert!(!other.record(true) && !other.is_down(), "healthy, as assumed");
+    }
+
+    #[test]
+    fn the_id_of_a_check_is_part_of_the_protocol_between_nodes() {
+        let check = Checks::default().find_or_start(&endpoint(1), &health("/"));
+        let text = "http://10.0.0.1:1\nhttp\n/\n\n10000\n2000\n\n";
+        assert_eq!(check.id, hash::identity(text.as_bytes()));
     }
 
     #[test]

@@ -4,9 +4,13 @@
 pub(crate) mod active;
 pub(crate) mod auth_sources;
 pub(in crate::proxy) mod checks;
+pub(in crate::proxy) mod health_report;
 pub(in crate::proxy) mod policy;
 pub(crate) mod prober;
 pub(crate) mod protection;
+pub(crate) mod relay_routes;
+pub(in crate::proxy) mod relay_verdicts;
+mod report_poller;
 pub(crate) mod sites;
 pub(crate) mod source;
 pub(crate) mod table;

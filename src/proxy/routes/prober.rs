@@ -4,7 +4,7 @@
 //! A probe is a GET, a request of grpc.health.v1, or a TCP connection, always over a new
 //! connection. A probe that takes longer than its timeout has failed. The address policy applies as
 //! for requests. Probes are no latency samples, and connections that measure the round trip carry
-//! no request.
+//! no request. Checks of targets in other regions are handed to `report_poller`.
 
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
@@ -23,6 +23,8 @@ use tokio::time::timeout;
 use crate::model::moment::Moment;
 use crate::model::rule::Probe;
 use crate::proxy::routes::checks::Check;
+use crate::proxy::routes::relay_routes::RelayRoutes;
+use crate::proxy::routes::report_poller::ReportPoller;
 use crate::proxy::routes::table::RoutesState;
 use crate::proxy::transport::body::{Progress, RequestBody};
 use crate::proxy::transport::failure::Failure;
@@ -69,22 +71,42 @@ impl Prober {
             descriptors: RawFd::MAX,
             room: Arc::default(),
             clock: self.clock,
-            relaying: self.relaying,
+            relaying: self.relaying.clone(),
         });
         tokio::task::spawn_local(pool.clone().keep());
         tokio::task::spawn_local(measure_unvisited(self.routes.clone(), pool.clone(), self.clock));
         let routes = || self.routes.lock().unwrap_or_else(PoisonError::into_inner);
         let added = routes().checks_added();
+        let relay_routes = routes().relay_routes();
+        if let Some(relay_routes) = relay_routes.clone() {
+            tokio::task::spawn_local(sweep_relay_routes(relay_routes));
+        }
+        let mut poller = ReportPoller::new(pool.clone(), self.relaying.clone(), self.clock);
         loop {
             let new = routes().new_checks();
-            for check in new {
-                tokio::task::spawn_local(run_check(check, pool.clone(), self.clock));
+            for check in new.iter().filter_map(Weak::upgrade) {
+                if let Some(region) = self.relaying.elsewhere(&check.endpoint.address) {
+                    poller.follow(region, &check);
+                } else {
+                    let (check, pool) = (Arc::downgrade(&check), pool.clone());
+                    let probing = run_check(check, pool, self.clock, relay_routes.clone());
+                    tokio::task::spawn_local(probing);
+                }
             }
             tokio::select! {
                 () = added.notified() => {}
                 _ = last_served.changed() => return,
             }
         }
+    }
+}
+
+/// Drops the replaced versions of rules, and the failing checks, that a relay no longer needs.
+async fn sweep_relay_routes(relay_routes: Arc<RelayRoutes>) {
+    loop {
+        tokio::time::sleep(SWEEP_INTERVAL).await;
+        relay_routes.expire(Instant::now());
+        relay_routes.failing.prune();
     }
 }
 
@@ -116,12 +138,25 @@ pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<Pool>, now: Mom
 }
 
 /// Sends the probes of a check for as long as an active rule uses it.
-async fn run_check(check: Weak<Check>, pool: Rc<Pool>, clock: Clock) {
+async fn run_check(
+    check: Weak<Check>,
+    pool: Rc<Pool>,
+    clock: Clock,
+    relay_routes: Option<Arc<RelayRoutes>>,
+) {
+    let report = |check: &Arc<Check>| {
+        if let Some(relay_routes) = &relay_routes {
+            relay_routes.failing.note(check);
+        }
+    };
     while let Some(held) = check.upgrade() {
+        // An edited check may be down before its first probe.
+        report(&held);
         let probed = probe(&held, &pool, clock).await;
         // A probe that this node could not send is no result.
         let changed = probed.filter(|healthy| held.record(*healthy));
         if let Some(healthy) = changed {
+            report(&held);
             let (target, check) = (&held.endpoint.address, &held.health.probe);
             if healthy {
                 tracing::info!(%target, %check, "the target passes its health check");
@@ -249,6 +284,8 @@ async fn is_serving(mut lease: Lease) -> Option<bool> {
     Some(ok && grpc_health::is_serving(&message))
 }
 
+/// Time between two sweeps of a relay's routes.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between measurements of targets without traffic.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(30);
 /// Targets per measurement.

@@ -6,6 +6,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use imbl::OrdMap;
@@ -13,6 +14,7 @@ use imbl::OrdMap;
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
 use crate::proxy::routes::policy::RulePolicy;
 use crate::proxy::routes::protection::{FurtherProtection, Protection};
+use crate::proxy::routes::relay_routes::RelayRoutes;
 use crate::routing::matcher::MatchInput;
 use crate::routing::table::{Matched, Table};
 
@@ -21,6 +23,10 @@ pub(crate) struct Routes {
     table: Table<ActiveRule>,
     protection: Protection,
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
+    /// The targets that this node serves to other nodes, if it is a relay.
+    pub(crate) relay_routes: Option<Arc<RelayRoutes>>,
+    /// When the rules of this node last changed.
+    pub(crate) published: Instant,
 }
 
 /// The places in memory of the sites, the further protecting routes and the rule, which this snapshot
@@ -28,8 +34,13 @@ pub(crate) struct Routes {
 type Key = Vec<usize>;
 
 impl Routes {
-    pub(super) fn new(table: Table<ActiveRule>, protection: Protection) -> Routes {
-        Routes { table, protection, within_sites: ArcSwap::default() }
+    pub(super) fn new(
+        table: Table<ActiveRule>,
+        protection: Protection,
+        relay_routes: Option<Arc<RelayRoutes>>,
+    ) -> Routes {
+        let published = Instant::now();
+        Routes { table, protection, within_sites: ArcSwap::default(), relay_routes, published }
     }
 
     /// The protection that applies to a request besides that of its rule and of these sites.

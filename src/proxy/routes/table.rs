@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
@@ -15,13 +16,16 @@ use tokio::sync::Notify;
 use crate::model::ids::{RuleId, Version};
 use crate::model::latency::{AddressLatency, LatencyInfoRow};
 use crate::model::moment::{Moment, WallTime};
-use crate::model::rule::{Rule, Target, TargetAddress};
+use crate::model::rule::{Alternative, Rule, Target, TargetAddress};
 use crate::model::traffic::Figures;
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule, RuleStats, TargetState, Upstream};
+use crate::proxy::routes::active::{
+    ActiveRoute, ActiveRule, RuleStats, TargetState, Upstream, Upstreams,
+};
 use crate::proxy::routes::auth_sources::AuthSources;
 use crate::proxy::routes::checks::{Check, Checks, Pending};
 use crate::proxy::routes::policy::RecentPolicies;
 use crate::proxy::routes::protection::{Protection, RejectedVersion};
+use crate::proxy::routes::relay_routes::RelayRoutes;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::routing::cell::{Standing, TargetCell};
@@ -54,8 +58,10 @@ pub(crate) struct RoutesState {
     sweep_at: usize,
     published: Arc<ArcSwap<Routes>>,
     metrics: Arc<RequestMetrics>,
-    /// Of this node, which checks no targets that only other regions reach.
+    /// The region of this node.
     region: Arc<str>,
+    /// Present if this node is a relay.
+    relay_routes: Option<Arc<RelayRoutes>>,
 }
 
 /// An address, the TLS server name, and whether the target is limited to HTTP/1.1.
@@ -74,17 +80,31 @@ impl RoutesState {
             published: Arc::new(ArcSwap::from_pointee(Routes::new(
                 table.clone(),
                 protection.clone(),
+                None,
             ))),
             table,
             protection,
             metrics,
             region: Arc::default(),
+            relay_routes: None,
         }
     }
 
     /// Says in which region the node is. Set it before the first rule.
     pub(crate) fn set_region(&mut self, region: &str) {
         self.region = region.into();
+    }
+
+    /// Makes this node serve the targets of its region to other nodes. Call it after `set_region` and
+    /// before the first rule.
+    pub(crate) fn serve_as_relay(&mut self) {
+        self.relay_routes = Some(Arc::new(RelayRoutes::new(self.region.clone())));
+        self.publish();
+    }
+
+    /// The targets that this node serves to other nodes, if it is a relay.
+    pub(crate) fn relay_routes(&self) -> Option<Arc<RelayRoutes>> {
+        self.relay_routes.clone()
     }
 
     /// Limits the memory of all compiled path expressions. Set it before the first rule.
@@ -112,6 +132,9 @@ impl RoutesState {
                     if self.table.remove(&change.id).is_some() {
                         self.protection.set_active(&change.id, None);
                         self.metrics.forget(&change.id);
+                        if let Some(relay_routes) = &self.relay_routes {
+                            relay_routes.set_active(&change.id, None, Instant::now());
+                        }
                     }
                 }
                 Some(rule) => {
@@ -133,6 +156,28 @@ impl RoutesState {
         rejected
     }
 
+    /// Sets the versions of a rule that this relay serves to other nodes besides the active one. They
+    /// have only targets of its region, and take no requests of its own clients.
+    pub(crate) fn set_other_versions(
+        &mut self,
+        id: &RuleId,
+        version: Option<Version>,
+        rules: &[Rule],
+    ) {
+        let Some(relay_routes) = self.relay_routes() else { return };
+        let route = |rule: &Rule| {
+            // The sender has matched and filtered the request: a relay needs no expressions or keys.
+            let alternatives = vec![Alternative::default()];
+            let bare = Arc::new(Rule { alternatives, filters: Vec::new(), ..rule.clone() });
+            let stats: Arc<RuleStats> = Arc::default();
+            let upstreams = self.upstreams(rule, &stats);
+            let policy = self.policies.of(id, &bare, &self.auth_sources);
+            let payload = ActiveRule { upstreams, stats, policy, version };
+            Route::compile(id.clone(), bare, WallTime(0), |_| payload).ok().map(Arc::new)
+        };
+        relay_routes.set_others(id, rules.iter().filter_map(route).collect(), Instant::now());
+    }
+
     /// Records in the next snapshot that the newest version of a rule is rejected, so that the requests
     /// that it would protect are refused.
     pub(crate) fn set_rejected(&mut self, id: &RuleId, newest: RejectedVersion) {
@@ -152,7 +197,9 @@ impl RoutesState {
 
     /// Publishes the snapshot to the traffic threads: one swap.
     pub(crate) fn publish(&self) {
-        self.published.store(Arc::new(Routes::new(self.table.clone(), self.protection.clone())));
+        let (table, protection) = (self.table.clone(), self.protection.clone());
+        let routes = Routes::new(table, protection, self.relay_routes());
+        self.published.store(Arc::new(routes));
     }
 
     fn insert(
@@ -166,6 +213,9 @@ impl RoutesState {
         let route = Arc::new(Route::compile(id.clone(), rule, created, activate)?);
         self.table.try_insert(route.clone())?;
         self.protection.set_active(&route.id, Some(&route));
+        if let Some(relay_routes) = &self.relay_routes {
+            relay_routes.set_active(id, Some(&route), Instant::now());
+        }
         Ok(())
     }
 
@@ -176,6 +226,15 @@ impl RoutesState {
             self.metrics.count(id.clone(), stats.clone());
             stats
         });
+        let upstreams = self.upstreams(rule, &stats);
+        let policy = self.policies.of(id, rule, &self.auth_sources);
+        if let Some(replaced) = self.table.route(id) {
+            policy.filters.limits.succeed(&replaced.payload.policy.filters.limits);
+        }
+        ActiveRule { upstreams, stats, policy, version }
+    }
+
+    fn upstreams(&mut self, rule: &Rule, stats: &RuleStats) -> Upstreams {
         let known: Vec<Arc<TargetState>> = rule.targets().iter().map(|it| self.known(it)).collect();
         let addresses = known.iter().map(|known| known.endpoint.address.clone());
         let counted_at = stats.counters.targets(addresses.collect());
@@ -186,17 +245,10 @@ impl RoutesState {
         let targets = rule.targets().iter().zip(sets);
         let upstream =
             |(((target, set), known), counted_at): (((&Target, _), Arc<TargetState>), _)| {
-                let is_here = target.address.is_reached_from(&self.region);
-                let check =
-                    is_here.then(|| self.checks.of_rule(rule, target, &known.endpoint)).flatten();
+                let check = self.checks.of_rule(rule, target, &known.endpoint);
                 Upstream { known, counted_at, check, weight: target.weight, set }
             };
-        let upstreams = targets.zip(known).zip(counted_at).map(upstream).collect();
-        let policy = self.policies.of(id, rule, &self.auth_sources);
-        if let Some(replaced) = self.table.route(id) {
-            policy.filters.limits.succeed(&replaced.payload.policy.filters.limits);
-        }
-        ActiveRule { upstreams, stats, policy, version }
+        targets.zip(known).zip(counted_at).map(upstream).collect()
     }
 
     fn known(&mut self, target: &Target) -> Arc<TargetState> {

@@ -106,6 +106,9 @@ impl Bed {
         let metrics = Arc::new(RequestMetrics::default());
         let mut state = RoutesState::new(metrics.clone());
         state.set_region(&setup.relaying.region);
+        if !setup.relaying.listen.is_empty() {
+            state.serve_as_relay();
+        }
         let clock = Clock::new();
         let (is_http3, threads) =
             (setup.http3.is_some(), setup.http3.as_ref().map_or(1, |it| it.threads));

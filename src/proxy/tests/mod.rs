@@ -47,6 +47,8 @@ mod records;
 mod redirects;
 mod refused_streams;
 mod relay_probes;
+mod relay_health;
+mod relay_versions;
 mod relays;
 mod retries;
 mod rule_changes;

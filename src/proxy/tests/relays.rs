@@ -99,20 +99,25 @@ pub(super) fn first(rule: Rule, relays: &[SocketAddr]) -> Bed {
 
 /// The same, for which the certificates of all relays are invalid once `revoked` is set.
 fn first_with(rule: Rule, relays: &[SocketAddr], revoked: &Arc<AtomicBool>) -> Bed {
+    Bed::set_up(rule, Setup { relaying: knowing(relays, revoked), ..Setup::default() })
+}
+
+/// The certificate of a node in `fra`, and these relays in `sin`.
+pub(super) fn knowing(relays: &[SocketAddr], revoked: &Arc<AtomicBool>) -> Relaying {
     let mut relaying = node("fra", revoked);
     let named = relays
         .iter()
         .enumerate()
         .map(|(number, at)| ("sin".to_owned(), format!("sin{number}"), *at));
     relaying.relays = Arc::new(ArcSwap::from_pointee(Relays::new(named, &Relays::default())));
-    Bed::set_up(rule, Setup { relaying, ..Setup::default() })
+    relaying
 }
 
-fn address(bed: &Bed) -> SocketAddr {
+pub(super) fn address(bed: &Bed) -> SocketAddr {
     bed.proxy.addresses()[0]
 }
 
-fn post(bed: &Bed, body: &str) -> String {
+pub(super) fn post(bed: &Bed, body: &str) -> String {
     let length = body.len();
     bed.raw(&format!(
         "POST /p HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"

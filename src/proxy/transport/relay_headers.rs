@@ -14,6 +14,10 @@ pub(crate) const TARGET: HeaderName = HeaderName::from_static("tradewind-target"
 pub(crate) const RULE: HeaderName = HeaderName::from_static("tradewind-rule");
 /// Milliseconds for the head of the response, and for the whole response if they are limited.
 pub(crate) const DEADLINE: HeaderName = HeaderName::from_static("tradewind-deadline");
+/// The digest of the rule's settings for the target, in hexadecimal. It selects among versions.
+pub(crate) const SETTINGS: HeaderName = HeaderName::from_static("tradewind-settings");
+/// Marks a request for the relay's health report, and the response that carries the report.
+pub(crate) const HEALTH: HeaderName = HeaderName::from_static("tradewind-health");
 /// Why there is no response of the target.
 pub(crate) const FAILURE: HeaderName = HeaderName::from_static("tradewind-failure");
 /// Milliseconds for which the relay waited for the target.

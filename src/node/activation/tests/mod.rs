@@ -1,6 +1,7 @@
 //! Tests of activation: order, rejections, and earlier versions of rejected rules.
 
 mod protection;
+mod relayed;
 
 use std::path::Path;
 

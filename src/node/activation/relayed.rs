@@ -1,0 +1,68 @@
+//! Finds the versions of a rule that a relay serves to other nodes, although it does not use them.
+//!
+//! Those are both versions of a rollout, a rule whose `nodes` leave the relay out, and a version that
+//! the relay has rejected or has hidden under an overlay. Nodes that are no relays skip all of this.
+
+use std::panic::catch_unwind;
+
+use bytes::Bytes;
+
+use super::worker::{LocalNode, Worker, lock, refused_hosts};
+use crate::model::ids::RuleId;
+use crate::model::rule::{Action, Rule, Target};
+use crate::model::rule_set::{RuleSet, Serving};
+use crate::wire::rules::document::decode_rule_data;
+use crate::wire::rules::rollout_proto;
+
+impl Worker {
+    /// Updates what this node serves as a relay, after these rules were activated.
+    pub(super) fn update_relayed<'a>(&self, set: &RuleSet, ids: impl Iterator<Item = &'a RuleId>) {
+        if lock(&self.routes).relay_routes().is_none() {
+            return;
+        }
+        for id in ids {
+            let serving = set.serving(id);
+            let versions = serving.iter().flat_map(|serving| self.other_versions(set, serving));
+            let rules: Vec<Rule> = versions.filter_map(|data| self.node.relayed(&data)).collect();
+            let version = serving.and_then(|serving| serving.version);
+            lock(&self.routes).set_other_versions(id, version, &rules);
+        }
+    }
+
+    /// The versions of a rule that other nodes may use; none if the active version is the only one.
+    fn other_versions(&self, set: &RuleSet, serving: &Serving) -> Vec<Bytes> {
+        let fleets = if serving.overlay {
+            let data = set.effective(&serving.id).and_then(|it| it.body.data().cloned());
+            let Some(data) = data else { return Vec::new() };
+            Serving { data, overlay: false, ..serving.clone() }
+        } else {
+            serving.clone()
+        };
+        let versions = rollout_proto::versions(&fleets.data);
+        let is_only = versions.len() == 1 && self.active.get(&fleets.id) == Some(&fleets);
+        // No node uses a rule whose writer has no right to its hosts.
+        if is_only || refused_hosts(set, &fleets).is_some() { Vec::new() } else { versions }
+    }
+}
+
+impl LocalNode {
+    /// A version with only the targets that this node may serve as a relay; `None` if there are none.
+    fn relayed(&self, data: &[u8]) -> Option<Rule> {
+        // The reason for a rejection may have been a panic.
+        let mut rule = catch_unwind(|| decode_rule_data(data).ok()).ok()??;
+        let Action::Forward(targets) = &mut rule.action else { return None };
+        targets.retain(|Target { address, .. }| address.via.as_deref() == Some(&*self.region));
+        targets.retain(|Target { address, .. }| {
+            let is_allowed = self.refused_address(address).is_none();
+            if !is_allowed {
+                tracing::warn!(
+                    target = %address,
+                    "this relay does not serve a target, because its address is not allowed here; \
+                     an address on the loopback needs --allow-target"
+                );
+            }
+            is_allowed
+        });
+        (!targets.is_empty()).then_some(rule)
+    }
+}

@@ -1,0 +1,81 @@
+//! The health report of a relay: the ids of its health checks that fail.
+//!
+//! Nodes of other regions cannot probe the targets behind a relay, so they poll this report. It is
+//! empty while all targets are healthy, and costs O(failing checks) otherwise.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use bytes::Bytes;
+
+use crate::proxy::routes::checks::Check;
+
+/// The size limit of an encoded report. Senders learn of further failing checks from refused requests.
+pub(crate) const MAX_REPORT_BYTES: usize = MAX_REPORTED * ID_BYTES;
+
+const MAX_REPORTED: usize = 4_096;
+const ID_BYTES: usize = size_of::<u64>();
+
+/// The ids of failing checks.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct HealthReport(BTreeSet<u64>);
+
+/// The checks of a relay that have failed. Those that pass again or have ended are removed lazily.
+#[derive(Default)]
+pub(crate) struct FailingChecks(Mutex<BTreeMap<u64, Weak<Check>>>);
+
+impl HealthReport {
+    /// Whether the check with this id fails at the relay.
+    pub(crate) fn fails(&self, id: u64) -> bool {
+        self.0.contains(&id)
+    }
+
+    /// Eight bytes for each id, in network byte order.
+    pub(crate) fn encode(&self) -> Bytes {
+        self.0.iter().take(MAX_REPORTED).flat_map(|id| id.to_be_bytes()).collect()
+    }
+
+    /// Returns `None` for a malformed report.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<HealthReport> {
+        let (ids, rest) = bytes.as_chunks::<ID_BYTES>();
+        rest.is_empty().then(|| HealthReport(ids.iter().copied().map(u64::from_be_bytes).collect()))
+    }
+}
+
+impl FailingChecks {
+    /// Adds a check if it fails and other regions depend on it.
+    pub(crate) fn note(&self, check: &Arc<Check>) {
+        if check.is_down() && check.endpoint.address.via.is_some() {
+            let mut failing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            failing.insert(check.id, Arc::downgrade(check));
+        }
+    }
+
+    /// The checks that fail now.
+    pub(crate) fn report(&self) -> HealthReport {
+        self.prune();
+        let failing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        HealthReport(failing.keys().copied().collect())
+    }
+
+    /// Removes the checks that pass again or have ended.
+    pub(crate) fn prune(&self) {
+        let mut failing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        failing.retain(|_, check| check.upgrade().is_some_and(|check| check.is_down()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_read_as_it_was_written_and_is_bounded() {
+        let report = HealthReport(BTreeSet::from([1, u64::MAX]));
+        assert_eq!(report.encode()[..], [[0, 0, 0, 0, 0, 0, 0, 1], [0xff; 8]].concat());
+        assert_eq!(HealthReport::decode(&report.encode()), Some(report));
+        assert_eq!(HealthReport::decode(b""), Some(HealthReport::default()));
+        assert_eq!(HealthReport::decode(b"not a report"), None);
+        assert_eq!(HealthReport((0..10_000).collect()).encode().len(), MAX_REPORT_BYTES);
+    }
+}

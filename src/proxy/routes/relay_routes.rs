@@ -1,0 +1,184 @@
+//! The targets that a relay serves to other nodes.
+//!
+//! Another node may use another version of a rule than the relay: during a rollout, because `nodes`
+//! leaves the relay out, or because a change has reached only one of them so far. So a relay keeps
+//! every version that may be in use, apart from the routing table of its own clients.
+//!
+//! Invariant: a request goes only to a target that a current version of its rule names for this
+//! region, or that one named until `GRACE_PERIOD` ago.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use imbl::OrdMap;
+
+use crate::model::ids::RuleId;
+use crate::model::moment::millis;
+use crate::model::rule::Timeouts;
+use crate::proxy::routes::active::{ActiveRoute, Upstream};
+use crate::proxy::routes::health_report::FailingChecks;
+use crate::routing::hash;
+
+/// How long a relay serves a version after it was replaced or deleted. A change reaches the other
+/// nodes within seconds, also without an orchestrator.
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);
+
+/// Replaced versions that are kept of one rule.
+const MAX_REPLACED: usize = 8;
+
+/// The versions of rules that have targets with `via` for the region of this relay.
+pub(crate) struct RelayRoutes {
+    region: Arc<str>,
+    rules: ArcSwap<OrdMap<RuleId, Versions>>,
+    /// When replaced versions expire, the earliest first. Writers of `rules` hold this lock.
+    expiries: Mutex<VecDeque<(Instant, RuleId)>>,
+    /// The health checks of these targets that fail.
+    pub(crate) failing: FailingChecks,
+}
+
+#[derive(Clone, Default)]
+struct Versions {
+    /// The version that the relay's own clients use.
+    active: Option<Arc<ActiveRoute>>,
+    /// Current versions that only other nodes may use.
+    others: Vec<Arc<ActiveRoute>>,
+    /// Earlier versions and when they expire, the newest first.
+    replaced: Vec<(Arc<ActiveRoute>, Instant)>,
+}
+
+impl RelayRoutes {
+    pub(super) fn new(region: Arc<str>) -> RelayRoutes {
+        RelayRoutes {
+            region,
+            rules: ArcSwap::default(),
+            expiries: Mutex::default(),
+            failing: FailingChecks::default(),
+        }
+    }
+
+    /// The version of a rule that a relayed request uses, and the index of the target in it. Where
+    /// several versions have the target, the one with the sender's `settings_digest` takes precedence.
+    pub(crate) fn find(
+        &self,
+        id: &RuleId,
+        target: &str,
+        digest: Option<u64>,
+    ) -> Option<(Arc<ActiveRoute>, usize)> {
+        let rules = self.rules.load();
+        let versions = rules.get(id)?;
+        let replaced = versions.replaced.iter().map(|(route, _)| route);
+        let mut found = versions.current().chain(replaced).flat_map(|route| {
+            let named = self.served(route).filter(|(_, upstream)| *upstream.known.text == *target);
+            named.map(move |(index, _)| (route, index))
+        });
+        let first = found.next()?;
+        let same = found.find(|(route, index)| Some(settings_digest(route, *index)) == digest);
+        let better = same.filter(|_| Some(settings_digest(first.0, first.1)) != digest);
+        let (route, index) = better.unwrap_or(first);
+        Some((route.clone(), index))
+    }
+
+    /// Sets the version that the relay's own clients use.
+    pub(super) fn set_active(&self, id: &RuleId, route: Option<&Arc<ActiveRoute>>, now: Instant) {
+        let route = route.filter(|route| self.served(route).next().is_some());
+        self.change(id, now, |versions| versions.active = route.cloned());
+    }
+
+    /// Sets the current versions that only other nodes may use.
+    pub(super) fn set_others(&self, id: &RuleId, routes: Vec<Arc<ActiveRoute>>, now: Instant) {
+        self.change(id, now, |versions| versions.others = routes);
+    }
+
+    /// Drops the versions whose grace period has ended, which also ends their health checks.
+    pub(crate) fn expire(&self, now: Instant) {
+        let mut expiries = self.lock();
+        let expired = expiries.partition_point(|(until, _)| *until <= now);
+        for (_, id) in expiries.drain(..expired) {
+            let Some(mut versions) = self.rules.load().get(&id).cloned() else { continue };
+            versions.replaced.retain(|(_, until)| now < *until);
+            self.store(&id, versions);
+        }
+    }
+
+    fn change(&self, id: &RuleId, now: Instant, edit: impl FnOnce(&mut Versions)) {
+        let mut expiries = self.lock();
+        let before = self.rules.load().get(id).cloned().unwrap_or_default();
+        let mut after = before.clone();
+        edit(&mut after);
+        if before.is_empty() && after.is_empty() {
+            return;
+        }
+        let until = now + GRACE_PERIOD;
+        let candidates = before.current().map(|route| (route.clone(), until));
+        let candidates = candidates.chain(before.replaced.iter().cloned());
+        // Most edits change no target, and leave nothing to keep.
+        let mut covered: Vec<_> = after.current().flat_map(|route| self.keys(route)).collect();
+        after.replaced.clear();
+        for (route, until) in candidates {
+            let added: Vec<_> = self.keys(&route).filter(|key| !covered.contains(key)).collect();
+            if !added.is_empty() && after.replaced.len() < MAX_REPLACED {
+                covered.extend(added);
+                after.replaced.push((route, until));
+            }
+        }
+        if !after.replaced.is_empty() {
+            expiries.push_back((until, id.clone()));
+        }
+        self.store(id, after);
+    }
+
+    fn store(&self, id: &RuleId, versions: Versions) {
+        let mut rules = OrdMap::clone(&self.rules.load());
+        if versions.is_empty() {
+            rules.remove(id);
+        } else {
+            rules.insert(id.clone(), versions);
+        }
+        self.rules.store(Arc::new(rules));
+    }
+
+    /// The targets of a version that other nodes reach through this relay, with their indexes.
+    fn served<'r>(&self, route: &'r ActiveRoute) -> impl Iterator<Item = (usize, &'r Upstream)> {
+        let all = route.payload.upstreams.iter().enumerate();
+        all.filter(|(_, it)| it.known.endpoint.address.via.as_ref() == Some(&self.region))
+    }
+
+    /// What distinguishes those targets from the targets of other versions.
+    fn keys(&self, route: &ActiveRoute) -> impl Iterator<Item = (u64, u64)> {
+        let served = self.served(route);
+        served.map(|(index, upstream)| (upstream.known.identity, settings_digest(route, index)))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<(Instant, RuleId)>> {
+        self.expiries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Versions {
+    fn current(&self) -> impl Iterator<Item = &Arc<ActiveRoute>> {
+        self.active.iter().chain(&self.others)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.current().next().is_none() && self.replaced.is_empty()
+    }
+}
+
+/// A digest of the settings that a relay applies to requests for a target. Nodes that use the same
+/// version of the rule compute the same digest.
+pub(crate) fn settings_digest(route: &ActiveRoute, index: usize) -> u64 {
+    let Upstream { known, check, .. } = &route.payload.upstreams[index];
+    let Timeouts { connect, per_try, idle, .. } = route.rule.timeouts;
+    let settings = [
+        check.as_ref().map_or(0, |check| check.id),
+        known.endpoint.server_name.as_ref().map_or(0, |name| hash::identity(name.as_bytes())),
+        u64::from(known.endpoint.http1_only),
+        millis(connect),
+        millis(per_try),
+        millis(idle),
+        route.rule.limits.max_request_body.unwrap_or(u64::MAX),
+    ];
+    hash::identity(settings.map(u64::to_be_bytes).as_flattened())
+}

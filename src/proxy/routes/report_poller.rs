@@ -1,0 +1,185 @@
+//! Polls the health reports of relays, for the health checks of targets in other regions.
+//!
+//! Runs on the prober's thread, so a node learns that a target has failed or recovered without any
+//! client's request. Cost: one request per relay and interval over a kept connection, however many
+//! checks there are. With 4,000 nodes and default checks, a relay answers 800 requests per second.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use http::header::HOST;
+use http::{HeaderMap, Request};
+use rand::RngExt;
+use tokio::sync::Notify;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::{sleep, timeout, timeout_at};
+
+use crate::model::moment::Moment;
+use crate::proxy::routes::checks::Check;
+use crate::proxy::routes::health_report::{HealthReport, MAX_REPORT_BYTES};
+use crate::proxy::routes::relay_verdicts::RelayAddress;
+use crate::proxy::transport::body::{Progress, RequestBody};
+use crate::proxy::transport::relay_headers;
+use crate::proxy::upstream::endpoint::Endpoint;
+use crate::proxy::upstream::http2;
+use crate::proxy::upstream::pool::{Lease, Pool};
+use crate::proxy::upstream::relays::Relaying;
+use crate::telemetry::clock::Clock;
+
+/// Reports are polled twice per interval of the most frequent check, within these limits.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Enough for a new connection to the other side of the world.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a relay without health reports is left alone: it logs each poll as a failed request.
+const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
+
+/// Starts one task for each region that has targets with health checks.
+pub(super) struct ReportPoller {
+    pool: Rc<Pool>,
+    relaying: Relaying,
+    clock: Clock,
+    /// A region's task owns its entry, and ends with the last check.
+    regions: BTreeMap<String, std::rc::Weak<Region>>,
+}
+
+struct Region {
+    name: String,
+    pool: Rc<Pool>,
+    relaying: Relaying,
+    clock: Clock,
+    checks: RefCell<Vec<Weak<Check>>>,
+    /// Notified of each new check.
+    added: Notify,
+    /// Relays that have no health reports, and when to ask them again.
+    unsupported: RefCell<BTreeMap<RelayAddress, Moment>>,
+}
+
+/// How a relay has responded to a poll.
+enum Polled {
+    Report(HealthReport),
+    Unsupported,
+}
+
+impl ReportPoller {
+    pub(super) fn new(pool: Rc<Pool>, relaying: Relaying, clock: Clock) -> ReportPoller {
+        ReportPoller { pool, relaying, clock, regions: BTreeMap::new() }
+    }
+
+    /// Applies the reports of a region's relays to a check, for as long as a rule uses the check.
+    pub(super) fn follow(&mut self, name: &str, check: &Arc<Check>) {
+        if let Some(region) = self.regions.get(name).and_then(std::rc::Weak::upgrade) {
+            region.checks.borrow_mut().push(Arc::downgrade(check));
+            region.added.notify_one();
+            return;
+        }
+        let region = Rc::new(Region {
+            name: name.to_owned(),
+            pool: self.pool.clone(),
+            relaying: self.relaying.clone(),
+            clock: self.clock,
+            checks: RefCell::new(vec![Arc::downgrade(check)]),
+            added: Notify::new(),
+            unsupported: RefCell::default(),
+        });
+        self.regions.retain(|_, region| region.strong_count() > 0);
+        self.regions.insert(name.to_owned(), Rc::downgrade(&region));
+        spawn_local(region.run());
+    }
+}
+
+impl Region {
+    async fn run(self: Rc<Region>) {
+        loop {
+            let begun = tokio::time::Instant::now();
+            let reports = self.poll_relays().await;
+            let Some(shortest) = self.apply(&reports) else { return };
+            let interval = (shortest / 2).min(MAX_POLL_INTERVAL);
+            // Jitter, so that nodes that received a rule together do not poll together.
+            let next = begun + interval.mul_f64(rand::rng().random_range(0.8..1.0));
+            sleep(MIN_POLL_INTERVAL).await;
+            // A new check does not wait a whole interval for its first result.
+            let _ = timeout_at(next, self.added.notified()).await;
+        }
+    }
+
+    /// The reports of all relays that respond in time.
+    async fn poll_relays(&self) -> Vec<(RelayAddress, HealthReport)> {
+        let now = self.clock.now();
+        self.unsupported.borrow_mut().retain(|_, until| now < *until);
+        let mut polls = JoinSet::new();
+        for relay in self.relaying.relays.load().of_region(&self.name) {
+            let (endpoint, pool, clock) = (relay.endpoint.clone(), self.pool.clone(), self.clock);
+            if relay.is_reachable() && !self.unsupported.borrow().contains_key(&endpoint.address) {
+                polls.spawn_local(async move {
+                    let polled = poll_relay(&endpoint, &pool, clock).await?;
+                    Some((endpoint.address, polled))
+                });
+            }
+        }
+        let mut reports = Vec::new();
+        for (relay, polled) in polls.join_all().await.into_iter().flatten() {
+            match polled {
+                Polled::Report(report) => reports.push((relay, report)),
+                Polled::Unsupported => {
+                    self.unsupported.borrow_mut().insert(relay, now + UNSUPPORTED_PAUSE);
+                }
+            }
+        }
+        reports
+    }
+
+    /// Applies a round of reports. Returns the shortest interval of the checks, if any are left.
+    fn apply(&self, reports: &[(RelayAddress, HealthReport)]) -> Option<Duration> {
+        let now = self.clock.now();
+        let mut checks = self.checks.borrow_mut();
+        checks.retain(|check| check.strong_count() > 0);
+        let intervals = checks.iter().filter_map(Weak::upgrade).map(|check| {
+            let reported = reports.iter().map(|(relay, report)| (relay, report.fails(check.id)));
+            check.follow_relays(now, |verdicts| verdicts.reported(reported, now));
+            check.health.interval
+        });
+        intervals.min()
+    }
+}
+
+/// Requests the report of one relay; `None` if it does not respond in time.
+async fn poll_relay(relay: &Endpoint, pool: &Rc<Pool>, clock: Clock) -> Option<Polled> {
+    let now = Instant::now();
+    let deadline = (now + POLL_TIMEOUT).into();
+    let mut lease = match pool.kept(relay, false, true, now) {
+        Some(lease) => lease,
+        None => timeout(POLL_TIMEOUT, pool.open(relay, false)).await.ok()?.ok()?.0,
+    };
+    let polled = timeout_at(deadline, request_report(relay, &mut lease, clock)).await;
+    let polled = polled.ok().flatten();
+    if polled.is_none() {
+        lease.spoil();
+    }
+    lease.give_back();
+    polled
+}
+
+async fn request_report(relay: &Endpoint, lease: &mut Lease, clock: Clock) -> Option<Polled> {
+    let body = RequestBody::empty(&Progress::new(clock, Instant::now().into()));
+    let request = Request::get("/").header(HOST, "tradewind").header(relay_headers::HEALTH, "1");
+    let mut request = request.body(body).ok()?;
+    http2::rewrite(&mut request, &HeaderMap::new(), relay.address.scheme);
+    lease.begin_http2(request);
+    let head = poll_fn(|cx| lease.poll_head(cx)).await.ok()?;
+    if !head.headers().contains_key(relay_headers::HEALTH) {
+        return Some(Polled::Unsupported);
+    }
+    let mut bytes = Vec::new();
+    while let Some(frame) = poll_fn(|cx| lease.poll_frame(cx)).await {
+        bytes.extend_from_slice(&frame.ok()?.into_data().unwrap_or_default());
+        if bytes.len() > MAX_REPORT_BYTES {
+            return None;
+        }
+    }
+    HealthReport::decode(&bytes).map(Polled::Report)
+}
