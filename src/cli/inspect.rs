@@ -10,6 +10,7 @@ use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::span;
+use crate::model::relay_problem::RelayName;
 
 /// `tradewind explain URL`.
 pub(crate) async fn explain(arguments: &ExplainArguments) -> Result<(), Failure> {
@@ -88,12 +89,14 @@ fn found_text(value: &Value) -> String {
     let rows = list(&value["targets"]).iter().flat_map(|target| {
         let ms = |name: &str| target[name].as_f64().map_or("-".into(), |ms| format!("{ms:.1} ms"));
         let share = target["share"].as_f64().map_or("-".into(), |n| format!("{:.1} %", n * 1e2));
+        // Without a relay, the state of the target says nothing about the target.
+        let is_blocked = target["blockedByRelays"] == true;
         let own = vec![
             word(target, "url"),
             word(target, "region"),
             word(target, "set"),
             share,
-            word(target, "state"),
+            if is_blocked { "no relay".to_owned() } else { word(target, "state") },
             ms("costMs"),
             ms("netMs"),
         ];
@@ -102,21 +105,7 @@ fn found_text(value: &Value) -> String {
             let [region, set, share, cost, net] = std::array::from_fn(|_| String::new());
             vec![address, region, set, share, state, cost, net]
         });
-        // Another region reaches the target: how many relays there are, and how long they wait for it.
-        let relays = target["relays"].as_u64().map(|relays| {
-            let state = if relays == 0 { "unreachable".to_owned() } else { String::new() };
-            let [region, set, share, net] = std::array::from_fn(|_| String::new());
-            vec![
-                format!("  over {relays} relays"),
-                region,
-                set,
-                share,
-                state,
-                ms("behindRelayMs"),
-                net,
-            ]
-        });
-        std::iter::once(own).chain(relays).chain(addresses).collect::<Vec<_>>()
+        std::iter::once(own).chain(relay_rows(target)).chain(addresses).collect::<Vec<_>>()
     });
     let heading = ["TARGET", "REGION", "SET", "SHARE", "STATE", "COST", "NETWORK"];
     text.push('\n');
@@ -127,11 +116,31 @@ fn found_text(value: &Value) -> String {
             text.push_str(&format!("\nrequests go farther than {}: {why}", one_line(&url)));
         }
     }
+    for problem in list(&value["relayProblems"]) {
+        let (what, next) = (word(problem, "text"), word(problem, "next"));
+        text.push_str(&format!("\n{}\n  next: {}", one_line(&what), one_line(&next)));
+    }
     for set in list(&value["setsOut"]).iter().filter_map(Value::as_str) {
         let why = "none of its targets is available, so the other sets have its share";
         text.push_str(&format!("\nset {}: {why}", one_line(set)));
     }
     text
+}
+
+/// For a target that only another region reaches: how long its relays wait for it, and each relay.
+fn relay_rows(target: &Value) -> Vec<Vec<String>> {
+    let Some(count) = target["relays"].as_u64() else { return Vec::new() };
+    let row = |name: String, state: String, cost: String| {
+        let [region, set, share, net] = std::array::from_fn(|_| String::new());
+        vec![name, region, set, share, state, cost, net]
+    };
+    let state = if count == 0 { "unreachable".to_owned() } else { String::new() };
+    let waited = target["behindRelayMs"].as_f64().map_or("-".into(), |ms| format!("{ms:.1} ms"));
+    let relays = list(&target["relayNodes"]).iter().map(|relay| {
+        let name = RelayName { node: word(relay, "node"), address: word(relay, "address") };
+        row(format!("    {name}"), word(relay, "state"), String::new())
+    });
+    std::iter::once(row(format!("  over {count} relays"), state, waited)).chain(relays).collect()
 }
 
 /// What the proxy answers itself, for a rule without targets.

@@ -14,6 +14,7 @@ use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::latencies::Latencies;
 use crate::model::login::AuthProblem;
 use crate::model::moment::Moment;
+use crate::model::relay_problem::RelayProblem;
 use crate::model::traffic::{
     Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
     TrafficSummary,
@@ -86,6 +87,8 @@ pub struct NodeTraffic {
     pub refused: Vec<RefusedClient>,
     /// Password files, keys and auth services that it cannot use.
     pub auth_problems: Vec<AuthProblem>,
+    /// Its problems with the relays of other regions.
+    pub relay_problems: Vec<RelayProblem>,
 }
 
 /// One target of one version of a rule.
@@ -172,6 +175,7 @@ impl FleetTraffic {
             expiring: summary.expiring.clone(),
             refused: summary.refused.clone(),
             auth_problems: summary.auth_problems.clone(),
+            relay_problems: summary.relay_problems.clone(),
         };
         self.nodes.insert(node.clone(), traffic);
     }

@@ -1,7 +1,7 @@
 //! What needs attention in the traffic of the fleet: rules whose requests fail, and their targets.
 //!
 //! Pure. A target that fails is named with the rule that fails for it, or by itself where its rules
-//! have others.
+//! have others. Where no relay leads to a target, the failing rule names the region instead.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use super::fleet_traffic::FleetTraffic;
 use super::node_state::Severity;
 use super::overview::{Overview, Rules, TargetState};
 use super::problems::Problem;
+use super::relay_problems::{Reported, reported_for_rule};
 use crate::model::ids::RuleId;
 use crate::model::moment::Moment;
 use crate::model::rule::TargetAddress;
@@ -38,7 +39,10 @@ pub fn traffic_problems(
         .map(|(id, requests)| {
             let since = traffic.failing_since(id);
             let status = overview.rules.get(id).map_or(0, |sums| sums.failed_with);
-            rule_fails(id, *requests, status, rules, overview, since)
+            let rule = rules.get(*id).map(|(_, rule)| rule);
+            let mut relays = rule.map_or_else(Vec::new, |it| reported_for_rule(traffic, it, now));
+            relays.retain(|reported| reported.problem.fault.blocks_requests());
+            rule_fails(id, *requests, status, rules, overview, &relays, since)
         })
         .collect();
     let named: BTreeSet<String> =
@@ -68,6 +72,7 @@ fn rule_fails(
     status: u16,
     rules: &Rules,
     overview: &Overview,
+    relays: &[Reported<'_>],
     since: Option<Moment>,
 ) -> Problem {
     let share = requests.failed_share();
@@ -94,11 +99,16 @@ fn rule_fails(
     if all > CAUSES {
         text.push_str(&format!("; so do {} more targets", all - CAUSES));
     }
-    let next = match broken.first() {
-        Some((address, _)) => {
+    for reported in relays.iter().take(CAUSES) {
+        let (nodes, region) = (reported.node_names(), &reported.problem.region);
+        text.push_str(&format!("; {nodes} cannot reach region {region} over relays"));
+    }
+    let next = match (broken.first(), relays.first()) {
+        (Some((address, _)), _) => {
             format!("check the service at {address}, or: tradewind rule history {id}")
         }
-        None => format!("tradewind rule history {id}"),
+        (None, Some(reported)) => reported.problem.next_step(),
+        (None, None) => format!("tradewind rule history {id}"),
     };
     Problem {
         rule: Some(id.clone()),

@@ -35,6 +35,7 @@ pub mod latencies;
 pub mod latency;
 pub mod peer;
 pub mod rate_limit;
+pub mod relay_problem;
 pub mod responses;
 pub mod rollout;
 pub mod span;

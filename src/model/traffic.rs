@@ -9,6 +9,7 @@ use super::ids::{RuleId, Version};
 use super::latencies::{BUCKETS, Latencies};
 use super::login::AuthProblem;
 use super::moment::WallTime;
+use super::relay_problem::RelayProblem;
 use super::responses::{PLACES, Responses};
 use crate::model::words::words;
 
@@ -37,6 +38,8 @@ pub struct TrafficSummary {
     pub refused: Vec<RefusedClient>,
     /// Password files, keys and auth services that the node cannot use, the worst first.
     pub auth_problems: Vec<AuthProblem>,
+    /// Problems with the relays of the regions that the node's rules need, the worst first.
+    pub relay_problems: Vec<RelayProblem>,
 }
 
 /// A client that has reached a rate limit.

@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use super::dependencies::Dependencies;
+use super::fleet::state::relay_regions;
 use super::indexes::certificate_records::HeldCertificates;
 use super::records::Records;
 use super::shared::Shared;
@@ -19,6 +20,7 @@ use crate::engine::node_state::Severity;
 use crate::engine::overview::{Overview, Rules};
 use crate::engine::problems::{Problem, node_problems};
 use crate::engine::refused_clients::refused_clients;
+use crate::engine::relay_problems::relay_problems;
 use crate::engine::traffic_problems::traffic_problems;
 use crate::model::ids::NodeId;
 use crate::model::moment::Moment;
@@ -60,6 +62,12 @@ pub(crate) fn problems_with(
     }
     {
         let (traffic, wall) = (shared.fleet.traffic(), shared.clock.wall());
+        // Before the rules that fail because of them.
+        problems.extend(relay_problems(
+            &traffic,
+            Some(&relay_regions(&shared.fleet.followers())),
+            now,
+        ));
         problems.extend(traffic_problems(overview, &traffic, rules, now));
         problems.extend(refused_clients(&traffic, now));
         problems.extend(auth_problems(&traffic, now));

@@ -1,5 +1,6 @@
 // The form that explains a request: the rule that matches, those that do not, and the targets.
 
+import { next } from "./commands.js";
 import { h, show } from "./dom.js";
 import { count, duration, isKnown, percent, shortUrl, visible } from "./format.js";
 import { regionName } from "./matrix.js";
@@ -36,6 +37,8 @@ function answer(found) {
       : "No rule matches."),
     found.why ? h("p", { class: "note" }, visible(found.why)) : null,
     rule ? destinations(found) : null,
+    (found.relayProblems ?? []).map((problem) =>
+      h("p", { class: "note" }, `${visible(problem.text)}. Next: `, next(problem.next))),
     (found.targets ?? []).filter((target) => target.handicap).map((target) =>
       h("p", { class: "note" },
         `Requests go farther than ${visible(shortUrl(target.url))}: ${visible(target.handicap)}.`)),

@@ -52,6 +52,7 @@ use crate::node::reports::limit_reports;
 use crate::node::reports::metrics::NodeMetrics;
 use crate::node::reports::own_certificates::OwnCertificates;
 use crate::node::reports::problems::Problems;
+use crate::node::reports::relay_problems::RelayProblems;
 use crate::node::reports::traffic_summary::{self, Summarizer};
 use crate::node::rules_file;
 use crate::node::traffic::levels_file;
@@ -294,8 +295,9 @@ fn start_tasks(
     let certificates = OwnCertificates::new(options.traffic.certificates.clone(), own);
     let (activator, view) = (server.activator.clone(), server.view.clone());
     let sources = server.auth_sources.clone();
+    let relays = RelayProblems::new(server.relay_access());
     let summarizer =
-        Summarizer::new(counters, limiter, sources, activator, view, (clock, certificates));
+        Summarizer::new(counters, limiter, sources, relays, activator, view, (clock, certificates));
     background::spawn(traffic_summary::run(
         summarizer,
         server.page.clone(),

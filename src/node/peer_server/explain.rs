@@ -13,6 +13,7 @@ use crate::control_port::described_request::{described_request, rejected_json};
 use crate::control_port::problem;
 use crate::model::ids::RuleId;
 use crate::model::latency::AddressLatency;
+use crate::model::relay_problem::{RelayFault, RelayProblem, RelayStatus};
 use crate::proxy::phases::explain::{self as routes, ExplainedTarget};
 use crate::routing::explain::Explained;
 use crate::wire::rules::combined_settings::{Level, combined, settings_json};
@@ -40,6 +41,7 @@ pub(super) async fn explain(
     let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
     targets.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
     let out = sets_out(&targets);
+    let relay_problems = relay_problems(&server, &found);
     let mut body = json!({
         "node": server.node.as_str(),
         "rule": found.rule.as_str(),
@@ -52,7 +54,8 @@ pub(super) async fn explain(
         "protectedBy": found.protecting.iter().map(RuleId::as_str).collect::<Vec<_>>(),
         "settings": settings(&server, &found),
         "setsOut": out,
-        "targets": targets.into_iter().map(|it| target_json(&server, it)).collect::<Vec<_>>(),
+        "targets": targets.into_iter().map(|it| target_json(&server, &found.rule, it)).collect::<Vec<_>>(),
+        "relayProblems": relay_problems,
     });
     if let Some(response) = found.response {
         body["action"] = json!(response.action);
@@ -90,7 +93,36 @@ fn sets_out(targets: &[&ExplainedTarget]) -> BTreeSet<String> {
     sets(false).filter(|set| !served.is_empty() && !served.contains(set)).collect()
 }
 
-fn target_json(server: &PeerState, target: &ExplainedTarget) -> Value {
+/// The worst problem with the relays of each region in which the rule has targets.
+fn relay_problems(server: &PeerState, found: &routes::Explanation) -> Vec<Value> {
+    let used = found.targets.iter().filter(|target| target.weight > 0);
+    let mut problems: Vec<RelayProblem> =
+        used.filter_map(|target| relay_problem(server, &found.rule, target)).collect();
+    problems.sort_by(|a, b| (&a.region, a.fault).cmp(&(&b.region, b.fault)));
+    problems.dedup_by(|later, first| later.region == first.region);
+    let shown = |problem: &RelayProblem| {
+        let text = problem.text(server.node.as_str(), &problem.cause());
+        json!({ "region": problem.region, "text": text, "next": problem.next_step() })
+    };
+    problems.iter().map(shown).collect()
+}
+
+fn relay_problem(
+    server: &PeerState,
+    rule: &RuleId,
+    target: &ExplainedTarget,
+) -> Option<RelayProblem> {
+    if target.address.is_reached_from(&server.region) {
+        return None;
+    }
+    server.relay_access().problem(&target.region, rule, target.is_refused_by_relays)
+}
+
+fn relay_json(relay: &RelayStatus) -> Value {
+    json!({ "node": relay.name.node, "address": relay.name.address, "state": relay.as_str() })
+}
+
+fn target_json(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> Value {
     let Explained { standing, share, cost, net_ms, in_flight } = target.now;
     let address = |one: &AddressLatency| {
         json!({
@@ -118,6 +150,10 @@ fn target_json(server: &PeerState, target: &ExplainedTarget) -> Value {
     if !target.address.is_reached_from(&server.region) {
         json["relays"] = json!(server.relays.count(&target.region));
         json["behindRelayMs"] = json!(target.behind_relay_ms.map(round));
+        let relays = server.relay_access().states(&target.region);
+        json["relayNodes"] = relays.iter().map(relay_json).collect();
+        let fault = relay_problem(server, rule, target).map(|problem| problem.fault);
+        json["blockedByRelays"] = json!(fault.is_some_and(RelayFault::blocks_requests));
     }
     if let Some(handicap) = target.handicap {
         json["handicap"] = json!(handicap.to_string());

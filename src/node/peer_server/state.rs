@@ -24,6 +24,7 @@ use crate::node::net::address_policy::PeerPolicy;
 use crate::node::peers::names::Unresolved;
 use crate::node::reports::dashboard::FleetPage;
 use crate::node::reports::metrics::NodeMetrics;
+use crate::node::reports::relay_problems::RelayAccess;
 use crate::node::traffic::options::TrafficOptions;
 use crate::node::traffic::relays::FleetRelays;
 use crate::node::traffic::shared_limits::SharedLimits;
@@ -91,6 +92,12 @@ impl Default for Bodies {
 }
 
 impl PeerState {
+    /// What decides whether this node can use the relays of other regions.
+    pub(crate) fn relay_access(&self) -> RelayAccess {
+        let (region, relays) = (self.region.clone(), self.relays.clone());
+        RelayAccess { region, has_certificate: self.tls.is_some(), relays }
+    }
+
     /// Makes a response that may take long; one at a time.
     pub(super) async fn make<T>(&self, response: impl FnOnce() -> T) -> T {
         // The semaphore is never closed.

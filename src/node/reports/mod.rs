@@ -6,5 +6,6 @@ pub(super) mod metrics;
 pub(super) mod own_certificates;
 pub(super) mod problems;
 mod recent_figures;
+pub(super) mod relay_problems;
 mod site_figures;
 pub(super) mod traffic_summary;

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;
 use super::recent_figures::RecentFigures;
+use super::relay_problems::RelayProblems;
 use super::site_figures::SiteFigures;
 use crate::model::ids::RuleId;
 use crate::model::latencies::Latencies;
@@ -38,6 +39,7 @@ pub(crate) struct Summarizer {
     requests: Arc<RequestMetrics>,
     limiter: Arc<RateLimiter>,
     auth_sources: Arc<AuthSources>,
+    relay_problems: RelayProblems,
     view: Arc<ArcSwap<View>>,
     clock: Clock,
     certificates: OwnCertificates,
@@ -57,6 +59,8 @@ struct Reading {
     target: Arc<TargetAddress>,
     attempts: Attempts,
     latencies: Latencies,
+    /// Whether requests for the target ended at the relays of its region.
+    is_hidden: bool,
 }
 
 /// Sends a summary to the driver at every interval, until the node ends.
@@ -86,6 +90,7 @@ impl Summarizer {
         (routes, requests): (Arc<ArcSwap<Routes>>, Arc<RequestMetrics>),
         limiter: Arc<RateLimiter>,
         auth_sources: Arc<AuthSources>,
+        relay_problems: RelayProblems,
         activator: Activator,
         view: Arc<ArcSwap<View>>,
         (clock, certificates): (Clock, OwnCertificates),
@@ -96,6 +101,7 @@ impl Summarizer {
             requests,
             limiter,
             auth_sources,
+            relay_problems,
             view,
             clock,
             certificates,
@@ -122,6 +128,7 @@ impl Summarizer {
     fn summarize(&mut self) -> TrafficSummary {
         let now = self.clock.now();
         let routes = self.routes.load_full();
+        let relay_problems = self.relay_problems.update(&routes, now);
         let is_small = routes.len() <= SMALL;
         let mut total = self.requests.unrouted.newly_answered();
         // The failures of requests without a rule are those of their clients.
@@ -147,7 +154,7 @@ impl Summarizer {
         let mut rules = Vec::new();
         for (requests, route) in busy {
             let counters = &route.payload.stats.counters;
-            let readings = readings(counters, &route.payload.upstreams);
+            let readings = readings(counters, &route.payload.upstreams, &self.relay_problems);
             // A busy rule whose counters were not read before has no news yet but its requests.
             let earlier = before
                 .remove(&route.id)
@@ -176,6 +183,7 @@ impl Summarizer {
             expiring: self.certificates.expiring(now, made),
             refused: self.limiter.refused(),
             auth_problems: self.auth_sources.problems(&routes),
+            relay_problems,
         }
     }
 
@@ -232,10 +240,15 @@ impl Summarizer {
     }
 }
 
-fn readings(counters: &RuleCounters, upstreams: &[Upstream]) -> Vec<Reading> {
+fn readings(
+    counters: &RuleCounters,
+    upstreams: &[Upstream],
+    relays: &RelayProblems,
+) -> Vec<Reading> {
     let read = |upstream: &Upstream| {
         let (attempts, latencies) = counters.readings(&upstream.counted_at);
-        Reading { target: upstream.known.endpoint.address.clone(), attempts, latencies }
+        let target = upstream.known.endpoint.address.clone();
+        Reading { target, attempts, latencies, is_hidden: relays.hides(&upstream.known) }
     };
     upstreams.iter().take(TARGETS).map(read).collect()
 }
@@ -250,10 +263,18 @@ fn targets(
     let mut found: Vec<TargetTraffic> = Vec::new();
     for (place, (reading, upstream)) in (0..).zip(readings.iter().zip(upstreams)) {
         let same = earlier.iter().find(|earlier| earlier.target == reading.target);
-        let attempts = same.map_or(reading.attempts, |same| reading.attempts.since(same.attempts));
+        let mut attempts =
+            same.map_or(reading.attempts, |same| reading.attempts.since(same.attempts));
         let latencies =
             same.map_or(reading.latencies, |same| reading.latencies.since(&same.latencies));
+        // Failures of relays are reported as such, and not as those of the target.
+        let is_hidden = reading.is_hidden || same.is_some_and(|same| same.is_hidden);
+        if is_hidden {
+            attempts.unconnected = 0;
+            attempts.timed_out = 0;
+        }
         let state = match upstream.known.cell.standing(now) {
+            _ if is_hidden => TargetCondition::Used,
             _ if upstream.is_down() => TargetCondition::Down,
             Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
             _ if upstream.known.cell.is_failing() => TargetCondition::Failing,

@@ -85,6 +85,11 @@ impl FleetRelays {
         self.update(|directory, now| directory.take_list(list, now));
     }
 
+    /// The relays of all regions at this moment.
+    pub(crate) fn current(&self) -> Arc<Relays> {
+        self.table.load_full()
+    }
+
     /// How many there are in a region.
     pub(crate) fn count(&self, region: &str) -> usize {
         self.table.load().count(region)

@@ -14,6 +14,7 @@ use crate::engine::fleet_traffic::FleetTraffic;
 use crate::engine::followers::Followers;
 use crate::engine::node_state::Observation;
 use crate::engine::overview::{Overview, Rules};
+use crate::engine::relay_regions::RelayRegions;
 use crate::engine::rollout::stages::Member;
 use crate::model::head::Position;
 use crate::model::ids::NodeId;
@@ -22,6 +23,7 @@ use crate::model::moment::Moment;
 use crate::model::rule::NodeSelector;
 use crate::model::traffic::TrafficSummary;
 use crate::orchestrator::indexes::certificate_records::OlderNodes;
+use crate::schema::problems::closest;
 use crate::telemetry::clock::Clock;
 
 /// The nodes, what they report, and what is sent to them besides the ledger.
@@ -112,4 +114,9 @@ impl FleetState {
         };
         connected.into_iter().filter_map(member).collect()
     }
+}
+
+/// The regions of these nodes, with the same suggestions for misspelt names as in rules.
+pub(crate) fn relay_regions(followers: &Followers) -> RelayRegions<'_> {
+    RelayRegions { followers, closest }
 }

@@ -15,12 +15,14 @@ use tokio::sync::Semaphore;
 use crate::control_port::described_request::{described_request, rejected_json};
 use crate::control_port::problem;
 use crate::engine::followers::Follower;
+use crate::engine::problems::Problem;
+use crate::engine::relay_problems::relay_problems_of_rule;
 use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
 use crate::model::plural::plural;
 use crate::model::rule::TargetAddress;
 use crate::model::traffic::share;
-use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::fleet::state::{FleetState, relay_regions};
 use crate::orchestrator::records::Records;
 use crate::proxy::phases::explain::{Found, find, host_of};
 use crate::routing::table::{Route, Table};
@@ -73,8 +75,19 @@ fn from_fleet(records: &Records, fleet: &FleetState, request: &Request<()>) -> V
         let why = format!("{why}; but this version is rejected by {nodes}: see `tradewind status`");
         explained["why"] = why.into();
     }
+    let relays = rule.as_ref().map_or_else(Vec::new, |rule| relay_problems(&ledger, fleet, rule));
+    let shown = |it: &Problem| json!({ "region": it.region, "text": it.text, "next": it.next });
+    explained["relayProblems"] = relays.iter().map(shown).collect();
     explained["regions"] = rule.map_or_else(|| json!([]), |rule| regions(records, fleet, &rule));
     explained
+}
+
+/// What nodes report about the relays that lead to the targets of a rule.
+fn relay_problems(ledger: &Ledger, fleet: &FleetState, id: &RuleId) -> Vec<Problem> {
+    let rule = ledger.record(id).and_then(|record| decode_rule_data(record.body.data()?).ok());
+    let Some(rule) = rule else { return Vec::new() };
+    let (traffic, followers) = (fleet.traffic(), fleet.followers());
+    relay_problems_of_rule(&traffic, &relay_regions(&followers), id, &rule, fleet.clock.now())
 }
 
 /// How many nodes do not have the newest version of a rule in force.

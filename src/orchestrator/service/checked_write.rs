@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use crate::engine::protection::warnings::Warning;
-use crate::engine::write::{Answer, Write};
+use crate::engine::relay_warnings::{RelayUse, relay_warnings};
+use crate::engine::write::{Answer, Intent, Write};
+use crate::model::record_kind::RecordKind;
 use crate::orchestrator::command::DriverError;
-use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::fleet::state::{FleetState, relay_regions};
 use crate::orchestrator::indexes::protection::ProtectionChanges;
 use crate::orchestrator::records::Records;
+use crate::wire::rules::relay_use::relay_use;
 
 /// Commits a write, and logs its warnings unless it is a dry run.
 pub(crate) async fn write_and_warn(
@@ -39,5 +42,18 @@ fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning
     let has_rollouts = !records.rollouts_under_way().is_empty();
     let mut warnings = records.protection.warnings(&view.ledger, intents, &changes, has_rollouts);
     warnings.extend(changes.unused(&fleet.followers()));
+    warnings.extend(warnings_about_relays(fleet, intents));
     warnings
+}
+
+fn warnings_about_relays(fleet: &FleetState, intents: &[Intent]) -> Vec<Warning> {
+    let rules = intents.iter().filter(|intent| intent.id.kind() == RecordKind::Rule);
+    let written: Vec<RelayUse> =
+        rules.filter_map(|intent| relay_use(&intent.id, intent.body.data()?)).collect();
+    if written.is_empty() {
+        return Vec::new();
+    }
+    // The locks are taken in the same order as for the list of problems.
+    let traffic = fleet.traffic();
+    relay_warnings(&written, &relay_regions(&fleet.followers()), &traffic, fleet.clock.now())
 }

@@ -36,8 +36,27 @@ impl TargetAttempt<'_> {
             // Boxed, as most targets are reached directly.
             Some(region) => {
                 let sending = self.send_to_region(region, exchange, retries, body, waited);
-                Box::pin(sending).await
+                let result = Box::pin(sending).await;
+                self.record_relay_outcome(region, result.as_ref().err().map(|it| it.failure));
+                result
             }
+        }
+    }
+
+    /// Records whether the attempt has ended at the relays, for the node's reports.
+    fn record_relay_outcome(&self, region: &str, failure: Option<Failure>) {
+        let outcome = &self.target().endpoint.learned.relay_outcome;
+        let has_reachable_relay = || {
+            let relays = self.worker.relaying.relays.load();
+            relays.of_region(region).iter().any(|relay| relay.is_reachable())
+        };
+        match failure {
+            Some(Failure::NoRelay) if has_reachable_relay() => {
+                outcome.refused(self.worker.clock.now());
+            }
+            Some(Failure::NoRelay) => outcome.failed(),
+            Some(_) if self.spares_target => outcome.failed(),
+            _ => outcome.forwarded(),
         }
     }
 

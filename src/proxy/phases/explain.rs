@@ -69,6 +69,8 @@ pub(crate) struct ExplainedTarget {
     pub(crate) handicap: Option<Handicap>,
     /// For how long relays waited for it lately, in milliseconds; none where it is reached directly.
     pub(crate) behind_relay_ms: Option<f64>,
+    /// Whether reachable relays did not forward a recent request for it.
+    pub(crate) is_refused_by_relays: bool,
     /// Those that the target's name has, where they differ.
     pub(crate) addresses: Vec<AddressLatency>,
 }
@@ -151,6 +153,7 @@ fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> {
             now: explained,
             handicap,
             behind_relay_ms: upstream.known.endpoint.learned.behind_relay.milliseconds(),
+            is_refused_by_relays: upstream.known.endpoint.learned.relay_outcome.is_refused(now),
             addresses: upstream.known.endpoint.learned.addresses.differences(now),
         })
         .collect()

@@ -159,7 +159,7 @@ impl Failure {
             Failure::NoRoute => "no rule matches the request",
             Failure::Loop => "the request has passed this proxy, or other proxies, too often",
             Failure::NoTarget => "no target is available",
-            Failure::NoRelay => "no node of the target's region passes requests on",
+            Failure::NoRelay => "no relay of the target's region is available",
             Failure::NameUnknown => "the target's host name has no address",
             Failure::AddressRefused => "the target's address is not allowed",
             Failure::ConnectRefused => "the connection to the target failed",

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use crate::model::rule::{Scheme, TargetAddress};
 use crate::proxy::upstream::idle_limit::IdleLimit;
 use crate::proxy::upstream::known_addresses::KnownAddresses;
+use crate::proxy::upstream::relay_outcome::RelayOutcome;
 
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
 #[derive(Clone, Debug)]
@@ -32,6 +33,7 @@ pub(crate) struct Endpoint {
 pub(crate) struct Learned {
     pub(crate) addresses: KnownAddresses,
     pub(crate) idle_limit: IdleLimit,
+    pub(crate) relay_outcome: RelayOutcome,
     pub(crate) behind_relay: BehindRelay,
 }
 

@@ -13,6 +13,7 @@ mod idle_connection;
 pub(crate) mod idle_limit;
 pub(crate) mod known_addresses;
 pub(crate) mod pool;
+pub(crate) mod relay_outcome;
 pub(crate) mod relay_probe;
 mod relay_stream;
 pub(crate) mod relays;

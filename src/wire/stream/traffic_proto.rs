@@ -2,7 +2,7 @@
 //!
 //! What does not fit is left out from the end: the rules are in the order of their importance. Rules
 //! that are being rolled out come before them, up to three quarters of the room, and problems of
-//! authentication before those, up to half of it.
+//! authentication and of relays before those, up to half of it.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use crate::model::ids::Version;
 use crate::model::latencies::{BUCKETS, Latencies};
 use crate::model::login::{AuthFault, AuthProblem};
 use crate::model::moment::WallTime;
+use crate::model::relay_problem::{NAMED_RELAYS, RelayFault, RelayName, RelayProblem};
 use crate::model::responses::{PLACES, Responses};
 use crate::model::traffic::{
     Attempts, Figures, RefusedClient, Requests, RolloutFigures, RuleTraffic, TargetCondition,
@@ -41,17 +42,13 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         expiring: summary.expiring.iter().take(EXPIRING).map(expiry_message).collect(),
         refused: summary.refused.iter().take(REFUSED).map(refused_message).collect(),
         auth_problems: Vec::new(),
+        relay_problems: Vec::new(),
     };
     let mut left = SUMMARY_BYTES.saturating_sub(message.encoded_len());
-    for problem in &summary.auth_problems {
-        let problem = auth_problem_message(problem);
-        let Some(rest) = left.checked_sub(problem.encoded_len() + ENTRY_BYTES) else { break };
-        if rest < SUMMARY_BYTES / 2 && !message.auth_problems.is_empty() {
-            break;
-        }
-        left = rest;
-        message.auth_problems.push(problem);
-    }
+    let problems = summary.auth_problems.iter().map(auth_problem_message);
+    message.auth_problems = fitting_problems(problems, &mut left);
+    let problems = summary.relay_problems.iter().map(relay_problem_message);
+    message.relay_problems = fitting_problems(problems, &mut left);
     for figures in &summary.rollouts {
         let figures = rollout_message(figures);
         let Some(rest) = left.checked_sub(figures.encoded_len() + ENTRY_BYTES) else { break };
@@ -68,6 +65,21 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         message.rules.push(rule);
     }
     message
+}
+
+/// The problems that leave half of a summary free, and at least the first one if there is room for
+/// it. Subtracts their size from the bytes that are `left`.
+fn fitting_problems<M: Message>(problems: impl Iterator<Item = M>, left: &mut usize) -> Vec<M> {
+    let mut fitting = Vec::new();
+    for problem in problems {
+        let Some(rest) = left.checked_sub(problem.encoded_len() + ENTRY_BYTES) else { break };
+        if rest < SUMMARY_BYTES / 2 && !fitting.is_empty() {
+            break;
+        }
+        *left = rest;
+        fitting.push(problem);
+    }
+    fitting
 }
 
 /// A summary as bytes.
@@ -101,6 +113,7 @@ pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, Wi
         expiring: message.expiring.iter().map(read_expiry).collect::<Result<_, _>>()?,
         refused: message.refused.iter().map(read_refused).collect::<Result<_, _>>()?,
         auth_problems: message.auth_problems.iter().filter_map(read_auth_problem).collect(),
+        relay_problems: message.relay_problems.iter().filter_map(read_relay_problem).collect(),
     })
 }
 
@@ -120,6 +133,34 @@ fn read_auth_problem(message: &proto::AuthProblem) -> Option<AuthProblem> {
         source: message.source.clone(),
         cause: message.cause.clone(),
         rule: field::rule_id(&message.rule).ok()?,
+    })
+}
+
+fn relay_problem_message(problem: &RelayProblem) -> proto::RelayProblem {
+    let relay = |relay: &RelayName| proto::UnreachableRelay {
+        node: relay.node.clone(),
+        address: relay.address.clone(),
+    };
+    proto::RelayProblem {
+        fault: problem.fault.as_str().to_owned(),
+        region: problem.region.clone(),
+        rule: problem.rule.as_str().to_owned(),
+        // One more than a text names, so that the receiver knows that there are others.
+        unreachable: problem.unreachable.iter().take(NAMED_RELAYS + 1).map(relay).collect(),
+    }
+}
+
+/// `None` for a problem that only a later release understands.
+fn read_relay_problem(message: &proto::RelayProblem) -> Option<RelayProblem> {
+    let relay = |relay: &proto::UnreachableRelay| RelayName {
+        node: relay.node.clone(),
+        address: relay.address.clone(),
+    };
+    Some(RelayProblem {
+        fault: RelayFault::parse(&message.fault)?,
+        region: field::word(message.region.clone(), "region").ok()?,
+        rule: field::rule_id(&message.rule).ok()?,
+        unreachable: message.unreachable.iter().map(relay).collect(),
     })
 }
 
@@ -332,7 +373,25 @@ mod tests {
             expiring: vec![("/etc/shop.pem".to_owned(), WallTime(1_800_000_100_000))],
             refused: vec![refused()],
             auth_problems: vec![auth_problem()],
+            relay_problems: vec![relay_problem()],
         }
+    }
+
+    fn relay_problem() -> RelayProblem {
+        let relay = RelayName { node: "sin1".to_owned(), address: "10.2.0.5:7600".to_owned() };
+        let (region, rule) = ("sin".to_owned(), samples::id("shop"));
+        RelayProblem { fault: RelayFault::Unreachable, region, rule, unreachable: vec![relay] }
+    }
+
+    #[test]
+    fn problems_of_relays_leave_room_and_unknown_ones_are_skipped() {
+        let summary = TrafficSummary { relay_problems: vec![relay_problem(); 500], ..summary(3) };
+        let mut message = message(&summary);
+        message.relay_problems[0].fault = "later".to_owned();
+        let received = read(&message).unwrap();
+        assert_eq!(received.rules, summary.rules);
+        assert_eq!(received.relay_problems.len(), message.relay_problems.len() - 1);
+        assert!(received.relay_problems.len() > 5);
     }
 
     fn auth_problem() -> AuthProblem {

@@ -1,0 +1,134 @@
+//! Regions whose targets nodes cannot reach over relays: one problem for each region and cause,
+//! however many nodes have it.
+//!
+//! Nodes report what they observe, so a rule that only nodes of the target's region use is no
+//! problem. An orchestrator adds what it knows about the nodes of the region.
+
+use std::collections::BTreeMap;
+
+use super::fleet_traffic::FleetTraffic;
+use super::node_state::Severity;
+use super::problems::{Problem, named};
+use super::relay_regions::{Diagnosis, RelayRegions};
+use crate::model::ids::{NodeId, RuleId};
+use crate::model::moment::Moment;
+use crate::model::relay_problem::{RelayFault, RelayProblem};
+use crate::model::rule::Rule;
+
+/// One problem, and the nodes that report it.
+pub(super) struct Reported<'a> {
+    pub(super) problem: RelayProblem,
+    pub(super) nodes: Vec<&'a NodeId>,
+}
+
+/// The problems that nodes have reported lately, the worst first. A node has no `regions`.
+pub fn relay_problems(
+    traffic: &FleetTraffic,
+    regions: Option<&RelayRegions<'_>>,
+    now: Moment,
+) -> Vec<Problem> {
+    problems(reported(traffic, now, |_, _| true), regions)
+}
+
+/// The problems on the way to the targets of one rule, named for that rule.
+pub fn relay_problems_of_rule(
+    traffic: &FleetTraffic,
+    regions: &RelayRegions<'_>,
+    id: &RuleId,
+    rule: &Rule,
+    now: Moment,
+) -> Vec<Problem> {
+    let mut found = reported_for_rule(traffic, rule, now);
+    found.iter_mut().for_each(|one| one.problem.rule = id.clone());
+    problems(found, Some(regions))
+}
+
+/// The reports about the regions of a rule's targets, from the regions in which the rule applies.
+pub(super) fn reported_for_rule<'a>(
+    traffic: &'a FleetTraffic,
+    rule: &Rule,
+    now: Moment,
+) -> Vec<Reported<'a>> {
+    let used = rule.targets().iter().filter(|target| target.weight > 0);
+    let regions: Vec<&str> = used.filter_map(|target| target.address.via.as_deref()).collect();
+    if regions.is_empty() {
+        return Vec::new();
+    }
+    reported(traffic, now, |own_region, problem| {
+        // Summaries have no labels, so those of the selector are taken to match.
+        regions.contains(&problem.region.as_str())
+            && rule.nodes.selects(own_region, &rule.nodes.labels)
+    })
+}
+
+/// The reports for which `is_wanted` holds, which gets the region of the reporting node.
+pub(super) fn reported(
+    traffic: &FleetTraffic,
+    now: Moment,
+    is_wanted: impl Fn(&str, &RelayProblem) -> bool,
+) -> Vec<Reported<'_>> {
+    let mut found: BTreeMap<_, Reported<'_>> = BTreeMap::new();
+    for (node, summary) in traffic.nodes(now) {
+        for problem in summary.relay_problems.iter().filter(|it| is_wanted(&summary.region, it)) {
+            // Nodes that miss different relays of a working region have different problems.
+            let is_partial = problem.fault == RelayFault::PartlyUnreachable;
+            let relays = is_partial.then_some(&problem.unreachable);
+            let entry = found.entry((problem.fault, &problem.region, relays));
+            let first = || Reported { problem: problem.clone(), nodes: Vec::new() };
+            entry.or_insert_with(first).nodes.push(node);
+        }
+    }
+    found.into_values().collect()
+}
+
+impl Reported<'_> {
+    /// `fra1`, or `2 nodes (fra1, fra2)`.
+    pub(super) fn node_names(&self) -> String {
+        named(&self.nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>(), "nodes")
+    }
+}
+
+fn problems(reports: Vec<Reported<'_>>, regions: Option<&RelayRegions<'_>>) -> Vec<Problem> {
+    reports.into_iter().filter_map(|one| problem(one, regions)).take(MAX_PROBLEMS).collect()
+}
+
+fn problem(mut reported: Reported<'_>, regions: Option<&RelayRegions<'_>>) -> Option<Problem> {
+    let fault = reported.problem.fault;
+    if let (RelayFault::PartlyUnreachable, Some(regions)) = (fault, regions) {
+        // An operator has stopped those on purpose, and the region has others.
+        reported.problem.unreachable.retain(|relay| !regions.is_shut_down(&relay.node));
+        if reported.problem.unreachable.is_empty() {
+            return None;
+        }
+    }
+    let problem = &reported.problem;
+    let known = match (fault, regions) {
+        (RelayFault::NoRelay | RelayFault::Unreachable, Some(regions)) => {
+            regions.missing_relay(&problem.region)
+        }
+        _ => None,
+    };
+    let Diagnosis { cause, next } = known.unwrap_or_else(|| Diagnosis::from(problem));
+    let (severity, kind) = match fault {
+        RelayFault::NoCertificate => (Severity::Error, "relay_needs_certificate"),
+        RelayFault::NoRelay => (Severity::Error, "relay_missing"),
+        RelayFault::Unreachable => (Severity::Error, "relay_unreachable"),
+        RelayFault::Refused => (Severity::Error, "relay_refuses"),
+        RelayFault::Draining | RelayFault::PartlyUnreachable => {
+            (Severity::Warning, "relay_degraded")
+        }
+    };
+    Some(Problem {
+        node: (reported.nodes.len() == 1).then(|| reported.nodes[0].clone()),
+        region: Some(problem.region.clone()),
+        rule: Some(problem.rule.clone()),
+        ..Problem::new(severity, kind, problem.text(&reported.node_names(), &cause), next)
+    })
+}
+
+/// The number of problems with relays that are listed.
+const MAX_PROBLEMS: usize = 20;
+
+#[cfg(test)]
+#[path = "tests/relay_problems.rs"]
+mod tests;

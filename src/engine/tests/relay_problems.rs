@@ -1,0 +1,154 @@
+//! What `check` and `apply` say about relays, and when they say nothing.
+
+use super::*;
+use crate::engine::followers::Followers;
+use crate::engine::followers::tests::hello;
+use crate::engine::relay_warnings::{RelayUse, relay_warnings};
+use crate::model::follow::Hello;
+use crate::model::key::PublicKey;
+use crate::model::relay_problem::RelayName;
+use crate::model::rule::NodeSelector;
+use crate::model::traffic::TrafficSummary;
+
+const NOW: Moment = Moment::START;
+const RELAY: &str = "10.2.0.5:7600";
+
+/// Nodes with certificates and these relay addresses. A node's region is its name without the digit.
+fn fleet(nodes: &[(&str, &str)]) -> Followers {
+    let mut followers = Followers::default();
+    for (name, relay_address) in nodes {
+        let (region, relay_address) = (name[..3].to_owned(), (*relay_address).to_owned());
+        let certified_by = Some(PublicKey([2; 32]));
+        followers.hello(Hello { region, relay_address, certified_by, ..hello(name) }, NOW);
+    }
+    followers
+}
+
+fn regions(followers: &Followers) -> RelayRegions<'_> {
+    RelayRegions {
+        followers,
+        closest: |written, known| known.iter().copied().find(|it| it.eq_ignore_ascii_case(written)),
+    }
+}
+
+fn id(name: &str) -> NodeId {
+    NodeId::parse(name).unwrap()
+}
+
+/// Each node reports a fault about `sin`, and the relays that it cannot reach.
+fn reports(nodes: &[(&str, RelayFault, &[&str])]) -> FleetTraffic {
+    let mut traffic = FleetTraffic::default();
+    for (node, fault, unreachable) in nodes {
+        let relay = |node: &&str| RelayName { node: (*node).to_owned(), address: RELAY.to_owned() };
+        let problem = RelayProblem {
+            fault: *fault,
+            region: "sin".to_owned(),
+            rule: RuleId::parse("shop").unwrap(),
+            unreachable: unreachable.iter().map(relay).collect(),
+        };
+        let summary = TrafficSummary { relay_problems: vec![problem], ..Default::default() };
+        traffic.heard(&id(node), &node[..3], &summary, NOW);
+    }
+    traffic
+}
+
+fn lines(traffic: &FleetTraffic, followers: &Followers) -> Vec<String> {
+    relay_problems(traffic, Some(&regions(followers)), NOW).iter().map(Problem::line).collect()
+}
+
+fn written(rule: &str, region: &str, only_in: &[&str]) -> RelayUse {
+    let regions = only_in.iter().map(ToString::to_string).collect();
+    let nodes = NodeSelector { regions, ..NodeSelector::default() };
+    RelayUse { rule: RuleId::parse(rule).unwrap(), nodes, regions: [region.to_owned()].into() }
+}
+
+fn warnings(rules: &[RelayUse], followers: &Followers, traffic: &FleetTraffic) -> Vec<String> {
+    let warnings = relay_warnings(rules, &regions(followers), traffic, NOW);
+    warnings.into_iter().map(|(rule, text)| format!("{rule}: {text}")).collect()
+}
+
+#[track_caller]
+fn assert_one(lines: &[String], parts: &[&str]) {
+    assert_eq!(lines.len(), 1, "{lines:?}");
+    assert!(parts.iter().all(|part| lines[0].contains(part)), "{lines:?}");
+}
+
+#[test]
+fn a_region_without_a_relay_is_one_problem_that_names_the_nodes_on_both_sides() {
+    let followers = fleet(&[("fra1", "none"), ("fra2", "none"), ("sin1", "none")]);
+    let mut traffic =
+        reports(&[("fra1", RelayFault::NoRelay, &[]), ("fra2", RelayFault::NoRelay, &[])]);
+    let expected = "rule shop: 2 nodes (fra1, fra2) cannot reach the targets in region sin: the \
+                    region has no relay; next: restart sin1 with --relay-listen";
+    assert_one(&lines(&traffic, &followers), &[expected]);
+    let at_node = &relay_problems(&traffic, None, NOW)[0];
+    assert_eq!((at_node.kind, at_node.severity), ("relay_missing", Severity::Error));
+    assert!(at_node.next.contains("--relay sin=ADDRESS:PORT"), "{at_node:?}");
+    for node in ["fra1", "fra2"] {
+        traffic.heard(&id(node), "fra", &TrafficSummary::default(), NOW);
+    }
+    assert!(lines(&traffic, &followers).is_empty());
+}
+
+#[test]
+fn unreachable_relays_are_named_with_the_nodes_that_miss_them() {
+    let mut followers = fleet(&[("fra1", "none"), ("iad1", "none"), ("sin1", RELAY)]);
+    let traffic = reports(&[("iad1", RelayFault::Unreachable, &["sin1"])]);
+    let parts = ["shop: iad1 cannot reach", "responds (sin1 at 10.2.0.5:7600)", "firewalls"];
+    assert_one(&lines(&traffic, &followers), &parts);
+    assert_one(&warnings(&[written("shop", "sin", &[])], &followers, &traffic), &parts);
+    assert!(warnings(&[written("shop", "sin", &["fra"])], &followers, &traffic).is_empty());
+    followers.remember_shut_down(&id("sin1"));
+    assert_one(&lines(&traffic, &followers), &["are shut down", "start sin1 again"]);
+}
+
+#[test]
+fn one_of_several_relays_is_a_warning_unless_it_was_shut_down() {
+    let mut followers = fleet(&[("sin1", RELAY), ("sin2", RELAY), ("sin3", RELAY)]);
+    let fault = RelayFault::PartlyUnreachable;
+    let traffic = reports(&[("fra1", fault, &["sin1"]), ("iad1", fault, &["sin2"])]);
+    let problems = relay_problems(&traffic, Some(&regions(&followers)), NOW);
+    let severities: Vec<Severity> = problems.iter().map(|problem| problem.severity).collect();
+    assert_eq!(severities, [Severity::Warning; 2]);
+    followers.remember_shut_down(&id("sin1"));
+    assert_one(&lines(&traffic, &followers), &["iad1 can use only some", "sin2 at"]);
+}
+
+#[test]
+fn a_write_is_warned_only_if_a_node_outside_the_region_uses_the_rule() {
+    let none = FleetTraffic::default();
+    let everywhere = [written("shop", "sin", &[])];
+    let followers = fleet(&[("fra1", "none"), ("sin1", "none")]);
+    assert_one(&warnings(&everywhere, &followers, &none), &["fra1 cannot", "has no relay"]);
+    assert!(warnings(&[written("shop", "sin", &["sin"])], &followers, &none).is_empty());
+    for nodes in [
+        &[("sin1", "none"), ("sin2", "none")][..],
+        &[("fra1", "none"), ("sin1", RELAY)],
+        // A release without relays.
+        &[("fra1", ""), ("sin1", "none")],
+        &[],
+    ] {
+        assert!(warnings(&everywhere, &fleet(nodes), &none).is_empty(), "{nodes:?}");
+    }
+    let many = ["a", "b", "c"].map(|rule| written(rule, "sin", &[]));
+    assert_one(&warnings(&many, &followers, &none), &["a: fra1", "2 more rules"]);
+}
+
+#[test]
+fn an_unknown_region_gets_the_closest_name_or_the_known_ones() {
+    let (followers, none) = (fleet(&[("fra1", "none"), ("sin1", RELAY)]), FleetTraffic::default());
+    let about = |region| warnings(&[written("shop", region, &[])], &followers, &none);
+    assert_one(&about("Sin"), &["2 nodes (fra1, sin1)", "did you mean \"sin\"?"]);
+    assert_one(&about("asia"), &["the fleet has 2 regions (fra, sin)"]);
+}
+
+#[test]
+fn a_node_without_a_certificate_is_named_although_the_region_has_a_relay() {
+    let mut followers = fleet(&[("fra1", "none"), ("sin1", RELAY)]);
+    let (region, relay_address) = ("fra".to_owned(), "none".to_owned());
+    followers.hello(Hello { region, relay_address, ..hello("fra2") }, NOW);
+    let traffic = reports(&[("fra2", RelayFault::NoCertificate, &[])]);
+    let parts = ["shop: fra2 cannot reach", "without a certificate", "--join TOKEN"];
+    assert_one(&lines(&traffic, &followers), &parts);
+    assert_one(&warnings(&[written("shop", "sin", &[])], &followers, &traffic), &parts);
+}

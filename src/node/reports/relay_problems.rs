@@ -1,0 +1,126 @@
+//! Finds the regions that this node's rules need and its relays do not lead to, and logs changes.
+//!
+//! Cost: the rules are searched once after each change. Otherwise a summary reads the relays of the
+//! regions in use, and one flag for each target there.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use crate::model::ids::RuleId;
+use crate::model::moment::Moment;
+use crate::model::relay_problem::{RelayFault, RelayName, RelayProblem, RelayStatus};
+use crate::node::traffic::relays::FleetRelays;
+use crate::proxy::routes::active::TargetState;
+use crate::proxy::routes::sites::Routes;
+use crate::proxy::upstream::relays::Relay;
+
+/// What decides whether this node can use the relays of other regions.
+pub(crate) struct RelayAccess {
+    /// The region of this node.
+    pub(crate) region: String,
+    pub(crate) has_certificate: bool,
+    pub(crate) relays: FleetRelays,
+}
+
+/// The problems with relays from one traffic summary to the next.
+pub(crate) struct RelayProblems {
+    access: RelayAccess,
+    /// The routing table in which `targets` were found.
+    searched: Weak<Routes>,
+    /// The targets that this node reaches over relays only, by region, each with its rule.
+    targets: BTreeMap<Arc<str>, Vec<(RuleId, Arc<TargetState>)>>,
+    /// The regions that no request reached at the last update.
+    blocked: BTreeMap<String, RelayFault>,
+}
+
+impl RelayAccess {
+    /// The relays of a region, as this node sees them.
+    pub(crate) fn states(&self, region: &str) -> Vec<RelayStatus> {
+        let state = |relay: &Arc<Relay>| RelayStatus {
+            name: RelayName {
+                node: relay.node.to_string(),
+                address: relay.endpoint.address.authority(),
+            },
+            is_reachable: relay.is_reachable(),
+            is_draining: relay.is_draining(),
+        };
+        self.relays.current().of_region(region).iter().map(state).collect()
+    }
+
+    /// What is wrong on the way to the targets of a rule in another region, if anything.
+    pub(crate) fn problem(
+        &self,
+        region: &str,
+        rule: &RuleId,
+        is_refused: bool,
+    ) -> Option<RelayProblem> {
+        let relays = self.states(region);
+        let fault = RelayFault::of(self.has_certificate, &relays, is_refused)?;
+        Some(RelayProblem::new(fault, region, rule, &relays))
+    }
+}
+
+impl RelayProblems {
+    pub(crate) fn new(access: RelayAccess) -> RelayProblems {
+        let (targets, blocked) = Default::default();
+        RelayProblems { access, searched: Weak::new(), targets, blocked }
+    }
+
+    /// The current problems, the worst first.
+    pub(crate) fn update(&mut self, routes: &Arc<Routes>, now: Moment) -> Vec<RelayProblem> {
+        if self.searched.as_ptr() != Arc::as_ptr(routes) {
+            self.search(routes);
+        }
+        let problems = self.targets.iter().filter_map(|(region, targets)| {
+            let refused = targets
+                .iter()
+                .find(|(_, target)| target.endpoint.learned.relay_outcome.is_refused(now));
+            let (rule, _) = refused.or(targets.first())?;
+            self.access.problem(region, rule, refused.is_some())
+        });
+        let mut problems: Vec<RelayProblem> = problems.collect();
+        problems.sort_by_key(|problem| problem.fault);
+        self.log_changes(&problems);
+        problems
+    }
+
+    /// Whether this node cannot tell how a target is, because its requests end at the relays.
+    pub(crate) fn hides(&self, target: &TargetState) -> bool {
+        let Some(region) = target.endpoint.address.via.as_deref() else { return false };
+        // Relays that refuse the requests for one target may forward those for others.
+        let is_blocked = self.blocked.get(region).is_some_and(|it| *it != RelayFault::Refused);
+        is_blocked || target.endpoint.learned.relay_outcome.has_failed()
+    }
+
+    fn search(&mut self, routes: &Arc<Routes>) {
+        self.searched = Arc::downgrade(routes);
+        self.targets.clear();
+        for route in routes.routes() {
+            for upstream in route.payload.upstreams.iter().filter(|it| it.weight > 0) {
+                let via = upstream.known.endpoint.address.via.as_ref();
+                if let Some(region) = via.filter(|via| ***via != *self.access.region) {
+                    let target = (route.id.clone(), upstream.known.clone());
+                    self.targets.entry(region.clone()).or_default().push(target);
+                }
+            }
+        }
+    }
+
+    fn log_changes(&mut self, problems: &[RelayProblem]) {
+        let mut before = std::mem::take(&mut self.blocked);
+        for problem in problems.iter().filter(|problem| problem.fault.blocks_requests()) {
+            let RelayProblem { fault, region, rule, .. } = problem;
+            if before.remove(region) != Some(*fault) {
+                let (cause, next) = (problem.cause(), problem.next_step());
+                tracing::warn!(
+                    %region, %rule, %cause, %next,
+                    "this node cannot reach the targets of a region over relays"
+                );
+            }
+            self.blocked.insert(region.clone(), *fault);
+        }
+        for region in before.keys() {
+            tracing::info!(%region, "the problem with the relays of a region has ended");
+        }
+    }
+}
