@@ -58,6 +58,7 @@ fn fleet_text(fleet: &Fleet) -> String {
             unless_none(node.overrides, ""),
             unless_none(node.requests, ""),
             seen,
+            node.relay_address.clone(),
         ]
     });
     let heading = [
@@ -70,6 +71,7 @@ fn fleet_text(fleet: &Fleet) -> String {
         "OVERRIDES",
         "REQUESTS",
         "SEEN",
+        "RELAY",
     ];
     let mut text = output::table(&heading, rows.collect());
     text.push_str(&format!("\n\nthe rules are at revision {}", fleet.revision));

@@ -9,6 +9,7 @@ use super::shared::Shared;
 use super::store::recent_changes::RecentChange;
 use crate::engine::followers::{Follower, Followers};
 use crate::engine::node_state::{Observation, node_state};
+use crate::engine::relay_regions::relay_address;
 use crate::model::ledger::Ledger;
 use crate::model::moment::Moment;
 use crate::wire::fleet_document::{FleetFacts, NodeRow, fleet_document};
@@ -70,6 +71,7 @@ fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
             revision: active.map(|active| active.revision.0),
             program_version: follower.hello.program_version.clone(),
             last_message: follower.last_seen,
+            relay_address: relay_address(follower),
         }
     });
     rows.collect()

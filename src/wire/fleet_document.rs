@@ -7,6 +7,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
@@ -61,6 +62,8 @@ pub(crate) struct NodeRow {
     pub(crate) revision: Option<u64>,
     pub(crate) program_version: String,
     pub(crate) last_message: Option<Moment>,
+    /// The address on which it is a relay.
+    pub(crate) relay_address: Option<SocketAddr>,
 }
 
 /// The document.
@@ -280,6 +283,9 @@ fn nodes(facts: FleetFacts<'_>) -> Vec<Value> {
             "programVersion": row.program_version,
             "lastMessageAt": row.last_message.map(wall_at),
         });
+        if let Some(address) = row.relay_address {
+            node["relayAddress"] = address.to_string().into();
+        }
         let is_there = !matches!(row.state, "gone" | "shut_down" | "unknown");
         if let Some(heard) = traffic.get(&row.name).filter(|_| is_there) {
             let seconds = heard.window.as_secs_f64().max(0.1);

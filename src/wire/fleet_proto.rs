@@ -8,6 +8,7 @@ use crate::engine::followers::{Follower, Followers};
 use crate::engine::node_state::{Observation, SAME_NAME, node_state};
 use crate::engine::problems::Problem;
 use crate::engine::propagation::Spread;
+use crate::engine::relay_regions::relay_address;
 use crate::model::head::Position;
 use crate::model::ids::NodeId;
 use crate::model::ledger::Ledger;
@@ -70,6 +71,7 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
         detail: condition.detail,
         next: condition.next,
         rule_format: hello.rule_format,
+        relay_address: relay_address(follower).map(|it| it.to_string()).unwrap_or_default(),
     }
 }
 

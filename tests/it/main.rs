@@ -33,6 +33,7 @@ mod protected_writes;
 mod proxy;
 mod regex_memory;
 mod relay_discovery;
+mod relay_problems;
 mod relays;
 mod released;
 mod rights;

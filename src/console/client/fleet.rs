@@ -33,6 +33,8 @@ pub(crate) struct NodeRow {
     pub(crate) next: String,
     /// 0 where it is too old for sites.
     pub(crate) rule_format: u32,
+    /// Its `--relay-listen`; empty if it is no relay.
+    pub(crate) relay_address: String,
 }
 
 /// A rule that a node cannot use.
@@ -223,6 +225,7 @@ impl Fleet {
             state: word(one, "state"),
             detail: word(one, "detail"),
             next: word(one, "next"),
+            relay_address: word(one, "relayAddress"),
             draining: one["draining"] == true,
             active_revision: one["revision"].as_u64(),
             last_seen_ms: number(document, "at").saturating_sub(number(one, "lastMessageAt")),
@@ -324,6 +327,7 @@ fn row(status: proto::NodeStatus) -> NodeRow {
         detail: status.detail,
         next: status.next,
         rule_format: status.rule_format,
+        relay_address: status.relay_address,
     }
 }
 

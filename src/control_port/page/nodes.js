@@ -71,13 +71,14 @@ function item(node, fleet) {
   const state = node.state ?? "live";
   const isDrained = node.draining ?? false;
   const drained = isDrained && state !== "draining" ? "draining, too" : "";
+  const relay = node.relayAddress ? `relay on ${visible(node.relayAddress)}` : "";
   const seen = isKnown(node.lastMessageAt) && needsAttention(node)
     ? `last message ${time(node.lastMessageAt)}` : "";
   return h("li", { "data-key": node.name },
     h("span", { class: "name" }, name(visible(node.name))),
     h("span", { class: `state ${KINDS[state] ?? "warn"}` }, WORDS[state] ?? visible(state)),
-    h("span", { class: "about" }, h("span", {}, [visible(node.detail), drained, seen].filter(Boolean)
-      .join(", ")), node.next ? next(node.next) : null),
+    h("span", { class: "about" }, h("span", {}, [visible(node.detail), drained, seen, relay]
+      .filter(Boolean).join(", ")), node.next ? next(node.next) : null),
     h("span", { class: "number" }, isKnown(node.requestsPerSecond)
       ? `${count(node.requestsPerSecond)} req/s` : ""),
     h("span", { class: "number" }, isKnown(node.p99Ms) ? `p99 ${duration(node.p99Ms)}` : ""),

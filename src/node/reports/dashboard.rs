@@ -5,6 +5,7 @@
 //! otherwise, so that a node that loses it still has the changes of the last hour.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::engine::node_state::{Severity, correct};
 use crate::engine::overview::{Overview, Rules};
 use crate::engine::problems::Problem;
 use crate::engine::refused_clients::refused_clients;
+use crate::engine::relay_problems::relay_problems;
 use crate::engine::traffic_problems::traffic_problems;
 use crate::model::follow::FeedState;
 use crate::model::head::Position;
@@ -39,6 +41,8 @@ use crate::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
 pub(crate) struct FleetPage {
     node: NodeId,
     region: String,
+    /// The address on which this node is a relay.
+    relay_address: Option<SocketAddr>,
     view: Arc<ArcSwap<View>>,
     routes: Arc<ArcSwap<Routes>>,
     clock: Clock,
@@ -74,7 +78,16 @@ impl FleetPage {
         clock: Clock,
     ) -> Arc<FleetPage> {
         let (node, region) = (options.id.clone(), options.region.clone());
-        Arc::new(FleetPage { node, region, view, routes, clock, state: Mutex::default() })
+        let relay_address = options.traffic.listen_relay.first().copied();
+        Arc::new(FleetPage {
+            node,
+            region,
+            relay_address,
+            view,
+            routes,
+            clock,
+            state: Mutex::default(),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -140,10 +153,12 @@ impl FleetPage {
         });
         let rules: Rules = listed.collect();
         let overview = Overview::new(&state.traffic, &rules, now);
-        let mut problems = traffic_problems(&overview, &state.traffic, &rules, now);
+        let mut problems = relay_problems(&state.traffic, None, now);
+        problems.extend(traffic_problems(&overview, &state.traffic, &rules, now));
         problems.extend(refused_clients(&state.traffic, now));
         problems.extend(auth_problems(&state.traffic, now));
         problems.extend(own_problems(&view));
+        problems.sort_by_key(|problem| problem.severity);
         let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };
         fleet_document(FleetFacts {
@@ -178,12 +193,14 @@ impl FleetPage {
             revision: None,
             program_version: String::new(),
             last_message: heard.get(name).copied(),
+            relay_address: state.relay_address(name),
         };
         let own = NodeRow {
             state: if view.status.draining { "draining" } else { "live" },
             draining: view.status.draining,
             revision: view.status.active.map(|active| active.revision.0),
             program_version: env!("CARGO_PKG_VERSION").to_owned(),
+            relay_address: self.relay_address,
             ..row(&self.node, &self.region, "this node")
         };
         let neighbours = state.neighbours.iter().map(|(name, known)| {
@@ -293,6 +310,15 @@ impl FleetPage {
             }
         }
         numbers.retain(|address, _| neighbours.values().any(|known| known.address == *address));
+    }
+}
+
+impl State {
+    /// The address on which a node was a relay in the last document of the orchestrator.
+    fn relay_address(&self, name: &NodeId) -> Option<SocketAddr> {
+        let nodes = self.received.as_ref()?.1["nodes"].as_array()?;
+        let node = nodes.iter().find(|node| node["name"] == name.as_str())?;
+        node["relayAddress"].as_str()?.parse().ok()
     }
 }
 

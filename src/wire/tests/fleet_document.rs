@@ -76,6 +76,7 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
         revision: Some(9),
         program_version: "0.1.0".to_owned(),
         last_message: Some(now),
+        relay_address: None,
     };
     fleet_document(FleetFacts {
         source: ("orchestrator", "test"),
