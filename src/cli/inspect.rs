@@ -10,6 +10,7 @@ use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::span;
+use crate::model::plural::plural;
 use crate::model::relay_problem::RelayName;
 
 /// `tradewind explain URL`.
@@ -140,7 +141,9 @@ fn relay_rows(target: &Value) -> Vec<Vec<String>> {
         let name = RelayName { node: word(relay, "node"), address: word(relay, "address") };
         row(format!("    {name}"), word(relay, "state"), String::new())
     });
-    std::iter::once(row(format!("  over {count} relays"), state, waited)).chain(relays).collect()
+    std::iter::once(row(format!("  over {}", plural(count, "relay")), state, waited))
+        .chain(relays)
+        .collect()
 }
 
 /// What the proxy answers itself, for a rule without targets.

@@ -84,7 +84,10 @@ fn run_command(command: OrchestratorCommand) -> Result<(), Failure> {
         OrchestratorCommand::Backup { to, data } => {
             keeping::back_up(&local_data::or_found(data), &to)
                 .map_err(|error| Failure::failed(format!("the backup failed: {error}")))?;
-            say!("wrote the store to {}; back up cluster.key, too", to.display());
+            say!(
+                "wrote the store to {}; back up cluster.key and any authority.key, too",
+                to.display()
+            );
             Ok(())
         }
         OrchestratorCommand::Keys { data } => {

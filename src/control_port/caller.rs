@@ -1,7 +1,7 @@
 //! Who sent a request to a control port, and what that allows.
 //!
 //! One table lists what each endpoint and each RPC requires; what is not in it requires an operator
-//! without limits. docs/reference/api.md shows it, and a test compares it with what is served.
+//! without limits. docs/reference/permissions.md shows it, and a test compares it with what is served.
 
 use bytes::Bytes;
 use http::Method;
@@ -360,7 +360,7 @@ mod tests {
             let cells: Vec<&str> = callers.iter().map(yes).collect();
             table.push_str(&format!("| `{method} {path}` | {} |\n", cells.join(" | ")));
         }
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/api.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/permissions.md");
         let manual = std::fs::read_to_string(path).unwrap();
         let from = manual.find("| request |").unwrap();
         let shown = manual[from..].split_inclusive('\n').take_while(|line| line.starts_with('|'));

@@ -80,7 +80,7 @@ fn a_node_learns_of_relays_and_uses_them_until_it_is_revoked() {
     }
     let asked = served.load(Relaxed);
     let explained = cluster.ok(&["explain", "http://shop.test/", "--node", "fra1"]);
-    assert!(explained.contains("over 1 relays"), "{explained}");
+    assert!(explained.contains("over 1 relay "), "{explained}");
     assert_eq!(ask(far).unwrap().status, 200);
     assert_eq!(served.load(Relaxed), asked + 1);
 

@@ -1,4 +1,4 @@
-//! Every request of the table in docs/reference/api.md with every kind of credential, over TLS.
+//! Every request of the table in docs/reference/permissions.md with every kind of credential, over TLS.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ use crate::identity::Cluster;
 
 /// The table: each request, and for whom it is, in the order of `COLUMNS`.
 pub fn table() -> Vec<(String, String, Vec<bool>)> {
-    let manual = include_str!("../../docs/reference/api.md");
+    let manual = include_str!("../../docs/reference/permissions.md");
     let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
     let rows = rows.filter_map(|line| line.split_once("` |"));
     let rows = rows.filter_map(|(request, cells)| Some((request.split_once(" /")?, cells)));

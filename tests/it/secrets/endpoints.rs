@@ -1,4 +1,4 @@
-//! Asks each endpoint and RPC of the table in docs/reference/api.md, which a unit test keeps
+//! Asks each endpoint and RPC of the table in docs/reference/permissions.md, which a unit test keeps
 //! complete.
 
 use std::collections::BTreeMap;
