@@ -117,7 +117,6 @@ impl Node {
         let engine = Engine::new(config, opened.state, rand::random(), clock.now());
         let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
-        serving.start_prober(&proxy, &_served)?;
         let server = Arc::new(peer_server::PeerState {
             node: options.id.clone(),
             region: options.region.clone(),
@@ -148,7 +147,7 @@ impl Node {
             shared_limits: clients.shared_limits.clone(),
             relays: clients.relays.clone(),
         });
-        read_for_traffic(&options, &server, &proxy, &clients, &over);
+        read_for_traffic(&options, &server, &proxy, &clients, &_served, &over)?;
         let peers = peer_server::serve(listener, server.clone(), over.clone());
         let file_read = start_tasks(&options, &server, &serving.policy, &clients.peers, over);
         let driver = Driver {
@@ -182,14 +181,25 @@ fn takes_only_v6(address: SocketAddr, socket: &impl AsFd) -> bool {
     address.is_ipv6() && SockRef::from(socket).only_v6().unwrap_or(true)
 }
 
-/// Keeps up to date what traffic threads need besides rules.
+/// Keeps up to date what traffic threads need besides rules. Health checks end when `served` is
+/// dropped, so they continue while the node finishes its requests.
 fn read_for_traffic(
     options: &NodeOptions,
     server: &peer_server::PeerState,
     proxy: &ProxyConfig,
     clients: &ControlClients,
+    served: &watch::Sender<()>,
     over: &watch::Receiver<bool>,
-) {
+) -> Result<(), NodeError> {
+    let prober = Prober {
+        routes: server.routes.clone(),
+        policy: proxy.policy.clone(),
+        distance: proxy.distance.clone(),
+        target_tls: proxy.target_tls.clone(),
+        clock: proxy.clock,
+        relaying: proxy.relaying.clone(),
+    };
+    prober.start(served.subscribe()).map_err(NodeError::Thread)?;
     options::watch_files(&options.traffic, &proxy.target_tls, over);
     follow_certificates(options, server, proxy, clients, over);
     let (policy, tls) = (proxy.policy.clone(), proxy.target_tls.clone());
@@ -199,6 +209,7 @@ fn read_for_traffic(
     if options.joined.is_some() {
         follow_relays(server, proxy, &clients.peers, over);
     }
+    Ok(())
 }
 
 /// Probes the relays that this node knows, learns others from its neighbours, and stores them.
@@ -472,23 +483,6 @@ impl Serving {
             relaying: Relaying::default(),
         };
         Ok((proxy, served))
-    }
-
-    /// Starts the health checks, once `proxy` knows the relays. They end when `served` is dropped.
-    fn start_prober(
-        &self,
-        proxy: &ProxyConfig,
-        served: &watch::Sender<()>,
-    ) -> Result<(), NodeError> {
-        let prober = Prober {
-            routes: self.routes.clone(),
-            policy: self.policy.clone(),
-            distance: proxy.distance.clone(),
-            target_tls: proxy.target_tls.clone(),
-            clock: proxy.clock,
-            relaying: proxy.relaying.clone(),
-        };
-        prober.start(served.subscribe()).map_err(NodeError::Thread)
     }
 }
 
