@@ -1,13 +1,18 @@
 #!/usr/bin/env python3
-"""Three regions, and a target that only one of them reaches: tests/system/netns/relays.py BINARY [--measure]
+"""Three regions, and a target that only one of them reaches.
+
+Usage: tests/system/netns/relays.py BINARY [--measure] [--outage SECONDS]
 
 Each machine is a network namespace. Between `sin` and the others, a packet takes 20 ms each way. Requests,
 uploads and upgrades from every region have to reach the target, and none may fail when a relay is killed.
-`--measure` compares a relay with a direct connection over the same distance.
+None may fail either while the orchestrator is stopped and the relays restart one after another: `--outage`
+says for how long (default 20). `--measure` compares a relay with a direct connection over the same distance.
 
 Needs root, ip, ethtool and curl; with `--measure` also wrk.
 """
 
+import argparse
+import itertools
 import os
 import re
 import subprocess
@@ -100,6 +105,12 @@ def far_away(there):
     return subprocess.Popen([*inside, sys.executable, f"{ROOT}/tests/system/netns/distance.py", "near-end", "far-end", str(ONE_WAY)])
 
 
+def start_orchestrator(fra):
+    process = fra.starts(f"tradewind orchestrator --data ./orchestrator --advertise {FRA}")
+    until(lambda: fra.tries("tradewind status"), "the orchestrator")
+    return process
+
+
 def start(fra, iad, sin1, sin2, target):
     for machine in (fra, iad, sin1, sin2, target):
         machine.does("ethtool -K eth0 tx off >/dev/null")
@@ -109,8 +120,7 @@ def start(fra, iad, sin1, sin2, target):
         file.write(SERVER)
     target.starts(f"{sys.executable} target.py")
     target.starts(f"tradewind bench origin --listen 0.0.0.0:{ORIGIN}")
-    fra.starts(f"tradewind orchestrator --data ./orchestrator --advertise {FRA}")
-    until(lambda: fra.tries("tradewind status"), "the orchestrator")
+    orchestrator = start_orchestrator(fra)
     nodes = {}
     for machine, name in [(fra, "fra1"), (iad, "iad1"), (sin1, "sin1"), (sin2, "sin2")]:
         token = fra.does(f"tradewind join-token --id {name} --region {name[:3]}").strip()
@@ -121,7 +131,7 @@ def start(fra, iad, sin1, sin2, target):
     with open(f"{fra.home}/rules.yaml", "w") as file:
         file.write(RULES)
     fra.does("tradewind apply -f rules.yaml --wait=all")
-    return nodes
+    return orchestrator, nodes
 
 
 def every_kind_of_request(machine):
@@ -158,12 +168,29 @@ def measure(fra, nodes):
               f"CPU per request {spent[0]:.0f} µs at the first node, {sum(spent[2:]):.0f} µs at relays")
 
 
-def main(binary, more):
+def restart_in_turn(relays, nodes, seconds):
+    """Each relay ends as soon as the previous one serves again, so other nodes may not have probed that yet."""
+    end, restarts = time.monotonic() + seconds, 0
+    # Five ways and two relays, so that each relay meets each way.
+    ways = itertools.cycle([("kill", 1), ("terminate", 0), ("terminate", 5), ("kill", 0), ("kill", 20)])
+    for machine, (how, downtime) in zip(itertools.cycle(relays), ways, strict=False):
+        if time.monotonic() >= end:
+            break
+        getattr(nodes[machine], how)()
+        nodes[machine].wait()
+        time.sleep(downtime)
+        nodes[machine] = machine.starts("tradewind node --data ./node --listen :8080 --relay-listen :7600 --access-log off")
+        until(lambda at=machine: at.tries("curl -sf -m 5 http://127.0.0.1:8080/steady"), "the relay serves again")
+        restarts += 1
+    print(f"relays: {restarts} restarts of relays in {seconds} s without an orchestrator", flush=True)
+
+
+def main(binary, more, outage):
     hosts = [f"{FRA} one.example.com\n"] * 5
     with machines(binary, (FRA, IAD, SIN1, SIN2, TARGET), hosts) as (fra, iad, sin1, sin2, target):
         link = far_away((3, 4, 5))
         try:
-            nodes = start(fra, iad, sin1, sin2, target)
+            orchestrator, nodes = start(fra, iad, sin1, sin2, target)
             assert fra.tries(f"curl -s -m 2 http://{PRIVATE}:{PORT}/") is None, "only sin reaches the target"
             for machine in (fra, iad, sin1):
                 every_kind_of_request(machine)
@@ -177,7 +204,14 @@ def main(binary, more):
                 time.sleep(2)
                 nodes[machine] = machine.starts("tradewind node --data ./node --listen :8080 --relay-listen :7600")
                 connected(fra, 4)
-            clients.end()
+            try:
+                orchestrator.terminate()
+                orchestrator.wait()
+                restart_in_turn((sin1, sin2), nodes, outage)
+                start_orchestrator(fra)
+                connected(fra, 4)
+            finally:
+                clients.end()
             fra.does("tradewind revoke iad1")
             until(lambda: iad.tries("curl -sf -m 5 http://127.0.0.1:8080/steady") is None, "a revoked node is refused")
             assert fra.tries("curl -sf -m 5 http://127.0.0.1:8080/steady") == "steady"
@@ -187,4 +221,9 @@ def main(binary, more):
     print("relays: every region reaches the target of one, whatever happens to its relays")
 
 
-main(os.path.realpath(sys.argv[1]), "--measure" in sys.argv)
+parser = argparse.ArgumentParser(description="Three regions, and a target that only one of them reaches.")
+parser.add_argument("binary")
+parser.add_argument("--measure", action="store_true")
+parser.add_argument("--outage", type=int, default=20, metavar="SECONDS")
+arguments = parser.parse_args()
+main(os.path.realpath(arguments.binary), arguments.measure, arguments.outage)
