@@ -14,7 +14,7 @@ use crate::wire::rules::schema::{Policy, RETRY_WORDS};
 const DURATION: &str = "^([0-9]{1,5}(ms|s|m|h)){1,4}$";
 const SIZE: &str = "^[0-9]+(B|KiB|MiB|GiB|TiB)$";
 const PERCENTAGE: &str = r"^[0-9]{1,3}(\.[0-9]{1,2})?%$";
-const RATE: &str = r"^\s*\+?[0-9]+\s*/\s*(s|min|h)\s*$";
+const RATE: &str = r"^\s*\+?[0-9]+\s*/\s*(s|min|h|day)\s*$";
 const RULE_ID: &str = "^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$";
 const TARGET_URL: &str = "^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc])://[^/]+/?$";
 const ERROR_STATUS: &str = "^[45][0-9][0-9]$";
