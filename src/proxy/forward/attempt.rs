@@ -45,6 +45,8 @@ pub(crate) struct TargetAttempt<'r> {
     pub(crate) way: Way,
     /// Another node has failed, and not the target.
     pub(crate) spares_target: bool,
+    /// The rule has a retry left for this request, which a relay may use.
+    pub(crate) is_repeatable: bool,
 }
 
 /// The head of a response, and the connection that its body comes over.
@@ -87,6 +89,7 @@ impl<'r> TargetAttempt<'r> {
             cut_short,
             way,
             spares_target,
+            is_repeatable: false,
         }
     }
 

@@ -4,6 +4,7 @@
 //! region is tried, as far as the request may be sent again. What the target does is reported by the relay and
 //! counts as if it had been reached directly. `relayed` is the other side.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::HeaderValue;
@@ -19,6 +20,7 @@ use crate::proxy::transport::body::RequestBody;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::relay_headers::{self, RelayFailure};
 use crate::proxy::upstream::http2::connection::Exchange as Stream;
+use crate::proxy::upstream::relays::Relay;
 
 impl TargetAttempt<'_> {
     /// Sends the request to the target, or to a relay where only another region reaches the target.
@@ -92,7 +94,10 @@ impl TargetAttempt<'_> {
             relay.note_request();
             self.way = Way::Relay(relay.clone());
             exchange.recorder.relay(&relay);
-            let failed = match self.send(exchange, retries, body, waited).await {
+            let failed = match self
+                .send_unless_lost(&relay, &untried, exchange, retries, body, waited)
+                .await
+            {
                 Ok(mut response) => match RelayFailure::of(response.head.headers()) {
                     None => {
                         self.learn_waited(&mut response);
@@ -131,6 +136,34 @@ impl TargetAttempt<'_> {
         Err(FailedAttempt { failure: Failure::NoRelay, body: Some(body), refused: false })
     }
 
+    /// Sends the request to one relay. Gives up on a request that may be repeated as soon as the relay
+    /// fails its probe while one of the `others` is reachable: a frozen relay closes no connection.
+    async fn send_unless_lost(
+        &mut self,
+        relay: &Relay,
+        others: &[Arc<Relay>],
+        exchange: &Exchange,
+        retries: &mut Retries<'_>,
+        body: RequestBody,
+        waited: &mut Duration,
+    ) -> Result<TargetResponse, FailedAttempt> {
+        self.is_repeatable = retries.may_repeat();
+        let may_move = self.is_repeatable && !others.is_empty();
+        let begun = Instant::now();
+        let lost = async {
+            while !relay.has_failed_probe() || !others.iter().any(|other| other.is_reachable()) {
+                tokio::time::sleep(PROBE_POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = self.send(exchange, retries, body, waited) => return result,
+            () = lost, if may_move => {}
+        }
+        *waited += begun.elapsed();
+        Err(FailedAttempt { failure: Failure::ConnectionEnded, body: None, refused: false })
+    }
+
     /// The failure that a relay has reported in place of a response.
     fn reported_failure(
         &self,
@@ -164,7 +197,7 @@ impl TargetAttempt<'_> {
     pub(crate) fn relay_fields(
         &self,
         exchange: &Exchange,
-    ) -> Option<[(http::HeaderName, HeaderValue); 4]> {
+    ) -> Option<[(http::HeaderName, HeaderValue); 5]> {
         let Way::Relay(_) = &self.way else { return None };
         let begun = exchange.begun().max(self.progress.moved());
         let millis = |end: Instant| end.saturating_duration_since(Instant::now()).as_millis();
@@ -173,11 +206,13 @@ impl TargetAttempt<'_> {
             deadline.push_str(&format!(" {}", millis(until)));
         }
         let settings = format!("{:x}", settings_digest(self.route, self.index));
+        let repeatable = if self.is_repeatable { "1" } else { "0" };
         Some([
             (relay_headers::TARGET, HeaderValue::from_str(&self.target().text).ok()?),
             (relay_headers::RULE, HeaderValue::from_str(self.route.id.as_str()).ok()?),
             (relay_headers::SETTINGS, HeaderValue::try_from(settings).ok()?),
             (relay_headers::DEADLINE, HeaderValue::try_from(deadline).ok()?),
+            (relay_headers::REPEATABLE, HeaderValue::from_static(repeatable)),
         ])
     }
 }
@@ -189,6 +224,8 @@ fn pauses(worker: &Worker) -> impl Iterator<Item = Duration> {
     PAUSES.into_iter().chain(PAUSES_AFTER_CHANGE.into_iter().take_while(is_recent))
 }
 
+/// How often a request that waits for a response looks at the result of its relay's probes.
+const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Most changes reach all nodes within these times.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
 const PAUSES_AFTER_CHANGE: [Duration; 6] = [Duration::from_millis(500); 6];

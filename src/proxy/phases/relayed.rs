@@ -85,7 +85,7 @@ fn health_report(exchange: &Exchange) -> Option<Response<ProxyBody>> {
     Some(response)
 }
 
-/// Sends a request to a target, once.
+/// Sends a request to a target; a second time only if a kept connection has broken and the sender allows it.
 async fn pass_on(
     exchange: &mut Exchange,
     route: &Arc<ActiveRoute>,
@@ -106,9 +106,14 @@ async fn pass_on(
     let own = |failure| RelayFailure::Target { failure, unsent: false };
     let progress = Progress::new(worker.clock, recorder.begun);
     let body = attempts::request_body(route, exchange, body, &progress).map_err(own)?;
-    let mut retries = Retries::none(route);
-    recorder.attempt(target);
     let now = recorder.begun_at();
+    let mut retries =
+        if exchange.parts.headers.get(relay_headers::REPEATABLE).is_some_and(|it| it == "1") {
+            Retries::begin(route, &exchange.parts.method, &body, now)
+        } else {
+            Retries::none(route)
+        };
+    recorder.attempt(target);
     let mut attempt = TargetAttempt::begin(worker, route, target, &progress, now);
     attempt.way = Way::Relayed;
     let mut waited = Duration::ZERO;

@@ -1,8 +1,10 @@
 //! Probes of relays, and requests beside a relay that has failed.
 
+use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::oneshot;
@@ -132,6 +134,49 @@ fn a_relay_that_waits_for_the_rule_is_asked_again_before_an_unreachable_one() {
         assert_eq!(status(&asking.join().unwrap()), 200);
     });
     assert!(!table.of_region("sin")[0].take_requested());
+}
+
+#[test]
+fn a_request_that_waits_at_a_relay_moves_when_the_probe_fails_unless_it_is_a_post() {
+    for (method, expected) in [("GET", 200), ("POST", 504)] {
+        // Only the first request gets no response, as if its relay had frozen.
+        static IS_FROZEN: AtomicBool = AtomicBool::new(true);
+        IS_FROZEN.store(true, Relaxed);
+        let origin =
+            Origin::start(|head, stream| IS_FROZEN.swap(false, Relaxed) || ok(head, stream));
+        let mut rule = only_from_sin(&[origin.address]);
+        rule.timeouts.request = Duration::from_secs(if method == "GET" { 8 } else { 1 });
+        let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
+        let addresses = relays.each_ref().map(|bed| bed.proxy.addresses()[0]);
+        let relaying = knowing(&addresses, &[RelayState::Serving, RelayState::Draining]);
+        let table = relaying.relays.load_full();
+        let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+        let request = format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        std::thread::scope(|scope| {
+            let asking = scope.spawn(|| first.raw(&request));
+            origin.next();
+            table.of_region("sin")[0].replace_state(RelayState::Unreachable);
+            assert_eq!(status(&asking.join().unwrap()), expected, "{method}");
+        });
+    }
+}
+
+#[test]
+fn a_relay_repeats_a_get_after_a_kept_connection_broke_if_the_rule_allows_it() {
+    for (method, attempts, expected) in [("GET", 2, 200), ("GET", 1, 502), ("POST", 2, 502)] {
+        // Each connection has its own thread, and breaks at its second request.
+        thread_local!(static IS_USED: Cell<bool> = const { Cell::new(false) });
+        let origin = Origin::start(|head, stream| !IS_USED.replace(true) && ok(head, stream));
+        let mut rule = only_from_sin(&[origin.address]);
+        let behind = relay(rule.clone(), &Arc::default());
+        rule.retry.attempts = attempts;
+        let relaying = knowing(&[behind.proxy.addresses()[0]], &[RelayState::Serving]);
+        let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+        assert_eq!(status(&first.get()), 200);
+        let second =
+            first.raw(&format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
+        assert_eq!(status(&second), expected, "{method} with {attempts} attempts");
+    }
 }
 
 /// A node in `fra` that knows relays of `sin` in these states.

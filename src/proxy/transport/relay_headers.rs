@@ -16,6 +16,8 @@ pub(crate) const RULE: HeaderName = HeaderName::from_static("tradewind-rule");
 pub(crate) const DEADLINE: HeaderName = HeaderName::from_static("tradewind-deadline");
 /// The digest of the rule's settings for the target, in hexadecimal. It selects among versions.
 pub(crate) const SETTINGS: HeaderName = HeaderName::from_static("tradewind-settings");
+/// `1` if the relay may send the request again after a kept connection to the target has broken.
+pub(crate) const REPEATABLE: HeaderName = HeaderName::from_static("tradewind-repeatable");
 /// Marks a request for the relay's health report, and the response that carries the report.
 pub(crate) const HEALTH: HeaderName = HeaderName::from_static("tradewind-health");
 /// Why there is no response of the target.

@@ -170,6 +170,11 @@ impl Relay {
         self.state() != RelayState::Unreachable
     }
 
+    /// Whether the prober has found it unreachable; a failed request alone is not enough for that.
+    pub(crate) fn has_failed_probe(&self) -> bool {
+        state_of(self.state.load(Relaxed)) == RelayState::Unreachable
+    }
+
     /// Whether it is reachable, but taken out of service.
     pub(crate) fn is_draining(&self) -> bool {
         self.state() == RelayState::Draining
