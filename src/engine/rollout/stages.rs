@@ -34,7 +34,10 @@ pub fn included(rollout: &str, scope: &Scope, members: &[Member]) -> usize {
     members.iter().filter(|one| scope.includes(rollout, &one.node, &one.region)).count()
 }
 
-/// The next stage that adds a node; none where all of them use the new version.
+/// The next stage that adds a node; none after the last stage.
+///
+/// If no stage of a new rollout has a node, one node takes their place. The nodes of a named region may be
+/// down, or not yet known to an orchestrator that has just started, and no version may skip all stages.
 pub fn next(rollout: &Rollout, members: &[Member]) -> Option<Step> {
     let mut step = Step { begun: rollout.begun, scope: rollout.scope.clone() };
     let before = included(&rollout.id, &step.scope, members);
@@ -49,6 +52,10 @@ pub fn next(rollout: &Rollout, members: &[Member]) -> Option<Step> {
         if included(&rollout.id, &step.scope, members) > before {
             return Some(step);
         }
+    }
+    if rollout.begun == 0 && step.begun > 0 && !members.is_empty() && before == 0 {
+        grow(&mut step.scope, &Stage::Node, &rollout.id, members);
+        return Some(step);
     }
     None
 }

@@ -357,6 +357,16 @@ fn trouble_of_the_whole_fleet_is_no_fault_of_the_new_version() {
 }
 
 #[test]
+fn a_stage_without_a_connected_node_does_not_release_the_version_everywhere() {
+    for (new, is_reverted) in [(Quality { failed: 1.0, ..GOOD }, true), (GOOD, false)] {
+        let mut world = World::new(1, 12, 50.0, new);
+        world.rollout.stages = vec![Stage::Region("not connected".to_owned())];
+        let (nodes, reverted) = world.run();
+        assert_eq!((nodes, reverted.is_some()), (if is_reverted { 1 } else { 12 }, is_reverted));
+    }
+}
+
+#[test]
 fn with_little_traffic_the_time_limit_ends_a_stage() {
     let mut world = World::new(1, 12, 0.5, GOOD);
     let begun = world.now;
