@@ -41,6 +41,9 @@ struct Shared {
     /// Requests that this node has admitted and seen since its last report.
     passed: u32,
     tried: u32,
+    /// Requests that all nodes have admitted since `created`.
+    admitted: u32,
+    created: Moment,
 }
 
 /// A count that decays exponentially, with a time constant of one second.
@@ -78,6 +81,8 @@ impl Bucket {
                 credit: 0.0,
                 passed: 0,
                 tried: 0,
+                admitted: 0,
+                created: self.full_at,
             })
         });
     }
@@ -118,6 +123,7 @@ impl Bucket {
             shared.count_own_attempt(now);
             shared.full_at = shared.full_at.max(now) + limit.interval();
             shared.passed = shared.passed.saturating_add(1);
+            shared.admitted = shared.admitted.saturating_add(1);
         }
     }
 
@@ -125,6 +131,7 @@ impl Bucket {
     pub fn learn(&mut self, passed: u32, tried: u32, now: Moment, chance: f64) {
         let Some(shared) = &mut self.shared else { return };
         shared.full_at = shared.full_at.max(now) + shared.limit.interval() * passed;
+        shared.admitted = shared.admitted.saturating_add(passed);
         shared.count_attempts(tried, now);
         shared.other_attempts.add(tried, now);
         // Nodes that may each admit a small fraction of a request must not all round the same way.
@@ -146,6 +153,16 @@ impl Bucket {
             Some(shared) => shared.full_at = shared.full_at.max(full_at),
             None => self.full_at = self.full_at.max(full_at),
         }
+    }
+
+    /// Takes over what was `used` of an earlier version of the limit when that was replaced. Calling it
+    /// again changes nothing.
+    pub fn inherit(&mut self, replaced_at: Moment, used: Duration) {
+        // What other nodes have admitted since then comes on top. An older bucket, as during a rollout
+        // or after a revert, also counts requests that have been repaid or that `used` contains.
+        let since = self.shared.as_ref().filter(|it| it.created + REPORT_DELAY_MAX >= replaced_at);
+        let since = since.map_or(Duration::ZERO, |it| it.limit.interval() * it.admitted);
+        self.restore(replaced_at + used + since);
     }
 
     /// The limit, if the fleet shares it.
@@ -266,6 +283,21 @@ mod tests {
         bucket.learn(5, 500, ms(0), 0.0);
         let passed = (20_000..30_000).filter(|at| bucket.take(&limit, ms(*at)).is_ok()).count();
         assert_eq!(passed, 100);
+    }
+
+    #[test]
+    fn inherited_use_is_added_once_to_what_other_nodes_have_admitted_since() {
+        let used = Duration::from_millis(500);
+        let mut bucket = Bucket::shared(TEN_A_SECOND, ms(5_000));
+        bucket.learn(3, 3, ms(5_000), 0.0);
+        for _ in 0..2 {
+            bucket.inherit(ms(5_000), used);
+            assert_eq!(bucket.remaining(ms(5_000)), Duration::from_millis(800));
+        }
+        let mut older = Bucket::shared(TEN_A_SECOND, ms(0));
+        older.learn(10, 10, ms(0), 0.0);
+        older.inherit(ms(5_000), used);
+        assert_eq!(older.remaining(ms(5_000)), used, "its own requests are repaid");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rand::seq::IndexedRandom;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::client::PeerClient;
 use crate::model::rate_limit::REPORT_DELAY_MAX;
@@ -14,7 +15,8 @@ use crate::node::blocking::run_blocking;
 use crate::node::traffic::shared_limits::SharedLimits;
 
 /// Copies the levels of shared limits from neighbours: as soon as a new process has neighbours, and again
-/// after each interval in which the node may have missed reports because it had no orchestrator.
+/// when it may have missed reports because it had no orchestrator. That includes the seconds before it
+/// notices that its orchestrator has frozen.
 pub(crate) async fn run(limits: SharedLimits, peers: PeerClient, mut ended: watch::Receiver<bool>) {
     let copying = async {
         while limits.view.load().neighbours.is_empty() {
@@ -23,15 +25,16 @@ pub(crate) async fn run(limits: SharedLimits, peers: PeerClient, mut ended: watc
         copy(&limits, &peers, Duration::ZERO).await;
         // The first neighbours may have been new themselves, or unreachable.
         let mut may_have_missed = true;
+        let mut earliest = Instant::now() + SECOND_COPY_DELAY;
         loop {
-            for _ in 0..COPY_INTERVAL_SECONDS {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                may_have_missed |= !limits.follows();
-            }
-            if std::mem::take(&mut may_have_missed) {
+            tokio::time::sleep(STREAM_POLL_INTERVAL).await;
+            may_have_missed |= !limits.follows();
+            if may_have_missed && Instant::now() >= earliest {
                 // Reports that the neighbour has counted may still be on their way here. If they arrived
                 // after its levels, they would count twice.
                 copy(&limits, &peers, REPORT_DELAY_MAX).await;
+                may_have_missed = false;
+                earliest = Instant::now() + COPY_INTERVAL;
             }
         }
     };
@@ -60,6 +63,8 @@ async fn copy(limits: &SharedLimits, peers: &PeerClient, delay: Duration) {
 }
 
 const NEIGHBOUR_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const COPY_INTERVAL_SECONDS: u32 = 30;
+const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const SECOND_COPY_DELAY: Duration = Duration::from_secs(5);
+const COPY_INTERVAL: Duration = Duration::from_secs(30);
 /// Enough to find one that is not new, also when the fleet doubles.
 const NEIGHBOURS_ASKED: usize = 3;

@@ -34,8 +34,8 @@ struct Charge<'l> {
     limit: &'l ActiveLimit,
     client: LimitClient,
     buckets: ClientBuckets,
-    /// When the client's bucket is full again, according to the earlier versions of the limit.
-    inherited: Option<Moment>,
+    /// When the limit was edited, and what the client had used of it then.
+    inherited: Option<(Moment, Duration)>,
     /// Present if the limit refuses the request.
     wait: Option<Duration>,
 }
@@ -160,21 +160,21 @@ impl RateLimiter {
         }
         let bucket = shard.get_or_create(id, limit, is_shared, now);
         bucket.set_shared(is_shared.then_some(limit));
-        if let Some(full_at) = charge.inherited {
-            bucket.restore(full_at);
+        if let Some((edited_at, used)) = charge.inherited {
+            bucket.inherit(edited_at, used);
         }
         bucket
     }
 
-    /// When the client's bucket is full again, if the requests that it had not repaid when the limit was
-    /// edited are repaid at the new rate. At most the new burst is carried over.
+    /// When the limit was edited, and how long the new rate takes to repay what the client had used then.
+    /// At most the new burst is carried over.
     fn inherited(
         &self,
         limit: &ActiveLimit,
         client: &LimitClient,
         clock: &Clock,
         now: Moment,
-    ) -> Option<Moment> {
+    ) -> Option<(Moment, Duration)> {
         let filling = limit.limit.filling();
         let recent = limit.earlier_buckets(client, |it| clock.at(it.replaced_at) + filling > now);
         let carried = recent.filter_map(|(earlier, buckets)| {
@@ -184,9 +184,9 @@ impl RateLimiter {
             let remaining = locked.shard(id).get(id)?.remaining(edited_at);
             let requests = remaining.div_duration_f64(earlier.limit.interval());
             let requests = requests.min(f64::from(limit.limit.burst));
-            Some(edited_at + limit.limit.interval().mul_f64(requests))
+            Some((edited_at, limit.limit.interval().mul_f64(requests)))
         });
-        carried.max()
+        carried.max_by_key(|(edited_at, used)| *edited_at + *used)
     }
 
     fn refusals(&self) -> MutexGuard<'_, Refusals> {
