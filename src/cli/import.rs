@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::Args;
 use serde_json::Value;
 
+use super::entrances::{KubernetesEntrances, TraefikEntrances};
 use super::rule_files::of_other_proxy;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
@@ -27,11 +28,18 @@ pub(crate) struct ImportArguments {
     /// What the ids of the rules begin with
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     prefix: String,
+    /// Exit with code 3 unless every route was translated without a change
+    #[arg(long)]
+    strict: bool,
+    #[command(flatten)]
+    traefik: TraefikEntrances,
+    #[command(flatten)]
+    kubernetes: KubernetesEntrances,
 }
 
 /// `tradewind import FILE…`: prints the rules, and on standard error what they leave out.
 pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
-    let mut documents = Documents::default();
+    let mut documents = Documents::new(arguments.kubernetes.added_to(arguments.traefik.choices()));
     let mut wrong = Vec::new();
     for file in files(&arguments.files)? {
         let (name, text) = read(&file)?;

@@ -29,6 +29,7 @@ mod serve;
 mod apply;
 mod certificate;
 mod differences;
+mod entrances;
 mod fleet;
 mod history;
 mod identity;

@@ -7,9 +7,11 @@ use clap::{Args, Subcommand};
 
 use super::author::WriteArguments;
 use super::connection::FleetArguments;
+use super::entrances::{KubernetesEntrances, TraefikEntrances};
 use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::runtime::Signals;
+use crate::import::choices::Choices;
 use crate::model::moment::WallTime;
 use crate::sync::docker::Docker;
 use crate::sync::kubernetes::Kubernetes;
@@ -41,6 +43,8 @@ pub(crate) enum SyncCommand {
         )]
         published_at: Option<String>,
         #[command(flatten)]
+        entrances: TraefikEntrances,
+        #[command(flatten)]
         what: SyncArguments,
     },
     /// Keep rules in sync with the routes and ingresses of a Kubernetes cluster, and update their
@@ -52,6 +56,8 @@ pub(crate) enum SyncCommand {
         /// The controller name in the GatewayClass and IngressClass objects to follow
         #[arg(long, default_value = "tradewind.dev/controller", value_name = "NAME")]
         controller: String,
+        #[command(flatten)]
+        entrances: KubernetesEntrances,
         #[command(flatten)]
         what: SyncArguments,
     },
@@ -81,15 +87,17 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let follow = async {
         match command {
-            SyncCommand::Docker { socket, network, published_at, what } => {
+            SyncCommand::Docker { socket, network, published_at, entrances, what } => {
                 let mut docker = Docker::at(socket)?;
                 docker.network.clone_from(network);
                 docker.published_at.clone_from(published_at);
+                docker.choices = entrances.choices();
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
                 Err(docker.follow(&mut prefix, &ids).await)
             }
-            SyncCommand::Kubernetes { kubeconfig, controller, what } => {
-                let kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
+            SyncCommand::Kubernetes { kubeconfig, controller, entrances, what } => {
+                let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
+                kubernetes.choices = entrances.added_to(Choices::default());
                 let (mut prefix, ids) = what.prefix(kubernetes.source().await?).await?;
                 Err(kubernetes.follow(&mut prefix, &ids, &now).await)
             }

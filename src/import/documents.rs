@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 
+use super::choices::Choices;
 use super::compose::{Project, Variables, read as read_project};
 use super::fields::Fields;
 use super::kubernetes::{self, Cluster};
@@ -25,6 +26,10 @@ pub(crate) struct Documents {
 }
 
 impl Documents {
+    pub(crate) fn new(choices: Choices) -> Documents {
+        Documents { translation: Translation::new(choices), ..Documents::default() }
+    }
+
     /// Reads a text. `name` is that of its file, for people and for its ending.
     pub(crate) fn read(
         &mut self,

@@ -4,6 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::filters::Filters;
 use super::missing::Note;
+use super::order::Order;
 
 /// A rule that another configuration stands for.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +20,8 @@ pub(crate) struct Draft {
     /// `targets`, `redirect`, `respond` or `site`, and settings beside it.
     pub(super) data: Map<String, Value>,
     pub(super) notes: Vec<Note>,
+    /// Its place in the order of the other proxy; none if the order of rules is the same.
+    pub(super) order: Option<Order>,
 }
 
 impl Draft {

@@ -13,11 +13,28 @@ pub(crate) struct Note {
     /// Without it the rule would let in whom it should not: it refuses everybody until it is
     /// edited.
     pub(crate) closes: bool,
+    /// It says how to set up something beside the rules, such as certificates. Requests are routed and
+    /// protected as before, so the route still counts as whole.
+    pub(crate) is_advice: bool,
 }
 
 impl Note {
     pub(super) fn new(what: impl Into<String>, instead: impl Into<String>) -> Note {
-        Note { what: what.into(), instead: instead.into(), closes: false }
+        Note { what: what.into(), instead: instead.into(), closes: false, is_advice: false }
+    }
+
+    /// For a setting that is a matter of the fleet's setup, and not of its rules.
+    pub(super) fn advice(what: impl Into<String>, instead: impl Into<String>) -> Note {
+        Note { is_advice: true, ..Note::new(what, instead) }
+    }
+
+    /// For a setting that is neither translated nor known to be harmless.
+    pub(super) fn unknown(setting: &str) -> Note {
+        let instead = "check what it does, and write that as a filter if the route needs it";
+        Note::closing(
+            format!("{setting}: this setting is not known, and may protect the route"),
+            instead,
+        )
     }
 
     /// For a setting that protects.
@@ -48,7 +65,7 @@ impl Missing {
     /// The note for a setting that needs this feature.
     pub(super) fn note(self, setting: &str) -> Note {
         let (why, instead, closes) = self.texts();
-        Note { what: format!("{setting}: {why}"), instead: instead.to_owned(), closes }
+        Note { closes, ..Note::new(format!("{setting}: {why}"), instead) }
     }
 
     /// Why it is not expressed, what to do instead, and whether it protects.

@@ -4,6 +4,7 @@
 //! Translates what others have read, and does no IO. Invariant: every setting becomes a part of a
 //! valid rule or a note that says what to do; none is dropped silently.
 
+pub(crate) mod choices;
 pub(crate) mod documents;
 pub(crate) mod translation;
 
@@ -19,6 +20,7 @@ mod fields;
 mod filters;
 mod labels;
 pub(crate) mod missing;
+mod order;
 mod shared_sites;
 mod weights;
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use super::choices::{Choices, MissingChoice};
 use super::draft::Draft;
 use super::missing::Note;
 use super::{auth_services, shared_sites};
@@ -17,6 +18,10 @@ pub(crate) struct Translation {
     pub(super) drafts: Vec<Draft>,
     /// About settings that belong to no rule, each with its place.
     pub(super) notes: BTreeSet<(String, Note)>,
+    /// The entrances that this fleet serves.
+    pub(super) choices: Choices,
+    /// Choices without which some routes are closed.
+    pub(super) missing_choices: BTreeSet<MissingChoice>,
 }
 
 /// A rule and what could not be expressed of its source.
@@ -32,9 +37,14 @@ pub(crate) struct Imported {
 pub(crate) struct Import {
     pub(crate) rules: Vec<Imported>,
     pub(crate) notes: Vec<(String, Note)>,
+    pub(crate) missing_choices: Vec<MissingChoice>,
 }
 
 impl Translation {
+    pub(crate) fn new(choices: Choices) -> Translation {
+        Translation { choices, ..Translation::default() }
+    }
+
     pub(super) fn note(&mut self, place: &str, note: Note) {
         self.notes.insert((place.to_owned(), note));
     }
@@ -66,7 +76,8 @@ impl Translation {
                 }
             }
         }
-        Import { rules, notes: self.notes.into_iter().collect() }
+        let missing_choices = self.missing_choices.into_iter().collect();
+        Import { rules, notes: self.notes.into_iter().collect(), missing_choices }
     }
 }
 

@@ -10,6 +10,7 @@ use super::api::{Api, Lines, Refused, Token};
 use super::prefix::{NotWritten, Prefix, Source};
 use crate::console::failure::Failure;
 use crate::http_client::dialer::{Destination, Dialer};
+use crate::import::choices::Choices;
 use crate::import::containers::{self, Container, labels_of, network};
 use crate::import::traefik::{Configuration, translate};
 use crate::import::translation::{Import, Translation};
@@ -21,6 +22,7 @@ pub(crate) struct Docker {
     pub(crate) network: Option<String>,
     /// The machine, where nodes only reach published ports.
     pub(crate) published_at: Option<String>,
+    pub(crate) choices: Choices,
 }
 
 impl Docker {
@@ -34,7 +36,7 @@ impl Docker {
         let destination = Destination::Unix(PathBuf::from(path));
         let dialer = Dialer { destination, ..Dialer::default() };
         let api = Api::new(dialer, "http://localhost".to_owned(), Token::None);
-        Ok(Docker { api, network: None, published_at: None })
+        Ok(Docker { api, network: None, published_at: None, choices: Choices::default() })
     }
 
     /// What distinguishes this daemon from others.
@@ -113,7 +115,8 @@ impl Docker {
         let mut containers: Vec<Container> =
             listed.as_array().into_iter().flatten().filter_map(|one| self.container(one)).collect();
         containers.sort_by(|one, other| one.source.cmp(&other.source));
-        let (mut configuration, mut all) = (Configuration::default(), Translation::default());
+        let (mut configuration, mut all) =
+            (Configuration::default(), Translation::new(self.choices.clone()));
         for container in &containers {
             containers::add(container, &mut configuration, &mut all);
         }

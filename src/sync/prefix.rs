@@ -43,6 +43,7 @@ pub(crate) struct Prefix {
     source: Source,
     mark: ParsedRule,
     takes_over: bool,
+    has_started: bool,
     /// The notes that were logged: each is logged once.
     logged_notes: BTreeSet<String>,
     /// Ends with the process.
@@ -86,6 +87,7 @@ impl Prefix {
             source,
             mark: mark.remove(0),
             takes_over: claim.takes_over,
+            has_started: false,
             logged_notes: BTreeSet::new(),
             _lock: lock,
         })
@@ -93,6 +95,12 @@ impl Prefix {
 
     /// Makes the rules of the prefix equal to these, in one commit; none where they are.
     pub(crate) async fn keep(&mut self, import: &Import) -> Result<(), NotWritten> {
+        // An entrance that appears later must not stop the updates of all other routes.
+        let is_first = !std::mem::replace(&mut self.has_started, true);
+        if is_first && let Some(missing) = import.missing_choices.first() {
+            let failure = Failure::usage(format!("no rule was changed, because {missing}"));
+            return Err(NotWritten::Refused(failure.next(missing.next_step())));
+        }
         self.log_notes(import);
         for _ in 0..MAX_RETRIES {
             match self.write(import).await {

@@ -18,6 +18,7 @@ use super::api::Api;
 use super::prefix::{NotWritten, Prefix, Source};
 use crate::console::failure::Failure;
 use crate::console::output::time;
+use crate::import::choices::Choices;
 use crate::import::kubernetes::{Cluster, translate};
 use crate::import::translation::Translation;
 use crate::model::moment::WallTime;
@@ -26,12 +27,17 @@ use crate::model::moment::WallTime;
 pub(crate) struct Kubernetes {
     api: Api,
     controller: String,
+    pub(crate) choices: Choices,
 }
 
 impl Kubernetes {
     /// The server that a kubeconfig names, or the one of the cluster that this process runs in.
     pub(crate) fn find(kubeconfig: Option<&Path>, controller: &str) -> Result<Kubernetes, Failure> {
-        Ok(Kubernetes { api: access::find(kubeconfig)?, controller: controller.to_owned() })
+        Ok(Kubernetes {
+            api: access::find(kubeconfig)?,
+            controller: controller.to_owned(),
+            choices: Choices::default(),
+        })
     }
 
     /// What distinguishes this cluster from others.
@@ -112,7 +118,7 @@ impl Kubernetes {
         ids: &str,
         (now, is_late): (&str, bool),
     ) -> Result<bool, NotWritten> {
-        let mut all = Translation::default();
+        let mut all = Translation::new(self.choices.clone());
         let states = translate(cluster, &mut all);
         prefix.keep(&all.finish(ids)).await?;
         let is_in_force = prefix.is_in_force().await.map_err(NotWritten::Failed)?;

@@ -1,0 +1,56 @@
+//! Which entrances of another proxy this fleet serves: entry points, ingress classes and Gateways.
+//!
+//! Operators keep applications private by giving them a second entrance. Rules apply at every port of a
+//! node, so the user has to say which entrances are meant wherever there is more than one.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// The entrances that the user has named. An empty list means that the flag was not given.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Choices {
+    pub(crate) entry_points: Vec<String>,
+    pub(crate) ingress_classes: Vec<String>,
+    /// Each as `NAMESPACE/NAME` or `NAME`.
+    pub(crate) gateways: Vec<String>,
+}
+
+/// A kind of entrance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Entrance {
+    EntryPoint,
+    IngressClass,
+    Gateway,
+}
+
+/// A choice that the input needs and the user has not made.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MissingChoice {
+    pub(crate) kind: Entrance,
+    /// All entrances of this kind in the input.
+    pub(crate) names: BTreeSet<String>,
+}
+
+impl MissingChoice {
+    /// What the user has to do.
+    pub(crate) fn next_step(&self) -> String {
+        let flag = match self.kind {
+            Entrance::EntryPoint => "--entry-point",
+            Entrance::IngressClass => "--ingress-class",
+            Entrance::Gateway => "--gateway",
+        };
+        format!("name each one that this fleet serves with {flag} NAME")
+    }
+}
+
+impl fmt::Display for MissingChoice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self.kind {
+            Entrance::EntryPoint => "entry points",
+            Entrance::IngressClass => "ingress classes",
+            Entrance::Gateway => "Gateways",
+        };
+        let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
+        write!(f, "some of these {kind} may be private: {}", names.join(", "))
+    }
+}
