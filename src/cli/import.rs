@@ -68,7 +68,12 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
         return Err(Failure::configuration("the files have nothing that becomes a rule"));
     }
     let text = import.to_yaml().map_err(|problems| Failure::failed(problems.to_string()))?;
-    output::print(Format::Table, &Value::Null, || text)
+    output::print(Format::Table, &Value::Null, || text)?;
+    if arguments.strict && !import.summary.is_whole() {
+        return Err(Failure::not_met(import.summary.to_string()));
+    }
+    eprintln!("{}", import.summary);
+    Ok(())
 }
 
 /// Lists what the rules leave out, and what to do about it.
@@ -80,7 +85,8 @@ pub(super) fn report(import: &Import) {
         }
         let (place, what, instead) =
             (one_line(place), one_line(&note.what), one_line(&note.instead));
-        eprintln!("not taken over: {place}: {what}\n  instead: {instead}");
+        let step = if note.is_advice { "next" } else { "instead" };
+        eprintln!("{}: {place}: {what}\n  {step}: {instead}", note.heading());
         if note.closes {
             eprintln!("  until then the rule refuses everybody: see its filter `access`");
         }

@@ -33,7 +33,7 @@ pub(super) fn extract_rules(
                 (id, service)
             });
             *rule = json!(id);
-            service.source = format!("{} {}", service.source, draft.source);
+            service.source.extend([" ", &draft.source]);
         }
     }
     rules.into_values().collect()

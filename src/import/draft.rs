@@ -2,9 +2,12 @@
 
 use serde_json::{Map, Value, json};
 
+use super::alternative::Alternative;
 use super::filters::Filters;
 use super::missing::Note;
 use super::order::Order;
+use crate::schema::problems::Problems;
+use crate::wire::rules::document::{ParsedRule, rules_from_yaml_or_json};
 
 /// A rule that another configuration stands for.
 #[derive(Clone, Debug, Default)]
@@ -15,7 +18,7 @@ pub(crate) struct Draft {
     pub(super) source: String,
     /// Sorted; none for all.
     pub(super) hosts: Vec<String>,
-    pub(super) alternatives: Vec<Map<String, Value>>,
+    pub(super) alternatives: Vec<Alternative>,
     pub(super) filters: Filters,
     /// `targets`, `redirect`, `respond` or `site`, and settings beside it.
     pub(super) data: Map<String, Value>,
@@ -47,13 +50,36 @@ impl Draft {
         self.data.contains_key("targets")
     }
 
-    /// The rule as a document. What protects and could not be expressed closes it.
-    pub(super) fn document(&self, id: &str) -> Value {
+    pub(super) fn is_site(&self) -> bool {
+        self.data.contains_key("site")
+    }
+
+    /// Its alternatives; one without conditions if it has none.
+    pub(super) fn all_alternatives(&self) -> Vec<Alternative> {
+        if self.alternatives.is_empty() {
+            vec![Alternative::new()]
+        } else {
+            self.alternatives.clone()
+        }
+    }
+
+    /// The rule, checked like one from a file.
+    pub(super) fn check(&self, id: &str) -> Result<ParsedRule, Problems> {
+        let mut rules = rules_from_yaml_or_json(&self.document(id).to_string())?;
+        Ok(rules.remove(0))
+    }
+
+    /// The rule as a document. A closed rule keeps its targets, so that removing one filter opens it.
+    fn document(&self, id: &str) -> Value {
         let mut filters = self.filters.clone();
         let mut data = self.data.clone();
-        let is_site = data.contains_key("site");
-        if (self.has_targets() || is_site) && self.notes.iter().any(|note| note.closes) {
+        let is_site = self.is_site();
+        if self.notes.iter().any(|note| note.closes) {
             filters.close();
+            if !["targets", "redirect", "respond", "site"].iter().any(|key| data.contains_key(*key))
+            {
+                data.insert("respond".to_owned(), json!({ "status": 403 }));
+            }
         }
         if !self.has_targets() {
             // What only matters for targets has no effect, and is refused.

@@ -37,6 +37,11 @@ impl Note {
         )
     }
 
+    /// What messages about this note begin with.
+    pub(crate) fn heading(&self) -> &'static str {
+        if self.is_advice { "set up" } else { "not taken over" }
+    }
+
     /// For a setting that protects.
     pub(super) fn closing(what: impl Into<String>, instead: impl Into<String>) -> Note {
         Note { closes: true, ..Note::new(what, instead) }

@@ -1,8 +1,9 @@
 //! Rules from configurations of other proxies: Traefik's files and labels, and objects of
 //! Kubernetes.
 //!
-//! Translates what others have read, and does no IO. Invariant: every setting becomes a part of a
-//! valid rule or a note that says what to do; none is dropped silently.
+//! Translates what others have read, and does no IO. Invariant: every setting is translated,
+//! known to be harmless, or named in a note. A route with a setting that may protect it and is not
+//! translated still takes its requests, and refuses them.
 
 pub(crate) mod choices;
 pub(crate) mod documents;
@@ -13,15 +14,19 @@ pub(crate) mod containers;
 pub(crate) mod kubernetes;
 pub(crate) mod traefik;
 
+mod alternative;
 mod auth_services;
+mod closed;
 mod draft;
 mod expression;
 mod fields;
 mod filters;
+mod host_patterns;
 mod labels;
 pub(crate) mod missing;
 mod order;
 mod shared_sites;
+mod summary;
 mod weights;
 
 #[cfg(test)]

@@ -1,4 +1,23 @@
 //! Keeps the order in which another proxy tries its routes.
+//!
+//! Here the most specific rule takes a request; Traefik goes by priority, and ingress-nginx by the length
+//! of an expression. Where a later route would take requests of an earlier one, its rule gets the
+//! conditions of the earlier route in `not`. An index by host and path keeps the cost near linear.
+
+use std::cell::OnceCell;
+use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use regex_automata::meta::Regex;
+use serde_json::{Value, json};
+
+use super::alternative::{Alternative, Path, condition_rank, negations, overlap, unmet};
+use super::draft::Draft;
+use super::expression::literal;
+use super::host_patterns;
+use super::missing::Note;
+use crate::model::limits::CONDITIONS;
 
 /// The place of a route in the order of its proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -9,3 +28,214 @@ pub(super) struct Order {
     /// compared element by element.
     pub(super) priority: Vec<i64>,
 }
+
+/// One alternative of a route with a higher priority, as its proxy had it.
+struct Earlier {
+    source: String,
+    /// Sorted.
+    hosts: Vec<String>,
+    alternative: Alternative,
+    host_regex: OnceCell<Option<Regex>>,
+}
+
+/// Earlier alternatives by host pattern, and by the start of their path in lower case.
+#[derive(Default)]
+struct Index(BTreeMap<String, BTreeMap<String, Vec<Rc<Earlier>>>>);
+
+/// Adds the exclusions, and returns the drafts that they leave no request.
+pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
+    let ordered = drafts.iter().enumerate().filter(|(_, draft)| !draft.is_site());
+    let mut ordered: Vec<_> = ordered
+        .filter_map(|(place, draft)| {
+            let Order { proxy, priority } = draft.order.clone()?;
+            Some((proxy, Reverse(priority), place))
+        })
+        .collect();
+    ordered.sort();
+    let mut is_shadowed = vec![false; drafts.len()];
+    for of_proxy in ordered.chunk_by(|one, next| one.0 == next.0) {
+        let mut index = Index::default();
+        for equals in of_proxy.chunk_by(|one, next| one.1 == next.1) {
+            let originals: Vec<_> =
+                equals.iter().flat_map(|it| Earlier::all(&drafts[it.2])).collect();
+            for &(_, _, place) in equals {
+                is_shadowed[place] = !give_way(&mut drafts[place], &index);
+            }
+            originals.into_iter().for_each(|earlier| index.insert(earlier));
+        }
+    }
+    let mut is_shadowed = is_shadowed.into_iter();
+    drafts.extract_if(.., |_| is_shadowed.next() == Some(true)).collect()
+}
+
+/// Excludes the requests of earlier routes from a draft; returns whether any request is left.
+fn give_way(draft: &mut Draft, index: &Index) -> bool {
+    let mut kept = Vec::new();
+    for mut alternative in draft.all_alternatives() {
+        let mut excluded: Vec<Alternative> = negations(&alternative).cloned().collect();
+        let mut notes = Vec::new();
+        let mut is_shadowed = false;
+        for (host, earlier) in overtaken(draft, &alternative, index) {
+            let condition = earlier.exclusion(host, draft, &alternative);
+            if negations(&earlier.alternative).any(|not| overlap(not, &alternative)) {
+                // `not` cannot be nested, so more is excluded than the earlier route takes.
+                notes.push(Note::new(
+                    format!("priority: this rule does not get the requests that {} excludes", earlier.source),
+                    "add an alternative for them to this rule; tradewind explain URL names the rule",
+                ));
+            }
+            is_shadowed |= condition.is_empty();
+            if !excluded.contains(&condition) {
+                excluded.push(condition);
+            }
+        }
+        notes.into_iter().for_each(|note| draft.note(note));
+        if is_shadowed {
+            continue;
+        }
+        if excluded.len() > CONDITIONS {
+            excluded = join_paths(excluded);
+        }
+        if !excluded.is_empty() {
+            alternative.insert("not".to_owned(), json!(excluded));
+        }
+        kept.push(alternative);
+    }
+    draft.alternatives = kept;
+    !draft.alternatives.is_empty()
+}
+
+/// The earlier alternatives that this one would take requests from, each with the draft's host pattern
+/// at which that happens.
+fn overtaken<'a>(
+    draft: &'a Draft,
+    alternative: &Alternative,
+    index: &'a Index,
+) -> Vec<(&'a str, &'a Earlier)> {
+    let (path, (conditions, further)) = (Path::of(alternative), condition_rank(alternative));
+    let start = path.start().to_lowercase();
+    let (mut overtaken, mut close) = (Vec::new(), Vec::new());
+    for host in host_patterns::of(draft) {
+        for (level, pattern) in host_patterns::covering(host).iter().enumerate() {
+            for earlier in index.near(pattern, &start) {
+                let (earlier_conditions, earlier_further) = condition_rank(&earlier.alternative);
+                let earlier_rank = (0, Path::of(&earlier.alternative).rank(), earlier_conditions);
+                // A more specific host takes precedence over everything else.
+                let list = match (level, path.rank(), conditions).cmp(&earlier_rank) {
+                    Ordering::Less => continue,
+                    Ordering::Equal if further < earlier_further => &mut close,
+                    Ordering::Equal | Ordering::Greater => &mut overtaken,
+                };
+                if earlier.may_match(host) && overlap(alternative, &earlier.alternative) {
+                    list.push((host, earlier));
+                }
+            }
+        }
+    }
+    // Exclusions raise the rank of this alternative, so that it can overtake these too.
+    if !overtaken.is_empty() {
+        overtaken.append(&mut close);
+    }
+    overtaken
+}
+
+/// Joins the conditions that have only a path into few expressions, because `not` is limited.
+fn join_paths(conditions: Vec<Alternative>) -> Vec<Alternative> {
+    let (mut joined, mut expressions) = (Vec::new(), Vec::<String>::new());
+    for condition in conditions {
+        let expression = match Path::of(&condition) {
+            Path::Regex(regex) if condition.len() == 1 => without_group_names(regex),
+            Path::Prefix(prefix) if condition.len() == 1 => format!("{}(?:/.*)?", literal(prefix)),
+            Path::Exact(path) if condition.len() == 1 => literal(path),
+            _ => {
+                joined.push(condition);
+                continue;
+            }
+        };
+        match expressions.last_mut() {
+            Some(last) if last.len() + expression.len() < JOINED_BYTES_MAX => {
+                last.push_str(&format!("|(?:{expression})"));
+            }
+            _ => expressions.push(format!("(?:{expression})")),
+        }
+    }
+    let path = |regex| Alternative::from_iter([("path".to_owned(), json!({ "regex": regex }))]);
+    joined.extend(expressions.into_iter().map(path));
+    joined
+}
+
+/// One expression cannot have the same name of a group twice.
+fn without_group_names(regex: &str) -> String {
+    let regex = regex.replace("(?P<", "(?<");
+    let mut parts = regex.split("(?<");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |text, part| text + "(?:" + part.split_once('>').map_or(part, |it| it.1))
+}
+
+impl Earlier {
+    fn all(draft: &Draft) -> Vec<Earlier> {
+        let mut hosts: Vec<String> = host_patterns::of(draft).map(str::to_owned).collect();
+        hosts.sort();
+        let earlier = |alternative| Earlier {
+            source: draft.source.clone(),
+            hosts: hosts.clone(),
+            alternative,
+            host_regex: OnceCell::new(),
+        };
+        draft.all_alternatives().into_iter().map(earlier).collect()
+    }
+
+    /// Whether its `hostRegex`, if any, can match a host of this pattern.
+    fn may_match(&self, host: &str) -> bool {
+        !host_patterns::is_exact(host) || self.host_regex().is_none_or(|regex| regex.is_match(host))
+    }
+
+    fn host_regex(&self) -> Option<&Regex> {
+        let compile = || {
+            let text = self.alternative.get("hostRegex").and_then(Value::as_str)?;
+            Regex::new(&format!("^(?:{text})$")).ok()
+        };
+        self.host_regex.get_or_init(compile).as_ref()
+    }
+
+    /// What a request for `host` that meets the `later` alternative must also meet to belong to this one.
+    fn exclusion(&self, host: &str, draft: &Draft, later: &Alternative) -> Alternative {
+        let mut condition = unmet(&self.alternative, later);
+        let is_decided = host_patterns::is_exact(host) && self.host_regex().is_some();
+        if is_decided {
+            condition.remove("hostRegex");
+        }
+        let has = |pattern: &String| self.hosts.binary_search(pattern).is_ok();
+        let applies = |other: &str| {
+            host_patterns::covering(other).iter().any(has)
+                && (!is_decided || host_patterns::is_exact(other) && self.may_match(other))
+        };
+        if !condition.contains_key("hostRegex") && !host_patterns::of(draft).all(applies) {
+            condition.insert("hostRegex".to_owned(), json!(host_patterns::expression(host)));
+        }
+        condition
+    }
+}
+
+impl Index {
+    fn insert(&mut self, earlier: Earlier) {
+        let start = Path::of(&earlier.alternative).start().to_lowercase();
+        let earlier = Rc::new(earlier);
+        for host in &earlier.hosts {
+            let by_start = self.0.entry(host.clone()).or_default();
+            by_start.entry(start.clone()).or_default().push(earlier.clone());
+        }
+    }
+
+    /// The alternatives with this host pattern whose path starts with a part of `start`, or with all of it.
+    fn near(&self, pattern: &str, start: &str) -> Vec<&Earlier> {
+        let Some(by_start) = self.0.get(pattern) else { return Vec::new() };
+        let shorter = start.char_indices().filter_map(|(end, _)| by_start.get(&start[..end]));
+        let longer =
+            by_start.range(start.to_owned()..).take_while(|(key, _)| key.starts_with(start));
+        shorter.chain(longer.map(|(_, list)| list)).flatten().map(Rc::as_ref).collect()
+    }
+}
+
+/// The length of an expression that joins several paths.
+const JOINED_BYTES_MAX: usize = 900;

@@ -8,23 +8,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 use super::draft::Draft;
+use super::host_patterns;
 
 /// Moves common settings to sites, and joins sites for the same hosts.
 pub(super) fn gather(drafts: &mut Vec<Draft>) {
     let mut groups: BTreeMap<Vec<String>, Vec<usize>> = BTreeMap::new();
-    for (index, draft) in drafts.iter().enumerate().filter(|(_, draft)| !is_site(draft)) {
+    for (index, draft) in drafts.iter().enumerate().filter(|(_, draft)| !draft.is_site()) {
         groups.entry(draft.hosts.clone()).or_default().push(index);
     }
+    let overlapping = Overlapping::of(drafts);
     let mut sites = Vec::new();
     for (hosts, members) in
         groups.iter().filter(|(hosts, members)| members.len() > 1 && !hosts.is_empty())
     {
-        let others = groups.iter().filter(|(other, _)| *other != hosts && overlap(other, hosts));
-        let all = members.iter().chain(others.flat_map(|(_, members)| members));
-        let all: Vec<usize> = all.copied().filter(|index| !is_redirect(&drafts[*index])).collect();
-        let Some(first) = all.first() else { continue };
+        let all = || overlapping.rules(hosts).filter(|index| !is_redirect(&drafts[*index]));
+        let Some(first) = members.iter().find(|index| !is_redirect(&drafts[**index])) else {
+            continue;
+        };
         let can_move = |filter: &&Map<String, Value>| {
-            let is_shared = all.iter().all(|index| drafts[*index].filters.0.contains(filter));
+            let is_shared = all().all(|index| drafts[index].filters.0.contains(filter));
             let has_places = Value::Object((*filter).clone()).to_string().contains("emplate\"");
             is_shared
                 && !has_places
@@ -60,7 +62,7 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
 /// Of two sites with the same host, the younger one would apply only with its protection.
 fn join_sites(drafts: &mut Vec<Draft>) {
     let (sites, rules): (Vec<Draft>, Vec<Draft>) =
-        std::mem::take(drafts).into_iter().partition(is_site);
+        std::mem::take(drafts).into_iter().partition(Draft::is_site);
     *drafts = rules;
     let mut by_host: BTreeMap<Option<String>, Draft> = BTreeMap::new();
     for site in sites {
@@ -89,24 +91,25 @@ fn join_sites(drafts: &mut Vec<Draft>) {
         }
     }
     let mut joined: Vec<Draft> = Vec::new();
+    let mut by_name: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for site in by_host.into_values() {
-        let same = joined.iter_mut().find(|known| {
+        let namesakes = by_name.entry(site.name.clone()).or_default();
+        let same = namesakes.iter().copied().find(|index| {
+            let known = &joined[*index];
             known.filters == site.filters
                 && known.data == site.data
-                && known.name == site.name
+                && known.notes == site.notes
                 && !known.hosts.is_empty()
                 && !site.hosts.is_empty()
         });
-        match same {
-            Some(known) => known.hosts.extend(site.hosts),
-            None => joined.push(site),
+        if let Some(index) = same {
+            joined[index].hosts.extend(site.hosts);
+        } else {
+            namesakes.push(joined.len());
+            joined.push(site);
         }
     }
     drafts.extend(joined);
-}
-
-fn is_site(draft: &Draft) -> bool {
-    draft.data.contains_key("site")
 }
 
 /// A redirect shows nothing of a site, whatever filters it has.
@@ -114,16 +117,34 @@ fn is_redirect(draft: &Draft) -> bool {
     draft.data.contains_key("redirect")
 }
 
-/// Whether a request can be for both.
-fn overlap(one: &[String], other: &[String]) -> bool {
-    let includes = |pattern: &str, host: &str| {
-        pattern == host || pattern.strip_prefix('*').is_some_and(|suffix| host.ends_with(suffix))
-    };
-    one.is_empty()
-        || other.is_empty()
-        || one
-            .iter()
-            .any(|one| other.iter().any(|other| includes(one, other) || includes(other, one)))
+/// The places of rules by their host patterns, and by the patterns that cover those.
+#[derive(Default)]
+struct Overlapping {
+    at: BTreeMap<String, Vec<usize>>,
+    below: BTreeMap<String, Vec<usize>>,
+}
+
+impl Overlapping {
+    fn of(drafts: &[Draft]) -> Overlapping {
+        let mut all = Overlapping::default();
+        for (index, draft) in drafts.iter().enumerate().filter(|(_, draft)| !draft.is_site()) {
+            for host in host_patterns::of(draft) {
+                all.at.entry(host.to_owned()).or_default().push(index);
+                for wider in host_patterns::covering(host).into_iter().skip(1) {
+                    all.below.entry(wider).or_default().push(index);
+                }
+            }
+        }
+        all
+    }
+
+    /// The rules that can take a request for one of these hosts.
+    fn rules<'a>(&'a self, hosts: &'a [String]) -> impl Iterator<Item = usize> + 'a {
+        let wider = hosts.iter().flat_map(|host| host_patterns::covering(host));
+        let wider = wider.filter_map(|pattern| self.at.get(&pattern));
+        let narrower = hosts.iter().filter_map(|host| self.below.get(host));
+        wider.chain(narrower).flatten().copied()
+    }
 }
 
 /// Filters that do the same in a site.

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use super::choices::{Choices, MissingChoice};
 use super::draft::Draft;
 use super::missing::Note;
-use super::{auth_services, shared_sites};
+use super::summary::Summary;
+use super::{auth_services, closed, order, shared_sites};
 use crate::schema::problems::Problems;
 use crate::wire::invisible::is_invisible;
-use crate::wire::rules::document::{ParsedRule, rule_to_yaml, rules_from_yaml_or_json};
+use crate::wire::rules::document::{ParsedRule, rule_to_yaml};
 
 /// What was translated so far.
 #[derive(Debug, Default)]
@@ -38,6 +39,7 @@ pub(crate) struct Import {
     pub(crate) rules: Vec<Imported>,
     pub(crate) notes: Vec<(String, Note)>,
     pub(crate) missing_choices: Vec<MissingChoice>,
+    pub(crate) summary: Summary,
 }
 
 impl Translation {
@@ -51,6 +53,9 @@ impl Translation {
 
     /// Gives each rule its id, and checks it. Ids begin with `prefix`.
     pub(crate) fn finish(mut self, prefix: &str) -> Import {
+        let routes: BTreeSet<String> = self.drafts.iter().map(|it| it.source.clone()).collect();
+        let shadowed = order::apply(&mut self.drafts);
+        self.note_shadowed(shadowed);
         shared_sites::gather(&mut self.drafts);
         let mut ids = BTreeSet::new();
         let mut rules = Vec::new();
@@ -58,32 +63,51 @@ impl Translation {
             auth_services::extract_rules(&mut self.drafts, |name| id(prefix, name, &mut ids));
         let others =
             self.drafts.into_iter().map(|draft| (id(prefix, &draft.name, &mut ids), draft));
-        for (id, draft) in logins.into_iter().chain(others) {
-            match check(&draft, &id) {
-                Ok(rule) => {
-                    rules.push(Imported { rule, source: draft.source, notes: draft.notes });
-                }
-                Err(problems) => {
-                    let shown = problems.list().iter().map(ToString::to_string);
-                    let why = shown.collect::<Vec<_>>().join("; ");
-                    let note = Note::new(
-                        format!("it gives no valid rule: {why}"),
-                        "write this rule by hand: docs/reference/rules.md",
-                    );
-                    self.notes.insert((draft.source.clone(), note));
-                    self.notes
-                        .extend(draft.notes.into_iter().map(|one| (draft.source.clone(), one)));
-                }
+        for (id, mut draft) in logins.into_iter().chain(others) {
+            let rule = draft.check(&id).map_or_else(
+                |problems| {
+                    draft.note(invalid(&problems));
+                    closed::refusing_rule(&draft, &id)
+                },
+                Some,
+            );
+            let Draft { source, notes, .. } = draft;
+            match rule {
+                Some(rule) => rules.push(Imported { rule, source, notes }),
+                None => self.notes.extend(notes.into_iter().map(|note| (source.clone(), note))),
             }
         }
-        let missing_choices = self.missing_choices.into_iter().collect();
-        Import { rules, notes: self.notes.into_iter().collect(), missing_choices }
+        let mut import = Import {
+            rules,
+            notes: self.notes.into_iter().collect(),
+            missing_choices: self.missing_choices.into_iter().collect(),
+            summary: Summary::default(),
+        };
+        import.summary = Summary::of(routes.iter().map(String::as_str), import.all_notes());
+        import
+    }
+
+    /// Keeps the notes of drafts that never get a request, and names the routes that have no other draft.
+    fn note_shadowed(&mut self, shadowed: Vec<Draft>) {
+        let remaining: BTreeSet<&str> = self.drafts.iter().map(|it| it.source.as_str()).collect();
+        for Draft { source, mut notes, .. } in shadowed {
+            if !remaining.contains(source.as_str()) {
+                let what =
+                    "it has no rule, because routes with a higher priority take all its requests";
+                notes
+                    .push(Note::advice(what, "give it a host or a path of its own if you need it"));
+            }
+            self.notes.extend(notes.into_iter().map(|note| (source.clone(), note)));
+        }
     }
 }
 
-fn check(draft: &Draft, id: &str) -> Result<ParsedRule, Problems> {
-    let mut rules = rules_from_yaml_or_json(&draft.document(id).to_string())?;
-    Ok(rules.remove(0))
+fn invalid(problems: &Problems) -> Note {
+    let why: Vec<String> = problems.list().iter().map(ToString::to_string).collect();
+    Note::closing(
+        format!("it gives no valid rule: {}", why.join("; ")),
+        "write this rule by hand: docs/reference/rules.md",
+    )
 }
 
 /// An id that nobody else has. The same name gives the same id again; names that differ in nothing
@@ -120,7 +144,7 @@ impl Import {
         }
         for Imported { rule, source, notes } in &self.rules {
             let notes: String =
-                notes.iter().map(|note| comment("not taken over: ", note)).collect();
+                notes.iter().map(|note| comment(&format!("{}: ", note.heading()), note)).collect();
             let rule = rule_to_yaml(&rule.id, &rule.data)?;
             documents.push(format!("# {}\n{notes}{rule}", one_line(source)));
         }
@@ -139,7 +163,8 @@ impl Import {
 
 fn comment(before: &str, note: &Note) -> String {
     let closed = if note.closes { " (closed until then: see the filter access)" } else { "" };
-    format!("# {before}{}. Instead: {}{closed}\n", one_line(&note.what), one_line(&note.instead))
+    let step = if note.is_advice { "Next" } else { "Instead" };
+    format!("# {before}{}. {step}: {}{closed}\n", one_line(&note.what), one_line(&note.instead))
 }
 
 /// A text from a file cannot end a comment.

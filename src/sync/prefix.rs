@@ -189,7 +189,7 @@ impl Prefix {
             let closed = if note.closes { " (until then the rule refuses everybody)" } else { "" };
             let text = format!("{place}: {}; instead: {}{closed}", note.what, note.instead);
             if !self.logged_notes.contains(&text) && !now.contains(&text) {
-                tracing::warn!("not taken over: {}", one_line(&text));
+                tracing::warn!("{}: {}", note.heading(), one_line(&text));
             }
             now.insert(text);
         }

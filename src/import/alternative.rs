@@ -1,0 +1,122 @@
+//! Compares alternatives of `match.any` in the form in which drafts hold them.
+//!
+//! Invariant: where an answer is uncertain, alternatives overlap, and neither implies the other.
+
+use serde_json::{Map, Value};
+
+use super::expression::literal_start;
+
+/// The conditions of one alternative.
+pub(super) type Alternative = Map<String, Value>;
+
+/// A condition on the path. Rules with a greater one take precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Path<'a> {
+    Any,
+    Regex(&'a str),
+    /// Without a trailing slash.
+    Prefix(&'a str),
+    Exact(&'a str),
+}
+
+impl<'a> Path<'a> {
+    pub(super) fn of(alternative: &'a Alternative) -> Path<'a> {
+        let text = |key: &str| alternative.get("path")?.get(key)?.as_str();
+        let prefix = text("prefix").map(|it| it.trim_end_matches('/')).filter(|it| !it.is_empty());
+        let path = text("regex").map(Path::Regex).or(text("exact").map(Path::Exact));
+        path.or(prefix.map(Path::Prefix)).unwrap_or(Path::Any)
+    }
+
+    /// The text that every matching path begins with, apart from its case.
+    pub(super) fn start(self) -> String {
+        match self {
+            Path::Any => String::new(),
+            Path::Regex(regex) => literal_start(regex.strip_prefix("(?i)").unwrap_or(regex)).0,
+            Path::Prefix(text) | Path::Exact(text) => text.to_owned(),
+        }
+    }
+
+    /// Of two rules for the same host, the one with the greater rank takes a request.
+    pub(super) fn rank(self) -> (u8, usize) {
+        match self {
+            Path::Any => (0, 0),
+            Path::Regex(_) => (1, 0),
+            Path::Prefix(prefix) => (2, prefix.len()),
+            Path::Exact(_) => (3, 0),
+        }
+    }
+
+    /// Whether this condition holds for every path for which `other` holds.
+    fn includes(self, other: Path<'_>) -> bool {
+        match (self, other) {
+            (Path::Any, _) => true,
+            (Path::Prefix(prefix), Path::Prefix(path) | Path::Exact(path)) => path
+                .strip_prefix(prefix)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
+            _ => self == other,
+        }
+    }
+
+    fn overlaps(self, other: Path<'_>) -> bool {
+        if !matches!(self, Path::Regex(_)) && !matches!(other, Path::Regex(_)) {
+            return self.includes(other) || other.includes(self);
+        }
+        let [one, other] = [self, other].map(|path| path.start().to_lowercase());
+        one.starts_with(&other) || other.starts_with(&one)
+    }
+}
+
+/// Whether a request can meet both alternatives.
+pub(super) fn overlap(one: &Alternative, other: &Alternative) -> bool {
+    let schemes_differ =
+        matches!((one.get("scheme"), other.get("scheme")), (Some(a), Some(b)) if a != b);
+    let (methods, other_methods) = (list(one, "methods"), list(other, "methods"));
+    let methods_differ = !methods.is_empty()
+        && !other_methods.is_empty()
+        && !methods.iter().any(|method| other_methods.contains(method));
+    let values_differ = ["headers", "query"].into_iter().any(|key| {
+        let mut values = one.get(key).and_then(Value::as_object).into_iter().flatten();
+        values.any(|(name, value)| {
+            other.get(key).and_then(|it| it.get(name)).is_some_and(|it| it != value)
+        })
+    });
+    !schemes_differ
+        && !methods_differ
+        && !values_differ
+        && Path::of(one).overlaps(Path::of(other))
+        && !negations(one).any(|not| unmet(not, other).is_empty())
+        && !negations(other).any(|not| unmet(not, one).is_empty())
+}
+
+/// Those `conditions` that do not follow from `given`, apart from `not`.
+pub(super) fn unmet(conditions: &Alternative, given: &Alternative) -> Alternative {
+    let follows = |key: &str, value: &Value| match key {
+        "not" => true,
+        "path" => Path::of(conditions).includes(Path::of(given)),
+        _ => given.get(key) == Some(value),
+    };
+    let unmet = conditions.iter().filter(|(key, value)| !follows(key, value));
+    unmet.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+/// The alternatives in `not`.
+pub(super) fn negations(alternative: &Alternative) -> impl Iterator<Item = &Alternative> {
+    list(alternative, "not").iter().filter_map(Value::as_object)
+}
+
+/// Decides between rules with the same host and path, as `routing::matcher::Rank` does: the greater one
+/// takes a request. The second part is the number of further conditions, which each `not` raises.
+pub(super) fn condition_rank(alternative: &Alternative) -> ((bool, bool, usize, usize), usize) {
+    let count = |key: &str| match alternative.get(key) {
+        Some(Value::Array(items)) => items.len(),
+        Some(Value::Object(entries)) => entries.len(),
+        other => usize::from(other.is_some()),
+    };
+    let further = count("clientAddress").min(1)
+        + ["hostRegex", "headerText", "queryText", "not"].into_iter().map(count).sum::<usize>();
+    ((count("methods") > 0, count("scheme") > 0, count("headers"), count("query")), further)
+}
+
+fn list<'a>(alternative: &'a Alternative, key: &str) -> &'a [Value] {
+    alternative.get(key).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}

@@ -1,0 +1,35 @@
+//! Host patterns of drafts: exact names, wildcards such as `*.example.com`, and `ANY_HOST`.
+
+use super::draft::Draft;
+use super::expression::literal;
+
+/// Stands for a rule without hosts.
+pub(super) const ANY_HOST: &str = "";
+
+/// The patterns of a draft.
+pub(super) fn of(draft: &Draft) -> impl Iterator<Item = &str> {
+    let any = draft.hosts.is_empty().then_some(ANY_HOST);
+    draft.hosts.iter().map(String::as_str).chain(any)
+}
+
+/// All patterns that match every host of this one, from itself to `ANY_HOST`.
+pub(super) fn covering(pattern: &str) -> Vec<String> {
+    let mut patterns = vec![pattern.to_owned()];
+    patterns.extend(pattern.match_indices('.').map(|(at, _)| format!("*{}", &pattern[at..])));
+    patterns.push(ANY_HOST.to_owned());
+    patterns.dedup();
+    patterns
+}
+
+/// Whether this pattern is the name of one host.
+pub(super) fn is_exact(pattern: &str) -> bool {
+    pattern != ANY_HOST && !pattern.starts_with('*')
+}
+
+/// The pattern as a value of `hostRegex`.
+pub(super) fn expression(pattern: &str) -> String {
+    match pattern.strip_prefix('*') {
+        Some(suffix) => format!(".+{}", literal(suffix)),
+        None => literal(pattern),
+    }
+}

@@ -1,0 +1,63 @@
+//! Counts the routes of an import that came out whole, changed and closed.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::missing::Note;
+use crate::model::plural::plural;
+
+/// What became of the routes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Summary {
+    pub(crate) whole: usize,
+    pub(crate) changed: usize,
+    pub(crate) closed: usize,
+    /// Settings that were not taken over and belong to no single route.
+    pub(crate) other_settings: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Whole,
+    Changed,
+    Closed,
+}
+
+impl Summary {
+    /// Counts the routes with these sources by the notes at their places.
+    pub(super) fn of<'a>(
+        routes: impl Iterator<Item = &'a str>,
+        notes: impl Iterator<Item = (&'a str, &'a Note)>,
+    ) -> Summary {
+        let mut outcomes: BTreeMap<&str, Outcome> = routes.map(|it| (it, Outcome::Whole)).collect();
+        let mut other_settings = 0;
+        for (place, note) in notes.filter(|(_, note)| !note.is_advice) {
+            let outcome = if note.closes { Outcome::Closed } else { Outcome::Changed };
+            match outcomes.get_mut(place) {
+                Some(known) => *known = outcome.max(*known),
+                None => other_settings += 1,
+            }
+        }
+        let count = |wanted| outcomes.values().filter(|outcome| **outcome == wanted).count();
+        let [whole, changed, closed] =
+            [Outcome::Whole, Outcome::Changed, Outcome::Closed].map(count);
+        Summary { whole, changed, closed, other_settings }
+    }
+
+    /// Whether the rules do everything that the input says.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.changed + self.closed + self.other_settings == 0
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Summary { whole, changed, closed, other_settings } = *self;
+        let routes = plural(whole + changed + closed, "route");
+        write!(f, "{routes}: {whole} whole, {changed} changed, {closed} closed")?;
+        if other_settings > 0 {
+            write!(f, "; {} not taken over", plural(other_settings, "other setting"))?;
+        }
+        Ok(())
+    }
+}
