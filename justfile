@@ -64,6 +64,11 @@ reflection: release
 kubernetes: release
     tests/system/kubernetes.sh {{ binary }}
 
+# Generated configurations in real Traefik and, imported, in a node (needs traefik)
+[group('system tests')]
+traefik count="200" *seed: release
+    tests/system/traefik_differential.py {{ binary }} "$@"
+
 # Two machines, set up as in docs/start/fleet.md
 [group('system tests in network namespaces, as root')]
 machines: release
