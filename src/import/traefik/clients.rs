@@ -2,33 +2,34 @@
 
 use serde_json::{Value, json};
 
-use super::routers::Route;
-use super::services::{duration, rest, split_url};
+use super::rules::Route;
+use super::services::{duration, split_url};
+use super::settings::Settings;
 use crate::filters::kinds::passwords;
-use crate::import::fields::Fields;
+use crate::import::fields::text_of;
 use crate::import::missing::{Missing, Note};
 use crate::schema::quantity::parse_duration;
 
 /// `rateLimit`: so many requests per `period`, of each client.
-pub(super) fn rate_limit(mut settings: Fields, place: &str, route: &mut Route) {
+pub(super) fn rate_limit(mut settings: Settings, place: &str, route: &mut Route) {
     let average = settings.number("average").unwrap_or(0);
-    let period = settings.text("period").and_then(|text| parse_duration(&duration(&text)).ok());
+    let period = settings.read("period", |value| parse_duration(&duration(&text_of(value)?)).ok());
     let period = period.map_or(1.0, |period| period.as_secs_f64());
     let burst = settings.number("burst").unwrap_or(1).clamp(1, MOST);
+    let key = settings.section("sourceCriterion").and_then(|key| client(key, place, route));
+    let is_shared = settings.section("redis").is_some();
     // Zero is no limit.
     if average > 0 && period > 0.0 {
         let mut limit = json!({ "rate": rate(average, period), "burst": burst });
-        if let Some(key) =
-            settings.section("sourceCriterion").and_then(|key| client(key, place, route))
-        {
+        if let Some(key) = key {
             limit["key"] = key;
         }
-        if settings.section("redis").is_some() {
+        if is_shared {
             limit["scope"] = json!("fleet");
         }
         route.draft.filters.add("rateLimit", limit);
     }
-    rest(settings, place, route);
+    route.close_for_unknown(settings, place);
 }
 
 /// In the largest unit that keeps the number whole.
@@ -41,18 +42,30 @@ fn rate(average: u64, period: f64) -> String {
 }
 
 /// What counts as one client, unless it is the address.
-fn client(mut criterion: Fields, place: &str, route: &mut Route) -> Option<Value> {
+fn client(mut criterion: Settings, place: &str, route: &mut Route) -> Option<Value> {
     let header = criterion.text("requestHeaderName").map(|name| json!({ "header": name }));
     let host = criterion.flag("requestHost").then(|| json!({ "template": "{host}" }));
-    if criterion.section("ipStrategy").is_some_and(|strategy| !strategy.is_empty()) {
-        let what = format!("{place}, ipStrategy: nodes find the client's address themselves");
-        route.draft.note(Note::new(what, "start nodes with --trusted-proxies"));
+    if let Some(note) = ip_strategy(&mut criterion, place, route) {
+        route.draft.note(note);
     }
+    route.close_for_unknown(criterion, place);
     header.or(host)
 }
 
+/// Takes `ipStrategy`. Returns a note if it reads the client's address from `X-Forwarded-For`.
+pub(super) fn ip_strategy(settings: &mut Settings, place: &str, route: &mut Route) -> Option<Note> {
+    let mut strategy = settings.section("ipStrategy")?;
+    let place = format!("{place}, ipStrategy");
+    let reads_header = ["depth", "excludedIPs"].map(|key| strategy.is_set(key)).contains(&true);
+    route.note_untranslated(&mut strategy, &["ipv6Subnet"], &place);
+    route.close_for_unknown(strategy, &place);
+    let what = format!("{place}: nodes find the client's address themselves");
+    let instead = "start nodes with --trusted-proxies, and remove ipStrategy";
+    reads_header.then(|| Note::new(what, instead))
+}
+
 /// `basicAuth`. Traefik passes `Authorization` on unless told not to.
-pub(super) fn basic_auth(mut settings: Fields, place: &str, route: &mut Route) {
+pub(super) fn basic_auth(mut settings: Settings, place: &str, route: &mut Route) {
     if settings.text("usersFile").is_some() {
         let what = format!("{place}, usersFile: its lines are not here");
         let instead = "filters: [{ basicAuth: { usersFile: … } }], with the file in the directory `logins` of each node";
@@ -77,11 +90,11 @@ pub(super) fn basic_auth(mut settings: Fields, place: &str, route: &mut Route) {
         login["forward"] = json!(true);
     }
     route.draft.filters.add("basicAuth", login);
-    rest(settings, place, route);
+    route.close_for_unknown(settings, place);
 }
 
 /// `forwardAuth`: the auth service becomes a rule of its own, for a host that nobody asks for.
-pub(super) fn forward_auth(mut settings: Fields, place: &str, route: &mut Route) {
+pub(super) fn forward_auth(mut settings: Settings, place: &str, route: &mut Route) {
     let address = settings.text("address").unwrap_or_default();
     let (url, path) = split_url(&address);
     if url.is_empty() {
@@ -104,11 +117,14 @@ pub(super) fn forward_auth(mut settings: Fields, place: &str, route: &mut Route)
         let what = format!("{place}, preserveRequestMethod: the auth service always gets a GET");
         route.draft.note(Note::new(what, "let the service read X-Forwarded-Method"));
     }
-    for key in ["tls", "authResponseHeadersRegex", "forwardBody", "headerField"] {
-        if settings.take(key).is_some_and(|value| value != json!(false)) {
-            let what = format!("{place}, {key}: rules have no such setting");
-            route.draft.note(Note::new(what, "docs/reference/filters.md#forwardauth"));
-        }
+    route.note_untranslated(&mut settings, &["tls", "headerField", "authSigninURL"], place);
+    if settings.is_set("authResponseHeadersRegex") {
+        let what = format!("{place}, authResponseHeadersRegex: clients could send these headers");
+        route.draft.note(Note::closing(what, "list their names in authResponseHeaders"));
+    }
+    if settings.flag("forwardBody") {
+        let what = format!("{place}, forwardBody: the auth service would decide without the body");
+        route.draft.note(Note::closing(what, "remove it, if the service needs only the headers"));
     }
     // The service gets all headers and no body, and its `Location` is always preserved.
     settings.ignore(&[
@@ -119,11 +135,11 @@ pub(super) fn forward_auth(mut settings: Fields, place: &str, route: &mut Route)
         "preserveLocationHeader",
     ]);
     route.draft.filters.add("forwardAuth", login);
-    rest(settings, place, route);
+    route.close_for_unknown(settings, place);
 }
 
 /// `compress`.
-pub(super) fn compression(mut settings: Fields, place: &str, route: &mut Route) {
+pub(super) fn compression(mut settings: Settings, place: &str, route: &mut Route) {
     let mut compression = json!({});
     let types = settings.texts("includedContentTypes");
     if !types.is_empty() {
@@ -138,8 +154,9 @@ pub(super) fn compression(mut settings: Fields, place: &str, route: &mut Route) 
         compression["codings"] = json!(codings);
     }
     settings.ignore(&["defaultEncoding"]);
+    route.note_untranslated(&mut settings, &["excludedContentTypes"], place);
     route.draft.filters.add("compression", compression);
-    rest(settings, place, route);
+    route.close_for_unknown(settings, place);
 }
 
 /// The largest number in a limit.

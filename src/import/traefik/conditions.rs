@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::rule_syntax::{Matcher, conjunctions};
+use super::rule_syntax::{Matcher, conjunctions, hosts_and_paths};
 use crate::import::expression::{branches, literal, literal_start, whole};
 
 /// One alternative as a document.
@@ -15,12 +15,29 @@ pub(super) struct Conditions {
     pub(super) alternatives: Vec<Alternative>,
 }
 
+impl Conditions {
+    pub(super) fn is_unconditional(&self) -> bool {
+        self.hosts.is_empty() && self.alternatives.iter().any(Map::is_empty)
+    }
+}
+
 /// Reads the `rule` of a router. Several rules come of it where a path is for one of its hosts
-/// only.
-pub(super) fn conditions(rule: &str) -> Result<Vec<Conditions>, String> {
+/// only, and none if no request can match.
+///
+/// Conditions that cannot be translated are left out, and the second list gives the reasons. The
+/// result then matches more requests than the router, and never fewer.
+pub(super) fn conditions(rule: &str) -> (Vec<Conditions>, Vec<String>) {
+    let mut problems = Vec::new();
+    if rule.trim().is_empty() {
+        return (Vec::new(), problems);
+    }
+    let conjunctions = conjunctions(rule).unwrap_or_else(|why| {
+        problems.push(why);
+        vec![hosts_and_paths(rule)]
+    });
     let mut by_alternative: Vec<(Alternative, Vec<String>)> = Vec::new();
-    for conjunction in conjunctions(rule)? {
-        for (host, alternative) in combinations(&conjunction)? {
+    for conjunction in conjunctions {
+        for Building { host, alternative } in combinations(&conjunction, &mut problems) {
             let known = by_alternative
                 .iter_mut()
                 .find(|(known, hosts)| *known == alternative && hosts.is_empty() == host.is_none());
@@ -29,9 +46,6 @@ pub(super) fn conditions(rule: &str) -> Result<Vec<Conditions>, String> {
                 None => by_alternative.push((alternative, host.into_iter().collect())),
             }
         }
-    }
-    if by_alternative.is_empty() {
-        return Err("no request can match it".to_owned());
     }
     let mut rules: Vec<Conditions> = Vec::new();
     for (alternative, mut hosts) in by_alternative {
@@ -42,27 +56,34 @@ pub(super) fn conditions(rule: &str) -> Result<Vec<Conditions>, String> {
             None => rules.push(Conditions { hosts, alternatives: vec![alternative] }),
         }
     }
-    Ok(rules)
+    (rules, problems)
 }
 
 /// What a conjunction stands for: a matcher may have several values, of which one has to hold.
-fn combinations(conjunction: &[Matcher]) -> Result<Vec<(Option<String>, Alternative)>, String> {
-    let mut found = vec![Some(Building::default())];
+fn combinations(conjunction: &[Matcher], problems: &mut Vec<String>) -> Vec<Building> {
+    let mut found = vec![Building::default()];
     for matcher in conjunction {
         let mut next = Vec::new();
-        for building in found.into_iter().flatten() {
+        for before in found {
             for values in values(matcher) {
-                let mut building = building.clone();
+                let mut building = before.clone();
                 let holds = match matcher.is_negated {
                     true => building.exclude(&matcher.name, &values).map(|()| true),
                     false => building.require(&matcher.name, &values),
                 };
-                next.push(holds?.then_some(building));
+                match holds {
+                    Ok(true) => next.push(building),
+                    Ok(false) => {}
+                    Err(why) => {
+                        problems.push(why);
+                        next.push(before.clone());
+                    }
+                }
             }
         }
         found = next;
     }
-    Ok(found.into_iter().flatten().map(|one| (one.host, one.alternative)).collect())
+    found
 }
 
 /// The arguments of each alternative that a matcher has: `Host("a", "b")` has two.
@@ -90,12 +111,8 @@ impl Building {
     fn require(&mut self, name: &str, arguments: &[String]) -> Result<bool, String> {
         let first = arguments.first().map(String::as_str).unwrap_or_default();
         match &*name.to_ascii_lowercase() {
-            "host" | "hostheader" => {
-                let host = first.to_ascii_lowercase();
-                let is_other = self.host.as_ref().is_some_and(|known| *known != host);
-                self.host = Some(host);
-                return Ok(!is_other);
-            }
+            _ if arguments.is_empty() => return Err(format!("{name} has no argument")),
+            "host" | "hostheader" => return self.host(first.to_ascii_lowercase()),
             "hostregexp" => {
                 let expression = whole(&braces_to_expression(first, "[^.]+"));
                 self.host = self.host.take().or_else(|| wildcard(&expression));
@@ -106,10 +123,14 @@ impl Building {
             }
             "path" | "pathprefix" | "pathregexp" => return self.path(name, first),
             "method" => {
-                let methods = arguments.iter().map(|method| method.to_ascii_uppercase());
-                let methods = json!(methods.collect::<Vec<_>>());
-                let known = self.alternative.insert("methods".to_owned(), methods.clone());
-                return Ok(known.is_none_or(|known| known == methods));
+                let mut methods: Vec<Value> =
+                    arguments.iter().map(|method| json!(method.to_ascii_uppercase())).collect();
+                if let Some(Value::Array(known)) = self.alternative.get("methods") {
+                    methods.retain(|method| known.contains(method));
+                }
+                let holds = !methods.is_empty();
+                self.alternative.insert("methods".to_owned(), Value::Array(methods));
+                return Ok(holds);
             }
             "clientip" => self.only("clientAddress", json!(arguments))?,
             _ => {
@@ -120,6 +141,23 @@ impl Building {
             }
         }
         Ok(true)
+    }
+
+    /// Adds `Host`. Its `*` stands for one label, or alone for every host.
+    fn host(&mut self, host: String) -> Result<bool, String> {
+        if host == "*" {
+            return Ok(true);
+        }
+        if let Some(suffix) = host.strip_prefix('*') {
+            self.only("hostRegex", json!(format!("[^.]+{}", literal(suffix))))?;
+            self.host.get_or_insert(host);
+            return Ok(true);
+        }
+        // A wildcard comes with an expression, which remains as a condition.
+        let known = self.host.as_ref().filter(|known| !known.starts_with('*'));
+        let is_other = known.is_some_and(|known| *known != host);
+        self.host = Some(host);
+        Ok(!is_other)
     }
 
     /// Adds a condition that may not hold: each value by itself.
@@ -153,55 +191,83 @@ impl Building {
 
     /// Adds a path. Of a prefix and a path below it, the path says it all.
     fn path(&mut self, name: &str, path: &str) -> Result<bool, String> {
-        let path = path_condition(name, path);
+        let path = path_condition(name, path)?;
         let Some(known) = self.alternative.get("path").cloned() else {
             self.alternative.insert("path".to_owned(), path);
             return Ok(true);
         };
+        if known == path {
+            return Ok(true);
+        }
         for (prefix, other) in [(&known, &path), (&path, &known)] {
-            let Some(prefix) = prefix["prefix"].as_str() else { continue };
-            let start = match other["regex"].as_str() {
-                Some(regex) => literal_start(regex).0,
-                None => {
-                    other["prefix"].as_str().or(other["exact"].as_str()).unwrap_or("").to_owned()
-                }
-            };
-            if is_below(&start, prefix) {
+            if text_prefix(Some(prefix))
+                .is_some_and(|prefix| path_start(other).starts_with(&prefix))
+            {
                 self.alternative.insert("path".to_owned(), other.clone());
                 return Ok(true);
             }
         }
-        if known["regex"].is_string() || path["regex"].is_string() {
-            return Err("a request would have to match two conditions for its path".to_owned());
+        let is_literal =
+            |path: &Value| path["exact"].is_string() || text_prefix(Some(path)).is_some();
+        if is_literal(&known) && is_literal(&path) {
+            return Ok(false);
         }
-        Ok(known == path)
+        Err("a request would have to match two conditions for its path".to_owned())
     }
 }
 
-/// Whether a path has this prefix, by whole segments.
-pub(in crate::import) fn is_below(path: &str, prefix: &str) -> bool {
-    let prefix = prefix.trim_end_matches('/');
-    path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+/// The condition for paths that begin with a text. Traefik's `/api` also matches `/api-docs`, and its
+/// `/api/` does not match `/api`, so `path.prefix` is the same only for the root.
+pub(super) fn starts_with(text: &str) -> Value {
+    match text {
+        "/" => json!({ "prefix": "/" }),
+        _ => json!({ "regex": format!("{}.*", literal(text)) }),
+    }
 }
 
-/// `path` of an alternative. A prefix that ends within a segment is an expression here.
-fn path_condition(matcher: &str, path: &str) -> Value {
-    let has_variables = path.contains('{') && path.contains('}');
-    match &*matcher.to_ascii_lowercase() {
+/// The reverse of [`starts_with`]: the text, if the condition asks for nothing else.
+pub(super) fn text_prefix(path: Option<&Value>) -> Option<String> {
+    let Some(path) = path.filter(|path| path["prefix"] != "/") else { return Some("/".to_owned()) };
+    let (start, rest) = literal_start(path["regex"].as_str()?);
+    (rest == ".*" && start.starts_with('/')).then_some(start)
+}
+
+/// The text with which all paths of a condition begin.
+pub(super) fn path_start(path: &Value) -> String {
+    match path["regex"].as_str() {
+        Some(regex) => literal_start(regex).0,
+        None => path["prefix"].as_str().or(path["exact"].as_str()).unwrap_or_default().to_owned(),
+    }
+}
+
+/// Traefik compares decoded paths, and rules compare percent-encoded ones.
+pub(super) fn encoded(path: &str) -> String {
+    let encode = |byte: u8| {
+        if byte.is_ascii_graphic() { char::from(byte).to_string() } else { format!("%{byte:02X}") }
+    };
+    path.bytes().map(encode).collect()
+}
+
+/// `path` of an alternative.
+fn path_condition(matcher: &str, path: &str) -> Result<Value, String> {
+    let kind = matcher.to_ascii_lowercase();
+    let is_expression = kind == "pathregexp" || (path.contains('{') && path.contains('}'));
+    if kind != "pathregexp" && !path.starts_with('/') {
+        return Err(format!("the path {path} does not begin with a slash"));
+    }
+    if is_expression && encoded(path) != path {
+        return Err(format!("the expression {path} has to match the percent-encoded path"));
+    }
+    Ok(match &*kind {
         "pathregexp" => json!({ "regex": whole(path) }),
-        "path" if has_variables => {
-            json!({ "regex": whole(&braces_to_expression(path, "[^/]+")) })
-        }
-        "path" => json!({ "exact": path }),
-        _ if has_variables => {
+        "path" if is_expression => json!({ "regex": whole(&braces_to_expression(path, "[^/]+")) }),
+        "path" => json!({ "exact": encoded(path) }),
+        _ if is_expression => {
             let expression = braces_to_expression(path, "[^/]+");
             json!({ "regex": whole(expression.trim_end_matches('$')) })
         }
-        _ if path.ends_with(['-', '_', '.', '=', '~']) => {
-            json!({ "regex": format!("{}.*", literal(path)) })
-        }
-        _ => json!({ "prefix": path }),
-    }
+        _ => starts_with(&encoded(path)),
+    })
 }
 
 /// `{name:[a-z]+}` and `{name}` of the older syntax as groups of an expression.
@@ -255,7 +321,8 @@ fn texts(name: &str, arguments: &[String]) -> Result<Vec<(String, Value)>, Strin
         _ => return Err(format!("there is no condition like {name}")),
     };
     // `Query("a=1", "b=2")` of the older syntax.
-    let is_older = key == "queryText" && arguments.iter().any(|one| one.contains('='));
+    let is_older = name.eq_ignore_ascii_case("query")
+        && arguments.first().is_some_and(|one| one.contains('='));
     let pairs: Vec<(&str, Option<&str>)> = match arguments {
         all if is_older => all
             .iter()
@@ -267,7 +334,10 @@ fn texts(name: &str, arguments: &[String]) -> Result<Vec<(String, Value)>, Strin
     };
     let entry = |(name, value): (&str, Option<&str>)| {
         let entry = match value {
-            None | Some("") => json!({ "name": name, "present": true }),
+            None | Some("") if is_older => json!({ "name": name, "present": true }),
+            Some("") if is_expression => json!({ "name": name, "present": true }),
+            // Without a value, Traefik matches only an empty one.
+            None | Some("") => json!({ "name": name, "regex": "^$" }),
             Some(value) if is_expression => json!({ "name": name, "regex": value }),
             Some(value) => json!({ "name": name, "exact": value }),
         };
@@ -281,10 +351,9 @@ mod tests {
     use super::*;
 
     fn shown(rule: &str) -> Value {
-        match conditions(rule) {
-            Ok(rules) => rules.iter().map(|one| json!([one.hosts, one.alternatives])).collect(),
-            Err(why) => json!(why),
-        }
+        let (rules, problems) = conditions(rule);
+        let rules = rules.iter().map(|one| json!([one.hosts, one.alternatives]));
+        rules.chain(problems.iter().map(|why| json!(why))).collect()
     }
 
     #[test]
@@ -296,7 +365,7 @@ mod tests {
             (
                 "(Host(`a.b`) && PathPrefix(`/api`)) || (Host(`a.b`) && Path(`/x`) && Method(`get`))",
                 json!([[["a.b"], [
-                    { "path": { "prefix": "/api" } },
+                    { "path": { "regex": "/api.*" } },
                     { "path": { "exact": "/x" }, "methods": ["GET"] },
                 ]]]),
             ),
@@ -318,7 +387,7 @@ mod tests {
             ),
             (
                 "PathPrefix(`/a`) && PathPrefix(`/a/b`)",
-                json!([[[], [{ "path": { "prefix": "/a/b" } }]]]),
+                json!([[[], [{ "path": { "regex": "/a/b.*" } }]]]),
             ),
             ("PathPrefix(`/static-`)", json!([[[], [{ "path": { "regex": "/static-.*" } }]]])),
             (
@@ -333,8 +402,17 @@ mod tests {
                     "clientAddress": ["10.0.0.0/8"],
                 }]]]),
             ),
-            ("Host(`a.b`) && Host(`c.d`)", json!("no request can match it")),
-            ("HostSNI(`*`)", json!("there is no condition like HostSNI")),
+            ("Host(`a.b`) && Host(`c.d`)", json!([])),
+            ("PathPrefix(`/café`)", json!([[[], [{ "path": { "regex": "/caf%C3%A9.*" } }]]])),
+            ("Host(`*.a.b`)", json!([[["*.a.b"], [{ "hostRegex": r"[^.]+\.a\.b" }]]])),
+            (
+                "Host(`a.b`) && HostSNI(`*`)",
+                json!([[["a.b"], any], "there is no condition like HostSNI"]),
+            ),
+            (
+                "(Host(`a.b`) && Path(`/x`)",
+                json!([[["a.b"], [{ "path": { "exact": "/x" } }]], "a parenthesis is not closed"]),
+            ),
         ] {
             assert_eq!(shown(rule), expected, "{rule}");
         }

@@ -1,110 +1,193 @@
 //! The routers, services and middlewares of all files and containers together.
+//!
+//! As in Traefik, each provider has names of its own: `auth@file` is not `auth@docker`.
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
+use super::settings::Settings;
+use super::static_settings::StaticSettings;
 use crate::import::fields::Fields;
 use crate::import::missing::{Missing, Note};
 use crate::import::translation::Translation;
 
-/// What rules are made of; each part by its name without `@provider`.
+pub(super) const FILE_PROVIDER: &str = "file";
+/// The name of the TLS options that apply unless others are named. All providers share it.
+pub(super) const DEFAULT_OPTIONS: &str = "default";
+
+/// What rules are made of.
 #[derive(Debug, Default)]
 pub(crate) struct Configuration {
     pub(super) routers: Parts,
     pub(super) services: Parts,
     pub(super) middlewares: Parts,
     pub(super) transports: Parts,
+    pub(super) tls_options: Parts,
+    pub(super) static_settings: StaticSettings,
+    /// For each file or container, the unknown settings that close all its routers.
+    pub(super) unknown: BTreeMap<String, Vec<Note>>,
 }
 
-type Parts = BTreeMap<String, Part>;
+/// The definitions of one kind, by name and provider. A name with several definitions is in conflict.
+#[derive(Debug, Default)]
+pub(super) struct Parts(pub(super) BTreeMap<(String, String), Vec<Part>>);
 
 /// A router, a service or the like, and the file or container that has it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(super) struct Part {
     pub(super) settings: Value,
     pub(super) source: String,
+    /// The provider in which the names that it refers to are looked up.
+    pub(super) provider: String,
+    /// The servers of further containers of the same service.
+    pub(super) further_servers: Vec<Value>,
 }
 
 impl Configuration {
-    /// Adds the dynamic configuration of a file or a container: `http`, `tcp`, `udp` and `tls`.
+    /// Adds the dynamic configuration of a file.
     pub(in crate::import) fn add(
         &mut self,
         root: &mut Fields,
         source: &str,
         all: &mut Translation,
     ) {
+        self.add_from(FILE_PROVIDER, root, source, all);
+    }
+
+    /// Takes `http`, `tcp`, `udp` and `tls` out of the dynamic configuration of a provider.
+    pub(in crate::import) fn add_from(
+        &mut self,
+        provider: &str,
+        root: &mut Fields,
+        source: &str,
+        all: &mut Translation,
+    ) {
+        let mut section = |name: &str| Settings::of(root.take(name).unwrap_or_default());
+        let part = |settings: Value| Part {
+            settings,
+            source: source.to_owned(),
+            provider: canonical(provider).to_owned(),
+            further_servers: Vec::new(),
+        };
         for protocol in ["tcp", "udp"] {
-            let routers = root.section(protocol).map(|mut section| section.entries("routers"));
-            for name in routers.into_iter().flatten().map(|(name, _)| name) {
+            for name in section(protocol).entries("routers").keys() {
                 all.note(source, Missing::Tcp.note(&format!("{protocol} router {name}")));
             }
         }
-        if let Some(tls) = root.section("tls") {
-            for (name, _) in tls.rest() {
+        let mut tls = section("tls");
+        for key in ["certificates", "stores"] {
+            if tls.is_set(key) {
                 let instead = "--listen-tls and --certificate of nodes: \
                                docs/guides/https.md#use-your-own-certificates";
-                all.note(
-                    source,
-                    Note::new(format!("tls.{name}: rules have no certificates"), instead),
-                );
+                let what = format!("tls.{key}: rules have no certificates");
+                all.note(source, Note::advice(what, instead));
             }
         }
-        let Some(mut http) = root.section("http") else { return };
+        for (name, settings) in tls.entries("options") {
+            let mut part = part(settings);
+            if name == DEFAULT_OPTIONS {
+                part.provider.clear();
+            }
+            self.tls_options.insert(name, part);
+        }
+        let mut http = section("http");
         for (key, parts) in [
             ("routers", &mut self.routers),
-            ("services", &mut self.services),
             ("middlewares", &mut self.middlewares),
             ("serversTransports", &mut self.transports),
         ] {
             for (name, settings) in http.entries(key) {
-                let name = plain(&name);
-                let part = Part { settings, source: source.to_owned() };
-                match parts.get_mut(&name) {
-                    None => drop(parts.insert(name, part)),
-                    Some(known) if known.settings == part.settings => {}
-                    Some(known) => {
-                        if key == "services" && join(known, &part) {
-                            continue;
-                        }
-                        let what =
-                            format!("{key} {name}: {} has another one of this name", known.source);
-                        all.note(source, Note::new(what, "give one of them another name"));
-                    }
-                }
+                parts.insert(name, part(settings));
             }
         }
-        for (key, _) in http.rest() {
-            all.note(
-                source,
-                Note::new(format!("http.{key}: not known"), "see docs/reference/rules.md"),
-            );
+        for (name, settings) in http.entries("services") {
+            self.services.insert_service(name, part(settings));
         }
+        for note in [tls.unknown("tls"), http.unknown("http")].concat() {
+            all.note(source, note.clone());
+            self.unknown.entry(source.to_owned()).or_default().push(note);
+        }
+    }
+
+    /// Adds Traefik's static configuration from a file, from flags or from variables.
+    pub(crate) fn add_static(&mut self, settings: Value, source: &str, all: &mut Translation) {
+        self.static_settings.add(settings, source, all);
     }
 }
 
-/// Adds the servers of a further container of the same service.
-fn join(known: &mut Part, other: &Part) -> bool {
-    let balancer = |settings: &Value| {
-        settings.as_object()?.keys().find(|key| key.eq_ignore_ascii_case("loadBalancer")).cloned()
-    };
-    let (Some(key), Some(other_key)) = (balancer(&known.settings), balancer(&other.settings))
-    else {
-        return false;
-    };
-    let further = other.settings[&other_key]["servers"].as_array().cloned().unwrap_or_default();
-    let Some(servers) = known.settings[&key]["servers"].as_array_mut() else { return false };
-    for server in further {
-        if !servers.contains(&server) {
-            servers.push(server);
+impl Parts {
+    /// Finds what a part of `provider` refers to as `auth` or `auth@file`. The note closes the router.
+    pub(super) fn find(&self, kind: &str, reference: &str, provider: &str) -> Result<&Part, Note> {
+        let (name, provider) = reference.split_once('@').unwrap_or((reference, provider));
+        let key = (name.to_owned(), canonical(provider).to_owned());
+        match self.0.get(&key).map(Vec::as_slice) {
+            Some([part]) => return Ok(part),
+            Some([one, other, ..]) => return Err(conflict(&format!("{kind} {name}"), one, other)),
+            _ => {}
+        }
+        let next = self.0.range((name.to_owned(), String::new())..).next();
+        let instead = match next {
+            Some(((known, other), _)) if known == name => {
+                let meant = format!("{name}@{other}");
+                format!("import its file, too, or write {}", meant.trim_end_matches('@'))
+            }
+            _ => "import its file together with this one".to_owned(),
+        };
+        let what = format!("{kind} {name}@{provider}: it is not here, and may protect the router");
+        Err(Note::closing(what, instead))
+    }
+
+    pub(super) fn has(&self, name: &str, provider: &str) -> bool {
+        self.0.contains_key(&(name.to_owned(), provider.to_owned()))
+    }
+
+    fn insert(&mut self, name: String, part: Part) {
+        let known = self.0.entry((name, part.provider.clone())).or_default();
+        // Replicas repeat their labels. A conflict stays one however many definitions follow.
+        let is_same = |one: &Part| lower_keys(&one.settings) == lower_keys(&part.settings);
+        if !known.first().is_some_and(is_same) && !known.last().is_some_and(is_same) {
+            known.push(part);
         }
     }
-    // Whatever the order of the containers.
-    servers.sort_by_key(|server| server["url"].to_string());
-    true
+
+    /// Containers whose services differ only in their servers form one service.
+    fn insert_service(&mut self, name: String, part: Part) {
+        let key = (name, part.provider.clone());
+        if part.provider != FILE_PROVIDER
+            && let Some(known) = self.0.get_mut(&key).and_then(|known| known.first_mut())
+            && let Some((known_settings, _)) = without_servers(&known.settings)
+            && let Some((settings, servers)) = without_servers(&part.settings)
+            && known_settings == settings
+        {
+            return known.further_servers.extend(servers);
+        }
+        self.insert(key.0, part);
+    }
 }
 
-/// A name without the provider: `auth@file`.
-pub(super) fn plain(name: &str) -> String {
-    name.split('@').next().unwrap_or_default().trim().to_owned()
+/// The closing note for a name with two different definitions.
+pub(super) fn conflict(name: &str, one: &Part, other: &Part) -> Note {
+    let what = format!("{name}: {} and {} define it differently", one.source, other.source);
+    Note::closing(what, "make the definitions equal, or give one of them another name")
+}
+
+/// The labels of a Compose file do not show whether Traefik reads them from Docker or from Swarm.
+fn canonical(provider: &str) -> &str {
+    if provider == "swarm" { "docker" } else { provider }
+}
+
+/// Splits a service with a load balancer into its other settings and its servers.
+fn without_servers(service: &Value) -> Option<(Value, Vec<Value>)> {
+    let mut service = lower_keys(service);
+    match service.get_mut("loadbalancer")?.as_object_mut()?.remove("servers")? {
+        Value::Array(servers) => Some((service, servers)),
+        _ => None,
+    }
+}
+
+fn lower_keys(value: &Value) -> Value {
+    let Value::Object(entries) = value else { return value.clone() };
+    let entries = entries.iter().map(|(key, value)| (key.to_ascii_lowercase(), lower_keys(value)));
+    Value::Object(entries.collect::<Map<_, _>>())
 }

@@ -1,67 +1,309 @@
-//! Traefik's static configuration: what its entry points do with every request becomes a site.
+//! Decides which entry points this fleet serves, and over which scheme each router is reached.
+//!
+//! A node has one set of rules for all its ports, so the served entry points become two: HTTP and
+//! HTTPS. In Traefik, a router with TLS gets only HTTPS, and a router without TLS only HTTP.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-use super::configuration::Configuration;
-use super::routers::site;
-use crate::import::fields::Fields;
+use super::static_settings::{EntryPoint, Redirection, StaticSettings};
+use super::tls::Tls;
+use crate::import::choices::{Entrance, MissingChoice};
+use crate::import::draft::Draft;
 use crate::import::missing::Note;
 use crate::import::translation::Translation;
 
-/// Adds sites for the entry points, and notes about what belongs to the flags of a node.
-pub(in crate::import) fn static_settings(
-    settings: &mut Fields,
-    source: &str,
-    configuration: &Configuration,
-    all: &mut Translation,
-) {
-    for (name, settings) in settings.entries("entryPoints") {
-        let mut entry_point = Fields::of(settings);
-        let Some(mut http) = entry_point.section("http") else { continue };
-        let source = format!("entry point {name} of {source}");
-        let middlewares = http.texts("middlewares");
-        let mut draft = site(&format!("entry-point-{name}"), &source, &middlewares, configuration);
-        let redirections =
-            http.section("redirections").and_then(|mut one| one.section("entryPoint"));
-        if let Some(mut redirect) = redirections {
-            let scheme = redirect.text("scheme").unwrap_or_else(|| "https".to_owned());
-            let status =
-                if redirect.optional_flag("permanent").unwrap_or(true) { 308 } else { 307 };
-            let when = if scheme == "https" { "http" } else { "https" };
-            let mut settings = json!({ "scheme": scheme, "status": status });
-            // `to: :8443` names a port, `to: websecure` an entry point.
-            let port = redirect.text("to").and_then(|to| to.strip_prefix(':')?.parse::<u16>().ok());
-            if let Some(port) = port.filter(|port| *port != 443) {
-                settings["port"] = json!(port);
+/// The entry points for HTTP and HTTPS that are served without `--entry-point`.
+const PUBLIC: [&str; 2] = ["web", "websecure"];
+/// These are served without the flag only if Traefik has no others. Beside `https-external`, the
+/// entry point `https` is the private one.
+const USUAL: [&str; 2] = ["http", "https"];
+/// The entry point of Traefik's own API and metrics.
+const INTERNAL: &str = "traefik";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scheme {
+    Http,
+    Https,
+}
+
+/// The entry points of the input.
+pub(super) struct EntryPoints {
+    /// Without a static configuration, these are the ones that routers name.
+    all: BTreeMap<String, EntryPoint>,
+    /// Whether a static configuration defines them.
+    are_defined: bool,
+    served: BTreeSet<String>,
+    /// The entry points of routers that name none.
+    defaults: Vec<String>,
+}
+
+/// How the requests of a router arrive.
+pub(super) enum Placement {
+    /// At most one listener for each scheme.
+    Served(Vec<Listener>),
+    /// It is not known to be public. It refuses the requests that no other router takes.
+    Closed(Note),
+    /// It gets no requests at the served entry points.
+    LeftOut(Note),
+}
+
+/// What the entry points of one scheme add to a router.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Listener {
+    /// None stands for both schemes.
+    pub(super) scheme: Option<Scheme>,
+    /// Whether the router may get HTTPS too: the entry point is not known, or a proxy in front
+    /// terminates TLS.
+    pub(super) may_get_https: bool,
+    pub(super) middlewares: Vec<String>,
+    pub(super) tls: Vec<Tls>,
+    pub(super) notes: Vec<Note>,
+}
+
+impl Scheme {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Scheme::Http => "http",
+            Scheme::Https => "https",
+        }
+    }
+
+    fn of(tls: Option<&Tls>) -> Scheme {
+        if tls.is_some() { Scheme::Https } else { Scheme::Http }
+    }
+
+    fn of_name(name: &str) -> Option<Scheme> {
+        let index =
+            [PUBLIC, USUAL].iter().find_map(|pair| pair.iter().position(|one| *one == name));
+        index.map(|index| [Scheme::Http, Scheme::Https][index])
+    }
+}
+
+impl EntryPoints {
+    /// `named` are the entry points that routers name, in lower case.
+    pub(super) fn new(
+        settings: &StaticSettings,
+        named: BTreeSet<&str>,
+        translation: &mut Translation,
+    ) -> EntryPoints {
+        let mut all = settings.entry_points.clone();
+        all.retain(|_, entry_point| !entry_point.is_udp);
+        let own: Vec<String> = all.keys().filter(|name| *name != INTERNAL).cloned().collect();
+        let are_defined = !own.is_empty();
+        if !are_defined && !named.is_empty() {
+            let what =
+                "it is not here, so middlewares and TLS options of entry points are not known";
+            let instead = "give Traefik's static configuration too, if its entry points have any";
+            translation.note("Traefik's static configuration", Note::advice(what, instead));
+            for name in named {
+                let tls = (Scheme::of_name(name) == Some(Scheme::Https)).then(Tls::default);
+                all.entry(name.to_owned()).or_insert(EntryPoint { tls, ..EntryPoint::default() });
             }
-            draft.filters.add_when("redirect", settings, json!([{ "scheme": when }]));
         }
-        let has_effect =
-            !draft.filters.0.is_empty() || draft.data.len() > 1 || !draft.notes.is_empty();
-        if has_effect {
-            all.drafts.push(draft);
+        let chosen = translation.choices.entry_points.iter();
+        let mut served: BTreeSet<String> = chosen.map(|name| name.to_ascii_lowercase()).collect();
+        for name in served.iter().filter(|name| !all.contains_key(*name)) {
+            let note = Note::new("Traefik has no entry point of this name", "check its spelling");
+            translation.note(&format!("--entry-point {name}"), note);
+        }
+        if served.is_empty() {
+            served.extend(PUBLIC.map(str::to_owned));
+            if own.len() == 1 || own == USUAL {
+                served.extend(own.clone());
+            }
+        }
+        let mut defaults = own;
+        if all.values().any(|entry_point| entry_point.is_default) {
+            defaults.retain(|name| all[name].is_default);
+        }
+        EntryPoints { all, are_defined, served, defaults }
+    }
+
+    /// Places a router that names these entry points, and has these TLS settings of its own.
+    pub(super) fn place(
+        &self,
+        names: &[String],
+        tls: Option<&Tls>,
+        translation: &mut Translation,
+    ) -> Placement {
+        if names.is_empty() && !self.are_defined {
+            return Placement::Served(vec![Listener {
+                scheme: Some(Scheme::of(tls)),
+                may_get_https: tls.is_none(),
+                tls: tls.into_iter().cloned().collect(),
+                ..Listener::default()
+            }]);
+        }
+        let names = if names.is_empty() { &self.defaults[..] } else { names };
+        let mut listeners: Vec<Listener> = Vec::new();
+        let mut obstacle = None;
+        for (name, entry_point) in self.served().filter(|(name, _)| names.contains(name)) {
+            let tls = tls.or(entry_point.tls.as_ref());
+            let scheme = Scheme::of(tls);
+            if self.scheme(name).is_some_and(|own| own != scheme) {
+                obstacle.get_or_insert(Placement::Closed(wrong_scheme(name, scheme)));
+            } else if self.redirects_all(entry_point) == Some(scheme) {
+                let what = format!("the entry point {name} redirects all requests of this router");
+                obstacle = Some(Placement::LeftOut(Note::advice(what, "it needs no rule")));
+            } else {
+                let listener = Listener {
+                    scheme: Some(scheme),
+                    may_get_https: tls.is_none() && self.may_get_https(name, entry_point),
+                    middlewares: entry_point.middlewares.clone(),
+                    tls: tls.into_iter().cloned().collect(),
+                    notes: entry_point.notes.clone(),
+                };
+                match listeners.iter_mut().find(|known| known.scheme == listener.scheme) {
+                    Some(known) => known.join(listener, name),
+                    None => listeners.push(listener),
+                }
+            }
+        }
+        if !listeners.is_empty() {
+            return Placement::Served(listeners);
+        }
+        obstacle.unwrap_or_else(|| self.place_unserved(names, translation))
+    }
+
+    fn place_unserved(&self, names: &[String], translation: &mut Translation) -> Placement {
+        let place = format!("entryPoints {}", names.join(", "));
+        let is_internal = names.iter().all(|name| name == INTERNAL);
+        if !is_internal && !names.iter().any(|name| self.all.contains_key(name)) {
+            let what = format!("{place}: Traefik's static configuration has no such entry point");
+            let instead = "correct the name, or import the file that defines it";
+            return Placement::Closed(Note::closing(what, instead));
+        }
+        if is_internal || !translation.choices.entry_points.is_empty() {
+            let what = format!("{place}: the router is left out, because the fleet serves others");
+            return Placement::LeftOut(Note::advice(what, "to serve it, add --entry-point NAME"));
+        }
+        let choice =
+            MissingChoice { kind: Entrance::EntryPoint, names: self.all.keys().cloned().collect() };
+        let note = Note::closing(format!("{place}: {choice}"), choice.next_step());
+        translation.missing_choices.insert(choice);
+        Placement::Closed(note)
+    }
+
+    /// Adds the redirections of the served entry points.
+    pub(super) fn add_redirections(&self, translation: &mut Translation) {
+        for (name, entry_point) in self.served() {
+            let Some(redirection) = self.redirection(entry_point) else { continue };
+            let from = Scheme::of(entry_point.tls.as_ref());
+            if self.scheme(name).is_some_and(|own| own != from) {
+                continue;
+            }
+            if redirection.scheme == from.name() {
+                let what = "redirections: rules apply at every port, so the redirect would loop";
+                let note = Note::new(what, "leave this entry point out of --entry-point");
+                translation.note(&entry_point.source, note);
+                continue;
+            }
+            let status = if redirection.is_permanent { 308 } else { 307 };
+            let mut redirect = json!({ "scheme": redirection.scheme, "status": status });
+            let port = redirection.to.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
+            if let Some(port) = port.filter(|port| *port != 443) {
+                redirect["port"] = json!(port);
+            }
+            let mut draft = Draft {
+                name: format!("entry-point-{name}"),
+                source: entry_point.source.clone(),
+                ..Draft::default()
+            };
+            let mut others = self
+                .served()
+                .filter(|(other, _)| self.scheme(other).is_none_or(|scheme| scheme == from));
+            if others.all(|(_, other)| self.redirects_all(other) == Some(from)) {
+                draft.set("site", json!({}));
+                draft.filters.add_when("redirect", redirect, json!([{ "scheme": from.name() }]));
+            } else {
+                // Some routers keep their requests: those of a higher priority, or of another port.
+                draft.set("redirect", redirect);
+                draft
+                    .alternatives
+                    .push([("scheme".into(), json!(from.name()))].into_iter().collect());
+                let priority = redirection.priority.unwrap_or(i64::MIN + 1);
+                draft.order = Some(super::rules::order(vec![priority]));
+            }
+            translation.drafts.push(draft);
         }
     }
-    let has_resolvers = !settings.entries("certificatesResolvers").is_empty();
-    if has_resolvers {
-        let instead = "tradewind orchestrator --acme …, and tradewind certificate add HOST";
-        let what = "certificatesResolvers: the orchestrator orders certificates";
-        all.note(source, Note::new(what, instead));
+
+    fn served(&self) -> impl Iterator<Item = (&String, &EntryPoint)> {
+        self.served.iter().filter_map(|name| self.all.get_key_value(name))
     }
-    // What Traefik logs, measures and reads is a matter of the flags of nodes.
-    settings.ignore(&[
-        "providers",
-        "api",
-        "log",
-        "accessLog",
-        "metrics",
-        "tracing",
-        "ping",
-        "global",
-        "experimental",
-        "serversTransport",
-        "hostResolver",
-        "core",
-        "spiffe",
-    ]);
+
+    /// The scheme that clients use at an entry point, if the configuration shows it.
+    fn scheme(&self, name: &str) -> Option<Scheme> {
+        let entry_point = self.all.get(name)?;
+        let redirects_to = |from: &EntryPoint, to: &str| {
+            self.redirection(from).is_some_and(|one| one.scheme == "https" && one.to == to)
+        };
+        let others = || self.all.iter().filter(|(other, _)| *other != name);
+        if entry_point.tls.is_some() || entry_point.port == Some(443) {
+            return Some(Scheme::Https);
+        }
+        if entry_point.port == Some(80) || others().any(|(to, _)| redirects_to(entry_point, to)) {
+            return Some(Scheme::Http);
+        }
+        if others().any(|(_, from)| redirects_to(from, name)) {
+            return Some(Scheme::Https);
+        }
+        // The only port of a Traefik may get both schemes, whatever its name.
+        if self.are_defined && self.all.len() == 1 { None } else { Scheme::of_name(name) }
+    }
+
+    fn may_get_https(&self, name: &str, entry_point: &EntryPoint) -> bool {
+        if !self.are_defined {
+            return self.scheme(name).is_none();
+        }
+        let is_https = |(other, _): (&String, _)| self.scheme(other) == Some(Scheme::Https);
+        entry_point.trusts_proxies && !self.served().any(is_https)
+    }
+
+    /// The redirection of an entry point. Traefik ignores one that leads to no entry point.
+    fn redirection<'a>(&self, entry_point: &'a EntryPoint) -> Option<&'a Redirection> {
+        let redirection = entry_point.redirection.as_ref()?;
+        let is_valid = redirection.to.starts_with(':') || self.all.contains_key(&redirection.to);
+        is_valid.then_some(redirection)
+    }
+
+    /// The scheme whose requests an entry point redirects before any router gets them.
+    fn redirects_all(&self, entry_point: &EntryPoint) -> Option<Scheme> {
+        let is_first = self.redirection(entry_point)?.priority.is_none();
+        is_first.then(|| Scheme::of(entry_point.tls.as_ref()))
+    }
+}
+
+impl Listener {
+    /// Adds a further entry point of the same scheme. The protection of both applies.
+    fn join(&mut self, other: Listener, name: &str) {
+        if self.middlewares != other.middlewares {
+            let what = format!(
+                "entry point {name}: its middlewares differ from those of another one, and the rule \
+                 has those of both"
+            );
+            self.notes.push(Note::new(what, "import each entry point for a fleet of its own"));
+        }
+        for middleware in other.middlewares {
+            if !self.middlewares.contains(&middleware) {
+                self.middlewares.push(middleware);
+            }
+        }
+        self.may_get_https &= other.may_get_https;
+        self.tls.extend(other.tls);
+        self.notes.extend(other.notes);
+    }
+}
+
+fn wrong_scheme(entry_point: &str, router: Scheme) -> Note {
+    let (what, instead) = match router {
+        Scheme::Http => ("is for HTTPS, but the router has no tls", "set tls in the router"),
+        Scheme::Https => ("is for HTTP, but the router has tls", "remove tls from the router"),
+    };
+    Note::closing(
+        format!("entry point {entry_point}: it {what}"),
+        format!("{instead}, or give the router another entry point"),
+    )
 }

@@ -2,21 +2,21 @@
 
 use serde_json::{Value, json};
 
-use super::routers::Route;
-use super::services::rest;
-use crate::import::fields::Fields;
+use super::rules::Route;
+use super::settings::Settings;
+use crate::import::expression::literal;
 use crate::import::filters::HeaderEdit;
 use crate::import::missing::Note;
 
 /// Adds what the middleware does to a route.
-pub(super) fn apply(mut headers: Fields, place: &str, route: &mut Route) {
+pub(super) fn apply(mut headers: Settings, place: &str, route: &mut Route) {
     for (key, target) in
         [("customRequestHeaders", "requestHeaders"), ("customResponseHeaders", "responseHeaders")]
     {
         for (name, value) in headers.pairs(key) {
             let is_host = target == "requestHeaders" && name.eq_ignore_ascii_case("host");
             match &*value {
-                host if is_host => route.rewrite_host("host", host),
+                host if is_host => route.host = Some(host.to_owned()),
                 "" => route.draft.filters.header(target, HeaderEdit::Remove, &name, ""),
                 value => route.draft.filters.header(target, HeaderEdit::Set, &name, value),
             }
@@ -24,22 +24,28 @@ pub(super) fn apply(mut headers: Fields, place: &str, route: &mut Route) {
     }
     cors(&mut headers, place, route);
     security(&mut headers, route);
+    let status = if headers.flag("sslTemporaryRedirect") { 307 } else { 308 };
     if headers.flag("sslRedirect") {
-        let status = if headers.flag("sslTemporaryRedirect") { 307 } else { 308 };
         let redirect = json!({ "scheme": "https", "status": status });
         route.draft.filters.add("redirect", redirect);
     }
-    if !headers.list("sslProxyHeaders").is_empty() || !headers.list("hostsProxyHeaders").is_empty()
-    {
+    if ["sslProxyHeaders", "hostsProxyHeaders"].map(|key| headers.is_set(key)).contains(&true) {
         let what =
             format!("{place}, headers of a proxy in front: nodes trust a proxy by its address");
         route.draft.note(Note::new(what, "start nodes with --trusted-proxies"));
     }
+    let hosts = headers.texts("allowedHosts");
+    if !hosts.is_empty() {
+        let names: Vec<String> =
+            hosts.iter().map(|host| literal(&host.to_ascii_lowercase())).collect();
+        route.draft.filters.add("access", json!({ "allow": [{ "hostRegex": names.join("|") }] }));
+    }
+    route.note_untranslated(&mut headers, &["publicKey", "sslHost"], place);
     headers.ignore(&["isDevelopment", "sslForceHost"]);
-    rest(headers, place, route);
+    route.close_for_unknown(headers, place);
 }
 
-fn cors(headers: &mut Fields, place: &str, route: &mut Route) {
+fn cors(headers: &mut Settings, place: &str, route: &mut Route) {
     let origins = headers.texts("accessControlAllowOriginList");
     let expressions = headers.texts("accessControlAllowOriginListRegex");
     let mut cors = json!({});
@@ -73,7 +79,7 @@ fn cors(headers: &mut Fields, place: &str, route: &mut Route) {
     route.draft.filters.add("cors", cors);
 }
 
-fn security(headers: &mut Fields, route: &mut Route) {
+fn security(headers: &mut Settings, route: &mut Route) {
     let mut set = |name: &str, value: &str| {
         route.draft.filters.header("responseHeaders", HeaderEdit::Set, name, value);
     };

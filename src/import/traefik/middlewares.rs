@@ -2,37 +2,47 @@
 
 use serde_json::json;
 
-use super::configuration::{Configuration, plain};
+use super::configuration::Configuration;
 use super::paths::PathEdit;
 use super::redirects::UrlRedirect;
-use super::routers::Route;
-use super::services::{duration, rest};
+use super::rules::Route;
+use super::services::duration;
+use super::settings::Settings;
 use super::{clients, headers};
-use crate::import::fields::Fields;
 use crate::import::missing::{Missing, Note};
 
-/// Adds what a middleware does to a route.
-pub(super) fn apply(name: &str, configuration: &Configuration, route: &mut Route, depth: usize) {
-    let name = plain(name);
-    let Some(part) = configuration.middlewares.get(&name).filter(|_| depth < DEPTH) else {
-        let instead = "import its file together with this one";
-        let what = format!("middleware {name}: it is not here, and may protect the router");
-        return route.draft.note(Note::closing(what, instead));
+/// Adds what a middleware does to a route. `provider` is that of the part that names it.
+pub(super) fn apply(
+    name: &str,
+    provider: &str,
+    configuration: &Configuration,
+    route: &mut Route,
+    depth: usize,
+) {
+    if route.always_redirects() || !route.may_follow(depth) {
+        return;
+    }
+    let part = match configuration.middlewares.find("middleware", name, provider) {
+        Ok(part) => part,
+        Err(note) => return route.draft.note(note),
     };
-    for (kind, settings) in Fields::of(part.settings.clone()).switched_on() {
-        let mut settings = Fields::of(settings);
-        let place = format!("middleware {name}, {kind}");
-        if kind.eq_ignore_ascii_case("chain") {
-            for next in settings.texts("middlewares") {
-                apply(&next, configuration, route, depth + 1);
-            }
-            continue;
+    let kinds = Settings::of(part.settings.clone()).switched_on();
+    let Ok([(kind, settings)]) = <[_; 1]>::try_from(kinds) else {
+        let what =
+            format!("middleware {name}: Traefik accepts only a middleware of exactly one kind");
+        return route.draft.note(Note::closing(what, "define one middleware for each kind"));
+    };
+    let mut settings = Settings::of(settings);
+    let place = format!("middleware {name}, {kind}");
+    if kind.eq_ignore_ascii_case("chain") {
+        for next in settings.texts("middlewares") {
+            apply(&next, &part.provider, configuration, route, depth + 1);
         }
-        if let Some(missing) = missing(&kind) {
-            route.draft.note(missing.note(&place));
-            continue;
-        }
-        one(&kind.to_ascii_lowercase(), settings, &place, route);
+        return route.close_for_unknown(settings, &place);
+    }
+    match missing(&kind) {
+        Some(missing) => route.draft.note(missing.note(&place)),
+        None => one(&kind.to_ascii_lowercase(), settings, &place, route),
     }
 }
 
@@ -49,37 +59,26 @@ fn missing(kind: &str) -> Option<Missing> {
 }
 
 /// A middleware that rules have, by its name in lower case.
-fn one(kind: &str, mut settings: Fields, place: &str, route: &mut Route) {
+fn one(kind: &str, mut settings: Settings, place: &str, route: &mut Route) {
     match kind {
-        "addprefix" => route.edits.extend(settings.text("prefix").map(PathEdit::Add)),
-        "stripprefix" => {
-            let prefixes = settings.texts("prefixes");
-            route.edits.push(PathEdit::Move { prefixes, to: String::new() });
-            settings.ignore(&["forceSlash"]);
-        }
-        "replacepath" => route.edits.extend(settings.text("path").map(PathEdit::Replace)),
-        "replacepathregex" => {
-            let (regex, replacement) = (settings.text("regex"), settings.text("replacement"));
-            let pair = regex.zip(replacement);
-            route.edits.extend(pair.map(|(regex, new)| PathEdit::of_expression(&regex, &new)));
-        }
-        "redirectscheme" => {
-            let status = if settings.flag("permanent") { 308 } else { 307 };
-            let mut redirect = json!({ "status": status });
-            if let Some(scheme) = settings.text("scheme") {
-                redirect["scheme"] = json!(scheme.to_ascii_lowercase());
+        "addprefix" | "stripprefix" | "replacepath" | "replacepathregex" => {
+            match path_edit(kind, &mut settings) {
+                Some(edit) => route.edits.push(edit),
+                None => route.draft.note(incomplete(place)),
             }
-            if let Some(port) = settings.number("port").filter(|port| *port != 443 && *port != 80) {
-                redirect["port"] = json!(port);
-            }
-            route.draft.filters.add("redirect", redirect);
         }
+        "redirectscheme" => redirect_scheme(&mut settings, place, route),
         "redirectregex" => match UrlRedirect::read(&mut settings) {
-            Ok(redirect) => route.redirects.push(redirect),
+            Ok(redirect) => match redirect.as_filter() {
+                Some(when) => {
+                    route.draft.filters.add_when("redirect", redirect.settings().clone(), when);
+                }
+                None => route.redirects.push(redirect),
+            },
             Err(why) => {
                 let instead =
                     "write a rule with redirect: docs/guides/recipes.md#moving-a-part-of-the-path";
-                route.draft.note(Note::new(format!("{place}: {why}"), instead));
+                route.draft.note(Note::closing(format!("{place}: {why}"), instead));
             }
         },
         "headers" => return headers::apply(settings, place, route),
@@ -89,7 +88,7 @@ fn one(kind: &str, mut settings: Fields, place: &str, route: &mut Route) {
         "compress" => return clients::compression(settings, place, route),
         "ipallowlist" | "ipwhitelist" => allow(&mut settings, place, route),
         "inflightreq" => in_flight(&mut settings, place, route),
-        "buffering" => buffering(&mut settings, route),
+        "buffering" => buffering(&mut settings, place, route),
         "retry" => {
             let attempts = settings.number("attempts").unwrap_or(1).clamp(1, 10);
             route.draft.set_in("retry", "attempts", json!(attempts));
@@ -98,13 +97,14 @@ fn one(kind: &str, mut settings: Fields, place: &str, route: &mut Route) {
             }
             // A pause between attempts belongs to every retry.
             settings.ignore(&["initialInterval"]);
+            route.note_untranslated(&mut settings, &RETRY_CONDITIONS, place);
         }
         // Failing targets are always ejected, and content types are never guessed.
         "circuitbreaker" | "contenttype" => return,
         "stripprefixregex" => {
             let what = format!("{place}: rules remove prefixes by their names");
             let instead = "path.regex with a named group, and rewrite.pathTemplate";
-            route.draft.note(Note::new(what, instead));
+            route.draft.note(Note::closing(what, instead));
             return;
         }
         _ => {
@@ -114,10 +114,46 @@ fn one(kind: &str, mut settings: Fields, place: &str, route: &mut Route) {
             return;
         }
     }
-    rest(settings, place, route);
+    route.close_for_unknown(settings, place);
 }
 
-fn allow(settings: &mut Fields, place: &str, route: &mut Route) {
+fn incomplete(place: &str) -> Note {
+    Note::closing(format!("{place}: a required setting is missing"), "add it, and import again")
+}
+
+fn path_edit(kind: &str, settings: &mut Settings) -> Option<PathEdit> {
+    match kind {
+        "addprefix" => settings.text("prefix").map(PathEdit::Add),
+        "replacepath" => settings.text("path").map(PathEdit::Replace),
+        "stripprefix" => {
+            settings.ignore(&["forceSlash"]);
+            Some(PathEdit::Move { prefixes: settings.texts("prefixes"), to: String::new() })
+        }
+        _ => {
+            let replacement = settings.text("replacement").unwrap_or_default();
+            Some(PathEdit::of_expression(&settings.text("regex")?, &replacement))
+        }
+    }
+}
+
+fn redirect_scheme(settings: &mut Settings, place: &str, route: &mut Route) {
+    let status = if settings.flag("permanent") { 308 } else { 307 };
+    let port = settings.number("port").filter(|port| *port != 443 && *port != 80);
+    let Some(scheme) = settings.text("scheme").map(|scheme| scheme.to_ascii_lowercase()) else {
+        return route.draft.note(incomplete(place));
+    };
+    let mut redirect = json!({ "scheme": scheme, "status": status });
+    if let Some(port) = port {
+        redirect["port"] = json!(port);
+    }
+    if route.scheme.is_some_and(|own| own.name() != scheme) {
+        route.draft.set("redirect", redirect);
+    } else {
+        route.draft.filters.add("redirect", redirect);
+    }
+}
+
+fn allow(settings: &mut Settings, place: &str, route: &mut Route) {
     let networks = settings.texts("sourceRange");
     let mut access = json!({ "allow": [{ "clientAddress": networks }] });
     if let Some(status) = settings.number("rejectStatusCode") {
@@ -128,16 +164,20 @@ fn allow(settings: &mut Fields, place: &str, route: &mut Route) {
         return route.draft.note(Note::closing(what, "filters: [{ access: { allow: … } }]"));
     }
     route.draft.filters.add("access", access);
-    if settings.section("ipStrategy").is_some_and(|strategy| !strategy.is_empty()) {
-        let what = format!("{place}, ipStrategy: nodes find the client's address themselves");
-        route.draft.note(Note::new(what, "start nodes with --trusted-proxies"));
+    // The address of the proxy in front may itself be in an allowed network.
+    if let Some(note) = clients::ip_strategy(settings, place, route) {
+        route.draft.note(Note { closes: true, ..note });
     }
 }
 
-fn in_flight(settings: &mut Fields, place: &str, route: &mut Route) {
-    let by_client = settings.section("sourceCriterion").is_some_and(|mut criterion| {
-        !criterion.flag("requestHost") && !criterion.rest().is_empty()
-    });
+fn in_flight(settings: &mut Settings, place: &str, route: &mut Route) {
+    let mut by_client = false;
+    if let Some(mut criterion) = settings.section("sourceCriterion") {
+        by_client = criterion.is_set("requestHeaderName");
+        by_client |= criterion.section("ipStrategy").is_some();
+        criterion.ignore(&["requestHost"]);
+        route.close_for_unknown(criterion, place);
+    }
     let amount = settings.number("amount");
     match amount {
         _ if by_client => route.draft.note(Missing::ClientShare.note(place)),
@@ -146,7 +186,7 @@ fn in_flight(settings: &mut Fields, place: &str, route: &mut Route) {
     }
 }
 
-fn buffering(settings: &mut Fields, route: &mut Route) {
+fn buffering(settings: &mut Settings, place: &str, route: &mut Route) {
     let size = |bytes: u64| json!(format!("{bytes}B"));
     if let Some(bytes) = settings.number("maxRequestBodyBytes").filter(|bytes| *bytes > 0) {
         route.draft.set_in("limits", "maxRequestBody", size(bytes));
@@ -156,7 +196,15 @@ fn buffering(settings: &mut Fields, route: &mut Route) {
             route.draft.set_in("buffering", field, size(bytes));
         }
     }
+    let others = [
+        "maxResponseBodyBytes",
+        "retryExpression",
+        "disableRequestBuffer",
+        "disableResponseBuffer",
+    ];
+    route.note_untranslated(settings, &others, place);
 }
 
-/// Chains within each other.
-const DEPTH: usize = 8;
+/// The settings of `retry` that choose which requests are repeated.
+const RETRY_CONDITIONS: [&str; 4] =
+    ["maxRequestBodyBytes", "status", "disableRetryOnNetworkError", "retryNonIdempotentMethod"];

@@ -1,19 +1,26 @@
 //! Traefik's routers, services and middlewares, whether they come from files or from labels.
+//!
+//! Invariant: every setting is translated, listed as harmless, or closes the routers that it affects.
 
-mod clients;
 mod configuration;
+mod settings;
+mod static_settings;
+
 mod entry_points;
-mod headers;
-mod middlewares;
-mod precedence;
-mod redirects;
+mod https_hosts;
 mod routers;
 mod rule_syntax;
+mod rules;
+mod tls;
+
+mod clients;
+mod headers;
+mod middlewares;
+mod redirects;
 mod services;
 
 pub(super) mod conditions;
 pub(super) mod paths;
 
 pub(crate) use configuration::Configuration;
-pub(super) use entry_points::static_settings;
 pub(crate) use routers::translate;

@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use super::conditions::{Alternative, is_below};
+use super::conditions::{Alternative, encoded, starts_with, text_prefix};
 use crate::import::expression::{
     branches, literal, literal_start, template, whole, with_named_groups,
 };
@@ -13,7 +13,7 @@ use crate::import::expression::{
 /// What a middleware does.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::import) enum PathEdit {
-    /// Replaces the first of these prefixes that the path has.
+    /// Replaces the first of these texts with which the path begins, even within a segment.
     Move { prefixes: Vec<String>, to: String },
     /// Puts a prefix in front.
     Add(String),
@@ -98,7 +98,7 @@ impl PathEdit {
                     && !to.contains('$')
                     && !prefix.is_empty() =>
             {
-                PathEdit::Move { prefixes: vec![prefix.to_owned()], to: to.to_owned() }
+                PathEdit::Move { prefixes: vec![start.clone()], to: to.to_owned() }
             }
             _ => PathEdit::Expression {
                 expression: expression.to_owned(),
@@ -121,54 +121,89 @@ impl Path {
 }
 
 fn moved(alternative: Alternative, prefixes: &[String], to: &str) -> Result<Edited, String> {
+    // Traefik stops at the first prefix that fits, and removing `/` changes nothing.
+    let prefixes = prefixes.iter().take_while(|prefix| *prefix != "/");
+    let prefixes: Vec<String> = prefixes.map(|prefix| encoded(prefix)).collect();
+    let Some(taken) = text_prefix(alternative.get("path")) else {
+        return moved_in_pattern(alternative, &prefixes, to).map(|edited| vec![edited]);
+    };
     let mut found = Vec::new();
-    let condition = alternative.get("path").cloned().unwrap_or_else(|| json!({ "prefix": "/" }));
-    for prefix in prefixes.iter().map(|prefix| prefix.trim_end_matches('/')) {
-        if prefix.is_empty() {
-            continue;
+    let mut earlier: Vec<&String> = Vec::new();
+    let except_earlier = |start: &str, earlier: &[&String]| {
+        let below = earlier.iter().filter(|prefix| prefix.starts_with(start));
+        below.fold(alternative.clone(), |rest, prefix| {
+            without(rest, json!({ "path": starts_with(prefix) }))
+        })
+    };
+    for prefix in &prefixes {
+        if taken.starts_with(prefix) {
+            let new = replace_start(&taken, prefix, to);
+            found.extend(moved_start(except_earlier(&taken, &earlier), &taken, &new));
+            return Ok(found);
         }
-        let with = |path: Value| {
-            let mut alternative = alternative.clone();
-            alternative.insert("path".to_owned(), path);
-            alternative
-        };
-        if let Some(taken) = condition["prefix"].as_str() {
-            if is_below(taken, prefix) {
-                let rest = taken[prefix.len()..].trim_end_matches('/');
-                found.push((alternative, Path::Prefix(format!("{to}{rest}"))));
-                return Ok(found);
-            }
-            if is_below(prefix, taken) {
-                // The longer prefix is the more specific one.
-                found.push((with(json!({ "prefix": prefix })), Path::Prefix(to.to_owned())));
-            }
-        } else if let Some(exact) =
-            condition["exact"].as_str().filter(|path| is_below(path, prefix))
-        {
-            let rest = format!("{to}{}", &exact[prefix.len()..]);
-            let rest = if rest.is_empty() { "/".to_owned() } else { rest };
-            found.push((alternative, Path::Whole(rest)));
-            return Ok(found);
-        } else if let Some(regex) = condition["regex"].as_str() {
-            let (start, rest) = literal_start(regex);
-            if !is_below(&start, prefix) {
-                continue;
-            }
-            if start == prefix && matches!(rest, ".*" | "(/.*)?") {
-                found.push((with(json!({ "prefix": prefix })), Path::Prefix(to.to_owned())));
-                return Ok(found);
-            }
-            let Some(below) = start[prefix.len()..].strip_prefix('/') else {
-                return Err(format!("{prefix} is removed from what an expression matches"));
-            };
-            let regex = format!("{}/(?<below>{}{rest})", literal(prefix), literal(below));
-            found
-                .push((with(json!({ "regex": regex })), Path::Template(format!("{to}/{{below}}"))));
-            return Ok(found);
+        if prefix.starts_with(&taken) && !earlier.iter().any(|one| prefix.starts_with(*one)) {
+            found.extend(moved_start(except_earlier(prefix, &earlier), prefix, &format!("{to}/")));
+            earlier.push(prefix);
         }
     }
-    found.push((alternative, Path::AsReceived));
+    // Any condition on the path takes precedence over the root, which therefore needs no exceptions.
+    let rest = if taken == "/" { alternative.clone() } else { except_earlier(&taken, &earlier) };
+    found.push((rest, Path::AsReceived));
     Ok(found)
+}
+
+/// Replaces the prefix of a path, and keeps a slash between the new prefix and the rest.
+fn replace_start(path: &str, prefix: &str, to: &str) -> String {
+    let rest = &path[prefix.len()..];
+    format!("{to}/{}", rest.strip_prefix('/').unwrap_or(rest))
+}
+
+/// The alternatives that replace the text `start` by `new`. Whole segments use `rewrite.prefix`, because
+/// only that sends `X-Forwarded-Prefix`.
+fn moved_start(alternative: Alternative, start: &str, new: &str) -> Edited {
+    let with = |path: Value| {
+        let mut alternative = alternative.clone();
+        alternative.insert("path".to_owned(), path);
+        alternative
+    };
+    let prefix = start.trim_end_matches('/');
+    let segments = with(json!({ "prefix": prefix }));
+    let new_prefix = Path::Prefix(new.trim_end_matches('/').to_owned());
+    if prefix != start {
+        return vec![(without(segments, json!({ "path": { "exact": prefix } })), new_prefix)];
+    }
+    let within = with(json!({ "regex": format!("{}(?<rest>[^/].*)", literal(start)) }));
+    vec![(within, Path::Template(format!("{new}{{rest}}"))), (segments, new_prefix)]
+}
+
+/// Replaces a prefix in what an exact path or an expression matches.
+fn moved_in_pattern(
+    mut alternative: Alternative,
+    prefixes: &[String],
+    to: &str,
+) -> Result<(Alternative, Path), String> {
+    let condition = alternative.get("path").cloned().unwrap_or_default();
+    if let Some(exact) = condition["exact"].as_str() {
+        let prefix = prefixes.iter().find(|prefix| exact.starts_with(*prefix));
+        let path = prefix.map(|prefix| Path::Whole(replace_start(exact, prefix, to)));
+        return Ok((alternative, path.unwrap_or(Path::AsReceived)));
+    }
+    let (start, rest) = literal_start(condition["regex"].as_str().unwrap_or_default());
+    let overlaps = |prefix: &&String| start.starts_with(*prefix) || prefix.starts_with(&start);
+    let Some(prefix) = prefixes.iter().find(overlaps) else {
+        return Ok((alternative, Path::AsReceived));
+    };
+    if start == *prefix && rest == "(/.*)?" {
+        alternative.insert("path".to_owned(), json!({ "prefix": prefix }));
+        return Ok((alternative, Path::Prefix(to.to_owned())));
+    }
+    let segments = format!("{}/", prefix.trim_end_matches('/'));
+    let Some(below) = start.strip_prefix(&segments) else {
+        return Err(format!("{prefix} is removed from what an expression matches"));
+    };
+    let regex = format!("{}(?<below>{}{rest})", literal(&segments), literal(below));
+    alternative.insert("path".to_owned(), json!({ "regex": regex }));
+    Ok((alternative, Path::Template(format!("{to}/{{below}}"))))
 }
 
 fn replaced(
@@ -205,12 +240,14 @@ fn replaced(
         return Err(unclear());
     }
     let start = literal_start(&regex).0;
-    let fits = match alternative.get("path") {
-        None => true,
-        Some(taken) => taken["prefix"].as_str().is_some_and(|prefix| is_below(&start, prefix)),
-    };
-    if !fits {
-        return Err(unclear());
+    let taken = text_prefix(alternative.get("path")).ok_or_else(unclear)?;
+    if !start.starts_with(&taken) && taken != "/" {
+        let is_disjoint = expression.starts_with('^') && !taken.starts_with(&start);
+        return if is_disjoint {
+            Ok(vec![(alternative, Path::AsReceived)])
+        } else {
+            Err(unclear())
+        };
     }
     let condition = json!({ "regex": regex });
     let mut changed = alternative.clone();
@@ -245,40 +282,50 @@ mod tests {
     fn edits_of_the_path_become_one_rewrite() {
         let strip =
             |prefix: &str| PathEdit::Move { prefixes: vec![prefix.to_owned()], to: String::new() };
-        let api = || json!({ "prefix": "/api" });
-        let (one, add) = (json!([{ "path": api() }]), PathEdit::Add("/v2".to_owned()));
+        let api = || starts_with("/api");
+        let one = json!([{ "path": { "prefix": "/api" } }]);
+        let within = json!([[{ "path": { "regex": "/api(?<rest>[^/].*)" } }], { "pathTemplate": "/{rest}" }]);
+        let below =
+            json!([{ "path": { "prefix": "/api" }, "not": [{ "path": { "exact": "/api" } }] }]);
+        let add = PathEdit::Add("/v2".to_owned());
+        let item = "/api/(?<part1>[0-9]+)/(?<part2>.*)";
         for (path, edits, expected) in [
-            (api(), vec![strip("/api")], json!([[one, { "prefix": "/" }]])),
-            (api(), vec![strip("/api/"), add.clone()], json!([[one, { "prefix": "/v2" }]])),
-            (api(), vec![add], json!([[one, { "pathTemplate": "/v2{path}" }]])),
+            (api(), vec![strip("/api")], json!([within, [one, { "prefix": "/" }]])),
             (
-                json!({ "prefix": "/api/v1" }),
-                vec![strip("/api")],
-                json!([[[{ "path": { "prefix": "/api/v1" } }], { "prefix": "/v1" }]]),
+                starts_with("/api/"),
+                vec![strip("/api"), add.clone()],
+                json!([[below, { "prefix": "/v2" }]]),
             ),
-            (Value::Null, vec![strip("/api")], json!([[one, { "prefix": "/" }], [[{}], null]])),
+            (api(), vec![add], json!([[[{ "path": api() }], { "pathTemplate": "/v2{path}" }]])),
             (
-                json!({ "prefix": "/x" }),
+                json!({ "exact": "/api/v1" }),
                 vec![strip("/api")],
-                json!([[[{ "path": { "prefix": "/x" } }], null]]),
+                json!([[[{ "path": { "exact": "/api/v1" } }], { "path": "/v1" }]]),
+            ),
+            (
+                Value::Null,
+                vec![strip("/api")],
+                json!([within, [one, { "prefix": "/" }], [[{}], null]]),
+            ),
+            (
+                starts_with("/x"),
+                vec![strip("/api")],
+                json!([[[{ "path": starts_with("/x") }], null]]),
             ),
             (
                 api(),
                 vec![PathEdit::of_expression("^/api/(.*)", "/v3/$1")],
-                json!([[one, { "prefix": "/v3" }]]),
+                json!([
+                    [below, { "prefix": "/v3" }],
+                    [[{ "path": api(), "not": [{ "path": starts_with("/api/") }] }], null],
+                ]),
             ),
             (
                 api(),
                 vec![PathEdit::of_expression("^/api/([0-9]+)/(.*)$", "/item/${2}/$1")],
                 json!([
-                    [
-                        [{ "path": { "regex": "/api/(?<part1>[0-9]+)/(?<part2>.*)" } }],
-                        { "pathTemplate": "/item/{part2}/{part1}" },
-                    ],
-                    [[{
-                        "path": api(),
-                        "not": [{ "path": { "regex": "/api/(?<part1>[0-9]+)/(?<part2>.*)" } }],
-                    }], null],
+                    [[{ "path": { "regex": item } }], { "pathTemplate": "/item/{part2}/{part1}" }],
+                    [[{ "path": api(), "not": [{ "path": { "regex": item } }] }], null],
                 ]),
             ),
         ] {

@@ -3,10 +3,10 @@
 
 use serde_json::{Value, json};
 
-use super::conditions::{Alternative, Conditions, is_below};
+use super::conditions::{Alternative, Conditions, path_start, text_prefix};
 use super::paths::without;
+use super::settings::Settings;
 use crate::import::expression::{literal, literal_start, template, whole, with_named_groups};
-use crate::import::fields::Fields;
 
 /// A redirect for those URLs that match.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,7 +38,7 @@ const SCHEMES: [(&str, Option<&str>, usize); 8] = [
 ];
 
 impl UrlRedirect {
-    pub(super) fn read(settings: &mut Fields) -> Result<UrlRedirect, String> {
+    pub(super) fn read(settings: &mut Settings) -> Result<UrlRedirect, String> {
         let regex = settings.text("regex").unwrap_or_default().replace(r"\/", "/");
         let replacement = settings.text("replacement").unwrap_or_default();
         let status = if settings.flag("permanent") { 308 } else { 307 };
@@ -99,48 +99,81 @@ impl UrlRedirect {
         Ok(UrlRedirect { scheme, host: HostPart::of(host), path, settings: redirect })
     }
 
+    /// Whether it may lead to the requested URL itself. Traefik serves such a request, and so does a
+    /// rule with the filter `redirect`, whereas a redirect rule passes it on to another rule.
+    pub(super) fn may_keep_url(&self) -> bool {
+        let keeps_host = match &self.host {
+            HostPart::Any => true,
+            HostPart::Name(name) => self.settings["host"] == *name,
+            HostPart::Expression(expression) => literal_start(expression).0.is_empty(),
+        };
+        let keeps_scheme = self.scheme.is_none_or(|scheme| self.settings["scheme"] == scheme);
+        keeps_host && keeps_scheme && self.settings.get("pathTemplate").is_none()
+    }
+
+    /// The `when` of a filter that replaces the redirect rule. Templates cannot use its groups.
+    pub(super) fn as_filter(&self) -> Option<Value> {
+        if !self.may_keep_url() || self.settings.get("hostTemplate").is_some() {
+            return None;
+        }
+        let mut condition = self.condition();
+        if condition.is_empty() {
+            condition.insert("path".to_owned(), json!({ "prefix": "/" }));
+        }
+        Some(json!([condition]))
+    }
+
+    fn condition(&self) -> Alternative {
+        let host = match &self.host {
+            HostPart::Any => None,
+            HostPart::Name(name) => Some(("hostRegex", json!(literal(name)))),
+            HostPart::Expression(expression) => Some(("hostRegex", json!(expression))),
+        };
+        let scheme = self.scheme.map(|scheme| ("scheme", json!(scheme)));
+        let path = self.path.as_ref().map(|path| ("path", json!({ "regex": path })));
+        let conditions = [host, scheme, path].into_iter().flatten();
+        conditions.map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+
     /// The rule that redirects, for the hosts and paths of a router; and what its other rule leaves
-    /// out.
-    pub(super) fn rule(&self, router: &Conditions) -> Result<(Conditions, Alternative), String> {
-        let mut condition = Alternative::new();
+    /// out. None if the redirect matches no request of the router.
+    pub(super) fn rule(
+        &self,
+        router: &Conditions,
+    ) -> Result<Option<(Conditions, Alternative)>, String> {
+        let condition = self.condition();
         let mut hosts = router.hosts.clone();
-        match &self.host {
-            HostPart::Any => {}
-            HostPart::Name(name) => {
-                if !hosts.is_empty() && !hosts.iter().any(|pattern| includes(pattern, name)) {
-                    return Err(format!("the router takes no requests for {name}"));
-                }
-                hosts = vec![name.clone()];
-                condition.insert("hostRegex".to_owned(), json!(literal(name)));
+        if let HostPart::Name(name) = &self.host {
+            if !hosts.is_empty() && !hosts.iter().any(|pattern| includes(pattern, name)) {
+                return Ok(None);
             }
-            HostPart::Expression(expression) => {
-                condition.insert("hostRegex".to_owned(), json!(expression));
-            }
-        }
-        if let Some(scheme) = self.scheme {
-            condition.insert("scheme".to_owned(), json!(scheme));
-        }
-        if let Some(path) = &self.path {
-            condition.insert("path".to_owned(), json!({ "regex": path }));
+            hosts = vec![name.clone()];
         }
         let mut alternatives = Vec::new();
         for alternative in &router.alternatives {
-            let mut joined = alternative.clone();
-            if let (Some(taken), Some(path)) = (alternative.get("path"), &self.path) {
-                let start = literal_start(path).0;
-                if !taken["prefix"].as_str().is_some_and(|prefix| is_below(&start, prefix)) {
+            if alternative.get("scheme").zip(self.scheme).is_some_and(|(own, asked)| own != asked) {
+                continue;
+            }
+            if let (Some(taken), Some(path)) = (alternative.get("path"), condition.get("path")) {
+                let start = path_start(path);
+                let own_start = path_start(taken);
+                if !start.starts_with(&own_start) && !own_start.starts_with(&start) {
+                    continue;
+                }
+                if !text_prefix(Some(taken)).is_some_and(|prefix| start.starts_with(&prefix)) {
                     return Err(
                         "the router and the redirect both have conditions for the path".to_owned()
                     );
                 }
             }
+            let mut joined = alternative.clone();
             joined.extend(condition.clone());
             if matches!(self.host, HostPart::Name(_)) {
                 joined.remove("hostRegex");
             }
             alternatives.push(joined);
         }
-        Ok((Conditions { hosts, alternatives }, condition))
+        Ok((!alternatives.is_empty()).then_some((Conditions { hosts, alternatives }, condition)))
     }
 
     pub(super) fn settings(&self) -> &Value {
@@ -173,6 +206,10 @@ impl HostPart {
         match rest {
             "" => HostPart::Name(name),
             ".*" | ".+" | "[^/]+" | "[^/]*" if name.is_empty() => HostPart::Any,
+            // People rarely escape the dots of a name.
+            _ if expression.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c)) => {
+                HostPart::Name(expression.to_owned())
+            }
             _ => HostPart::Expression(expression.to_owned()),
         }
     }
@@ -208,8 +245,8 @@ mod tests {
     fn shown(regex: &str, replacement: &str) -> Value {
         let settings = json!({ "regex": regex, "replacement": replacement, "permanent": true });
         let router = Conditions { hosts: Vec::new(), alternatives: vec![Alternative::new()] };
-        let read = UrlRedirect::read(&mut Fields::of(settings));
-        match read.and_then(|one| Ok((one.rule(&router)?.0, one.settings))) {
+        let read = UrlRedirect::read(&mut Settings::of(settings));
+        match read.and_then(|one| Ok((one.rule(&router)?.unwrap().0, one.settings))) {
             Ok((rule, redirect)) => json!([rule.hosts, rule.alternatives, redirect]),
             Err(why) => json!(why),
         }

@@ -1,240 +1,237 @@
-//! A router with its service and its middlewares as one rule, or several where paths change
-//! differently.
+//! Joins each router with its entry points, its middlewares and its service.
+//!
+//! Invariant: a router that gets requests takes them, even if nothing else of it can be translated.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::conditions::{Conditions, conditions};
-use super::configuration::{Configuration, Part, plain};
-use super::paths::{PathEdit, variants};
-use super::precedence::{Ranked, differences};
-use super::redirects::{UrlRedirect, exclude};
+use super::configuration::{Configuration, FILE_PROVIDER, Part, conflict};
+use super::entry_points::{EntryPoints, Listener, Placement, Scheme};
+use super::https_hosts::HttpsHosts;
+use super::rules::{self, Route};
+use super::settings::Settings;
+use super::tls::{Tls, option_notes};
 use super::{middlewares, services};
-use crate::import::draft::Draft;
-use crate::import::fields::Fields;
 use crate::import::missing::Note;
 use crate::import::translation::Translation;
 
-/// A rule as middlewares and services add to it.
-#[derive(Debug, Default)]
-pub(super) struct Route {
-    pub(super) draft: Draft,
-    pub(super) edits: Vec<PathEdit>,
-    pub(super) redirects: Vec<UrlRedirect>,
-    /// `host` or `hostTemplate` of `rewrite`.
-    host: Option<(&'static str, String)>,
-}
+/// The service of routers whose middlewares respond.
+const NO_SERVICE: &str = "noop@internal";
 
-impl Route {
-    pub(super) fn rewrite_host(&mut self, key: &'static str, host: &str) {
-        self.host = Some((key, host.to_owned()));
-    }
+/// The settings of a router.
+struct Router {
+    name: String,
+    source: String,
+    provider: String,
+    groups: Vec<Conditions>,
+    /// None if it takes only the requests that no other router takes.
+    priority: Option<i64>,
+    entry_points: Vec<String>,
+    middlewares: Vec<String>,
+    service: Option<String>,
+    tls: Option<Tls>,
+    notes: Vec<Note>,
 }
 
 /// Adds the rules of all routers.
 pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
-    let mut routers = Vec::new();
-    for (name, part) in &configuration.routers {
-        let source = format!("router {name} of {}", part.source);
-        let settings = Fields::of(part.settings.clone());
-        match router(name, &source, settings, configuration, all) {
-            Ok(router) => routers.push(router),
-            Err(why) => {
-                let instead = "write this rule by hand: docs/reference/rules.md#match";
-                all.note(&source, Note::new(format!("rule: {why}"), instead));
+    let routers = read_all(configuration, all);
+    let named = routers.iter().flat_map(|router| &router.entry_points).map(String::as_str);
+    let entry_points = EntryPoints::new(&configuration.static_settings, named.collect(), all);
+    let mut https_hosts = HttpsHosts::default();
+    let mut placed = Vec::new();
+    for mut router in routers {
+        let listeners = match entry_points.place(&router.entry_points, router.tls.as_ref(), all) {
+            Placement::Served(listeners) => listeners,
+            Placement::Closed(note) => {
+                router.priority = None;
+                router.notes.push(note);
+                let scheme = router.tls.as_ref().map(|_| Scheme::Https);
+                vec![Listener { scheme, ..Listener::default() }]
             }
+            Placement::LeftOut(note) => {
+                all.note(&router.source, note);
+                continue;
+            }
+        };
+        for tls in listeners.iter().flat_map(|listener| &listener.tls) {
+            https_hosts.add(router.hosts(), tls, &router.provider);
+        }
+        placed.push((router, listeners));
+    }
+    for (router, listeners) in placed {
+        let listeners = router.complete(listeners, &https_hosts, configuration);
+        for listener in &listeners {
+            let mut route = router.route(listener, configuration);
+            if listeners.len() > 1 && listener.scheme == Some(Scheme::Http) {
+                route.draft.name.push_str("-http");
+            }
+            all.drafts.extend(rules::drafts(route, router.groups.clone(), router.priority));
         }
     }
-    compare(&routers, all);
+    all.drafts.extend(https_hosts.closed_hosts(configuration));
+    entry_points.add_redirections(all);
     used_by_nobody(configuration, all);
 }
 
-fn router(
-    name: &str,
-    source: &str,
-    mut settings: Fields,
-    configuration: &Configuration,
-    all: &mut Translation,
-) -> Result<Ranked, String> {
-    let rule = settings.text("rule").ok_or("it is missing")?;
-    let mut groups = conditions(&rule)?;
-    let mut route = Route::default();
-    route.draft.name = name.to_owned();
-    route.draft.source = source.to_owned();
-    for middleware in settings.texts("middlewares") {
-        middlewares::apply(&middleware, configuration, &mut route, 0);
-    }
-    let service = settings.text("service").unwrap_or_default();
-    match &*service {
-        "" => return Err("the router names no service".to_owned()),
-        internal if internal.ends_with("@internal") => answer_of_proxy(internal, &mut route)?,
-        name => services::answer(name, configuration, &mut route),
-    }
-    let tls = settings.section("tls");
-    let has_tls = tls.is_some();
-    if let Some(mut tls) = tls {
-        for alternative in groups.iter_mut().flat_map(|group| &mut group.alternatives) {
-            alternative.insert("scheme".to_owned(), json!("https"));
-        }
-        certificates(&mut tls, &groups, &mut route.draft);
-    }
-    entry_points(&settings.texts("entryPoints"), &mut route.draft);
-    let priority = settings.number("priority").filter(|priority| *priority > 0);
-    let ranked = Ranked {
-        name: name.to_owned(),
-        source: source.to_owned(),
-        priority: priority.unwrap_or(rule.len() as u64),
-        has_tls,
-        conditions: groups.clone(),
-    };
-    settings.ignore(&["ruleSyntax", "observability"]);
-    services::rest(settings, "router", &mut route);
-    finish(route, groups, all);
-    Ok(ranked)
-}
-
-/// Says where another rule takes a request than the router that Traefik would have asked.
-fn compare(routers: &[Ranked], all: &mut Translation) {
-    for (first, later) in differences(routers) {
-        let what = format!(
-            "priority: requests that match the router {}, too, go there in Traefik, and come here now",
-            first.name
-        );
-        let instead =
-            "add its conditions to this rule in `not`; tradewind explain URL names the rule";
-        let drafts = all.drafts.iter_mut().filter(|draft| draft.source == later.source);
-        drafts.for_each(|draft| draft.note(Note::new(&what, instead)));
-    }
-}
-
-/// Makes the rules: one for each redirect, and one for each way in which the path changes.
-fn finish(mut route: Route, groups: Vec<Conditions>, all: &mut Translation) {
-    let mut drafts = Vec::new();
-    for mut group in groups {
-        for redirect in &route.redirects {
-            match redirect.rule(&group) {
-                Ok((conditions, condition)) => {
-                    exclude(&mut group, &conditions, &condition);
-                    let mut draft = Draft { notes: Vec::new(), ..route.draft.clone() };
-                    draft.data.clear();
-                    draft.set("redirect", redirect.settings().clone());
-                    (draft.hosts, draft.alternatives) = (conditions.hosts, conditions.alternatives);
-                    drafts.push((true, draft));
-                }
-                Err(why) => {
-                    let instead = "write a rule with redirect: docs/reference/rules.md#redirect";
-                    route.draft.note(Note::new(format!("redirectRegex: {why}"), instead));
-                }
+fn read_all(configuration: &Configuration, all: &mut Translation) -> Vec<Router> {
+    let common_notes = configuration.static_settings.closing_notes();
+    let mut routers = Vec::new();
+    for ((name, provider), parts) in &configuration.routers.0 {
+        for part in parts {
+            let mut router = Router::read(name, part);
+            if provider != FILE_PROVIDER && configuration.routers.has(name, FILE_PROVIDER) {
+                router.name = format!("{name}-{provider}");
             }
-        }
-        let variants = variants(&group.alternatives, &route.edits).unwrap_or_else(|why| {
-            route.draft.note(Note::new(
-                format!("path for the target: {why}"),
-                "docs/reference/filters.md#rewrite",
-            ));
-            vec![(group.alternatives.clone(), None)]
-        });
-        for (alternatives, rewrite) in variants {
-            let mut draft = route.draft.clone();
-            (draft.hosts, draft.alternatives) = (group.hosts.clone(), alternatives);
-            let mut rewrite = rewrite.unwrap_or_else(|| json!({}));
-            if let Some((key, host)) = &route.host {
-                rewrite[key] = json!(host);
+            if let [one, other, ..] = &parts[..] {
+                router.notes.push(conflict(&format!("router {name}"), one, other));
             }
-            if rewrite != json!({}) {
-                draft.filters.add("rewrite", rewrite);
+            router
+                .notes
+                .extend(configuration.unknown.get(&part.source).cloned().unwrap_or_default());
+            router.notes.extend(common_notes.clone());
+            if router.groups.is_empty() {
+                let what = "rule: no request can match it, so the router is left out";
+                all.note(&router.source, Note::new(what, "correct its rule"));
+                continue;
             }
-            drafts.push((false, draft));
+            routers.push(router);
         }
     }
-    // The last ones are the most general: the plain id is theirs.
-    let rules = drafts.iter().filter(|(is_redirect, _)| !is_redirect).count();
-    let (mut redirect, mut rule) = (0, 0);
-    for (is_redirect, mut draft) in drafts {
-        let number = if is_redirect { &mut redirect } else { &mut rule };
-        *number += 1;
-        draft.name.push_str(&match (is_redirect, *number) {
-            (true, 1) => "-redirect".to_owned(),
-            (true, number) => format!("-redirect-{number}"),
-            (false, number) if number == rules => String::new(),
-            (false, number) => format!("-{number}"),
-        });
-        all.drafts.push(draft);
-    }
+    routers
 }
 
-/// Services of Traefik itself.
-fn answer_of_proxy(service: &str, route: &mut Route) -> Result<(), String> {
-    let redirect = route.draft.filters.0.iter().position(|one| one.contains_key("redirect"));
-    if let Some(index) = redirect {
-        let redirect = route.draft.filters.0.remove(index);
-        route.draft.set("redirect", redirect["redirect"].clone());
-        return Ok(());
+impl Router {
+    fn read(name: &str, part: &Part) -> Router {
+        let mut settings = Settings::of(part.settings.clone());
+        let rule = settings.text("rule").unwrap_or_default();
+        let (groups, problems) = conditions(&rule);
+        let instead = "write this condition by hand: docs/reference/rules.md#match";
+        let mut notes: Vec<Note> =
+            problems.iter().map(|why| Note::closing(format!("rule: {why}"), instead)).collect();
+        let length = i64::try_from(rule.len()).unwrap_or(i64::MAX);
+        let given = settings.parsed("priority").filter(|priority: &i64| *priority != 0);
+        let mut priority = Some(given.unwrap_or(length));
+        // If nothing is left of its conditions, it would otherwise close every site.
+        if !problems.is_empty() && groups.iter().any(Conditions::is_unconditional) {
+            priority = None;
+        }
+        // Its parent has no service, so the parent is closed and takes these requests.
+        if settings.is_set("parentRefs") {
+            let what = "parentRefs: rules do not pass requests on to other rules";
+            notes.push(Note::closing(what, "write one rule with the conditions of both routers"));
+            priority = None;
+        }
+        let mut router = Router {
+            name: name.to_owned(),
+            source: format!("router {name} of {}", part.source),
+            provider: part.provider.clone(),
+            groups,
+            priority,
+            entry_points: settings.texts("entryPoints"),
+            middlewares: settings.texts("middlewares"),
+            service: settings.text("service"),
+            tls: settings.section("tls").map(|tls| Tls::read(tls, "tls", &mut notes)),
+            notes,
+        };
+        router.entry_points.iter_mut().for_each(|name| name.make_ascii_lowercase());
+        settings.ignore(&["ruleSyntax", "observability"]);
+        router.notes.extend(settings.unknown("router"));
+        router
     }
-    if !route.redirects.is_empty() {
-        route.draft.set("respond", json!({ "status": 404 }));
-        return Ok(());
-    }
-    Err(format!(
-        "{service} is a part of Traefik; the dashboard of Tradewind is at the orchestrator's HTTP port"
-    ))
-}
 
-fn certificates(tls: &mut Fields, groups: &[Conditions], draft: &mut Draft) {
-    if tls.text("certResolver").is_some() {
-        let names =
-            groups.iter().flat_map(|group| &group.hosts).cloned().collect::<Vec<_>>().join(" ");
-        let instead = format!("tradewind certificate add {names}");
-        draft.note(Note::new("tls.certResolver: the orchestrator orders certificates", instead));
+    /// Its host patterns, with an empty one for conditions without hosts.
+    fn hosts(&self) -> impl Iterator<Item = &str> {
+        self.groups.iter().flat_map(|group| {
+            group.hosts.iter().map(String::as_str).chain(group.hosts.is_empty().then_some(""))
+        })
     }
-    if tls.text("options").is_some_and(|options| plain(&options) != "default") {
-        let what = "tls.options: nodes have the same TLS settings for all rules";
-        draft.note(Note::closing(
-            what,
-            "see the flags of `tradewind node`; access has conditions for clients",
-        ));
-    }
-}
 
-/// Entry points of other names are ports of their own, often ones that are not open to everybody.
-fn entry_points(names: &[String], draft: &mut Draft) {
-    let usual = |name: &str| {
-        let name = name.to_ascii_lowercase();
-        name.contains("web") || name.contains("http") || name == "https" || name == "default"
-    };
-    if names.is_empty() || names.iter().any(|name| usual(name)) {
-        return;
+    /// Adds the notes about TLS to the listeners, and makes one of two that do the same.
+    fn complete(
+        &self,
+        mut listeners: Vec<Listener>,
+        https_hosts: &HttpsHosts,
+        configuration: &Configuration,
+    ) -> Vec<Listener> {
+        let has_service = self.service.as_deref() != Some(NO_SERVICE);
+        if let [listener] = &listeners[..]
+            && listener.may_get_https
+            && has_service
+            && !self.hosts().any(|host| https_hosts.overlaps(host))
+        {
+            let tls = vec![Tls::default()];
+            listeners.push(Listener { scheme: Some(Scheme::Https), tls, ..listener.clone() });
+        }
+        for listener in &mut listeners {
+            for tls in &listener.tls {
+                listener.notes.extend(self.tls_notes(tls, https_hosts, configuration));
+            }
+        }
+        let closes = |listener: &Listener| listener.notes.iter().any(|note| note.closes);
+        if let [one, other] = &listeners[..]
+            && one.middlewares == other.middlewares
+            && closes(one) == closes(other)
+            && has_service
+        {
+            let notes = [one.notes.clone(), other.notes.clone()].concat();
+            return vec![Listener { scheme: None, notes, ..one.clone() }];
+        }
+        listeners
     }
-    let what = format!("entryPoints {}: rules apply at every port of a node", names.join(", "));
-    let instead = "give nodes with this port a label, and the rule nodes: { labels: … }, or access";
-    draft.note(Note::closing(what, instead));
+
+    fn tls_notes(
+        &self,
+        tls: &Tls,
+        https_hosts: &HttpsHosts,
+        configuration: &Configuration,
+    ) -> Vec<Note> {
+        let mut notes = option_notes(tls.options.as_deref(), &self.provider, configuration);
+        if self.hosts().any(|host| https_hosts.falls_back_to_default(host)) {
+            notes.extend(option_notes(None, &self.provider, configuration));
+        }
+        if tls.has_resolver {
+            let hosts = self.hosts().collect::<Vec<_>>().join(" ");
+            let instead = format!("tradewind certificate add {hosts}");
+            let what = "tls.certResolver: the orchestrator orders certificates";
+            notes.push(Note::advice(what, instead));
+        }
+        notes
+    }
+
+    fn route(&self, listener: &Listener, configuration: &Configuration) -> Route {
+        let mut route = Route::new(&self.name, &self.source, listener.scheme);
+        route.add_notes(self.notes.iter().chain(&listener.notes).cloned());
+        for middleware in listener.middlewares.iter().chain(&self.middlewares) {
+            middlewares::apply(middleware, &self.provider, configuration, &mut route, 0);
+        }
+        if route.always_redirects() {
+            return route;
+        }
+        match self.service.as_deref() {
+            None => {
+                let note = Note::closing("the router names no service", "name its service");
+                route.draft.note(note);
+            }
+            Some(NO_SERVICE) => route.draft.set("respond", json!({ "status": 418 })),
+            Some(service) if service.ends_with("@internal") => {
+                let what = format!("service {service}: it is a part of Traefik");
+                let instead = "remove the router; the dashboard is at the orchestrator's HTTP port";
+                route.draft.note(Note::closing(what, instead));
+            }
+            Some(service) => services::answer(service, &self.provider, configuration, &mut route),
+        }
+        route
+    }
 }
 
 fn used_by_nobody(configuration: &Configuration, all: &mut Translation) {
-    if !configuration.routers.is_empty() {
+    if !configuration.routers.0.is_empty() {
         return;
     }
-    let parts = configuration.services.values().chain(configuration.middlewares.values());
-    for Part { source, .. } in parts {
+    let parts = configuration.services.0.values().chain(configuration.middlewares.0.values());
+    for Part { source, .. } in parts.flatten() {
         let what = "there are services or middlewares, and no router that uses them";
         all.note(source, Note::new(what, "import the file with the routers, too"));
     }
-}
-
-/// A section that sites can have, from a middleware of an entry point.
-pub(super) fn site(
-    name: &str,
-    source: &str,
-    middlewares: &[String],
-    configuration: &Configuration,
-) -> Draft {
-    let mut route = Route::default();
-    for middleware in middlewares {
-        middlewares::apply(middleware, configuration, &mut route, 0);
-    }
-    if !route.edits.is_empty() || !route.redirects.is_empty() || route.host.is_some() {
-        let what = "middlewares of an entry point that change the URL: a site cannot";
-        route.draft.note(Note::new(what, "write rewrite or redirect into the rules"));
-    }
-    route.draft.set("site", Value::Object(Default::default()));
-    Draft { name: name.to_owned(), source: source.to_owned(), ..route.draft }
 }

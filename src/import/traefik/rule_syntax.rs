@@ -24,6 +24,26 @@ pub(super) fn conjunctions(text: &str) -> Result<Vec<Vec<Matcher>>, String> {
     }
 }
 
+/// What can be recognised in an expression that cannot be read: its hosts, and a path that all its
+/// requests have.
+pub(super) fn hosts_and_paths(text: &str) -> Vec<Matcher> {
+    let named = |start: &'static str| {
+        text.match_indices(start).filter_map(|(at, _)| {
+            let text = &text[at..];
+            Reader { text, rest: text.char_indices().peekable(), depth: 0 }.matcher().ok()
+        })
+    };
+    let mut found = Vec::new();
+    let arguments: Vec<String> = named("Host(").flat_map(|matcher| matcher.arguments).collect();
+    if !arguments.is_empty() && !text.contains("!Host(") {
+        found.push(Matcher { name: "Host".to_owned(), arguments, is_negated: false });
+    }
+    if !text.contains(['|', '!']) {
+        found.extend(named("Path").next());
+    }
+    found
+}
+
 enum Expression {
     One(Matcher),
     Not(Box<Expression>),

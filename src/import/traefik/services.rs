@@ -2,101 +2,177 @@
 
 use serde_json::{Value, json};
 
-use super::configuration::{Configuration, plain};
-use super::routers::Route;
-use crate::import::fields::Fields;
+use super::configuration::{Configuration, Part};
+use super::middlewares;
+use super::rules::Route;
+use super::settings::Settings;
 use crate::import::missing::{Missing, Note};
 use crate::import::weights::{Set, targets};
 
+/// The settings of a `serversTransport` that check or identify a side of the TLS connection.
+const TRANSPORT_TLS: [&str; 7] = [
+    "certificates",
+    "cipherSuites",
+    "minVersion",
+    "maxVersion",
+    "peerCertURI",
+    "peerCertSANs",
+    "spiffe",
+];
+
+/// A service as a router or another service names it.
+#[derive(Clone, Copy)]
+struct Reference<'a> {
+    name: &'a str,
+    /// The provider of the part that names it.
+    provider: &'a str,
+    weight: u64,
+    /// How many services lie between it and the router.
+    depth: usize,
+}
+
 /// Gives a route the targets of a service.
-pub(super) fn answer(name: &str, configuration: &Configuration, route: &mut Route) {
+pub(super) fn answer(name: &str, provider: &str, configuration: &Configuration, route: &mut Route) {
     let mut sets = Vec::new();
-    collect(&plain(name), 1, (configuration, 0), route, &mut sets);
+    collect(Reference { name, provider, weight: 1, depth: 0 }, configuration, route, &mut sets);
+    if route.always_redirects() {
+        return;
+    }
     let targets = targets(sets);
     if !targets.is_empty() {
         route.draft.set("targets", json!(targets));
-        return;
+    } else if !route.draft.notes.iter().any(|note| note.closes) {
+        let instead = "name the addresses of its servers in `targets`";
+        route.draft.note(Note::new(format!("service {name}: it has no servers"), instead));
+        route.draft.set("respond", json!({ "status": 503 }));
     }
-    let instead = "name the addresses of its servers in `targets`";
-    route.draft.note(Note::new(format!("service {name}: it has no servers"), instead));
-    route.draft.set("respond", json!({ "status": 503 }));
 }
 
 /// Adds the targets of a service, and of those that it refers to.
 fn collect(
-    name: &str,
-    weight: u64,
-    (configuration, depth): (&Configuration, usize),
+    reference: Reference<'_>,
+    configuration: &Configuration,
     route: &mut Route,
     sets: &mut Vec<Set>,
 ) {
-    let Some(part) = configuration.services.get(name).filter(|_| depth < DEPTH) else {
-        let instead = "import its file together with this one";
-        return route.draft.note(Note::new(format!("service {name}: it is not here"), instead));
+    let Reference { name, provider, weight, depth } = reference;
+    if !route.may_follow(depth) {
+        return;
+    }
+    let part = match configuration.services.find("service", name, provider) {
+        Ok(part) => part,
+        Err(note) => return route.draft.note(note),
     };
-    let mut service = Fields::of(part.settings.clone());
-    let below = (configuration, depth + 1);
+    let mut service = Settings::of(part.settings.clone());
+    let place = format!("service {name}");
+    for middleware in service.texts("middlewares") {
+        if depth == 0 {
+            middlewares::apply(&middleware, &part.provider, configuration, route, 0);
+        } else {
+            let what = format!("{place}, middlewares: filters apply to all targets of a rule");
+            route.draft.note(Note::closing(what, "move the middlewares to the router"));
+        }
+    }
+    // A service has one kind. Traefik refuses a second one, which remains as an unknown key.
     if let Some(balancer) = service.section("loadBalancer") {
-        let targets = servers(balancer, name, (configuration, depth), route);
-        sets.push(Set { name: group(name), weight, targets });
-    }
-    if let Some(mut weighted) = service.section("weighted") {
-        for mut child in weighted.list("services").into_iter().map(Fields::of) {
-            let weight = weight.saturating_mul(child.number("weight").unwrap_or(1));
-            collect(&plain(&child.text("name").unwrap_or_default()), weight, below, route, sets);
+        let targets = servers(balancer, reference, part, configuration, route);
+        let name = group(name.split('@').next().unwrap_or_default());
+        sets.push(Set { name, weight, targets });
+    } else if let Some((kind, settings)) =
+        COMPOSITE_KINDS.into_iter().find_map(|kind| Some((kind, service.section(kind)?)))
+    {
+        for (name, share) in children(kind, settings, &format!("{place}, {kind}"), route) {
+            let weight = weight.saturating_mul(share);
+            let child =
+                Reference { name: &name, provider: &part.provider, weight, depth: depth + 1 };
+            collect(child, configuration, route, sets);
         }
-        sticky(&mut weighted, sets.len(), route);
-        weighted.ignore(&["healthCheck"]);
-        rest(weighted, &format!("service {name}, weighted"), route);
-    }
-    if let Some(mut failover) = service.section("failover") {
-        for key in ["service", "fallback"] {
-            let child = plain(&failover.text(key).unwrap_or_default());
-            // The reserve serves when the others are down, and one request in a million.
-            let weight = if key == "service" { 999_999 } else { 1 };
-            collect(&child, weight, below, route, sets);
-        }
-        if sets.iter().all(|set| set.targets.len() == 1) {
+        if kind == "failover" && sets.iter().all(|set| set.targets.len() == 1) {
             route.draft.set_in("balance", "policy", json!("first"));
         }
-        failover.ignore(&["healthCheck"]);
-        rest(failover, &format!("service {name}, failover"), route);
     }
-    if let Some(mut mirroring) = service.section("mirroring") {
-        collect(&plain(&mirroring.text("service").unwrap_or_default()), weight, below, route, sets);
-        route.draft.note(Missing::Mirror.note(&format!("service {name}, mirrors")));
+    route.close_for_unknown(service, &place);
+}
+
+/// The names and weights of the services that a service consists of.
+fn children(
+    kind: &str,
+    mut settings: Settings,
+    place: &str,
+    route: &mut Route,
+) -> Vec<(String, u64)> {
+    let mut children = Vec::new();
+    match kind {
+        "failover" => {
+            // The reserve serves when the others are down, and one request in a million.
+            for (key, weight) in [("service", 999_999), ("fallback", 1)] {
+                children.push((settings.text(key).unwrap_or_default(), weight));
+            }
+            route.note_untranslated(&mut settings, &["errors"], place);
+        }
+        "mirroring" => {
+            children.push((settings.text("service").unwrap_or_default(), 1));
+            route.draft.note(Missing::Mirror.note(place));
+            settings.ignore(&["mirrors", "mirrorBody", "maxBodySize"]);
+        }
+        _ => {
+            for mut child in settings.list("services").into_iter().map(Settings::of) {
+                let name = child.text("name").unwrap_or_default();
+                children.push((name, child.number("weight").unwrap_or(1)));
+                route.close_for_unknown(child, place);
+            }
+            sticky(&mut settings, children.len(), route);
+            if kind == "highestRandomWeight" {
+                client_address(route);
+            }
+        }
     }
-    rest(service, &format!("service {name}"), route);
+    settings.ignore(&["healthCheck"]);
+    route.close_for_unknown(settings, place);
+    children
 }
 
 /// The servers of a load balancer, and its settings.
 fn servers(
-    mut balancer: Fields,
-    name: &str,
-    (configuration, depth): (&Configuration, usize),
+    mut balancer: Settings,
+    reference: Reference<'_>,
+    part: &Part,
+    configuration: &Configuration,
     route: &mut Route,
 ) -> Vec<Value> {
+    let Reference { name, depth, .. } = reference;
     let mut found = Vec::new();
     let mut hosts = Vec::new();
-    for mut server in balancer.list("servers").into_iter().map(Fields::of) {
-        let Some(url) = server.text("url") else { continue };
+    let mut servers = balancer.list("servers");
+    if !part.further_servers.is_empty() {
+        // The rule is the same whatever the order of the containers.
+        servers.extend(part.further_servers.iter().cloned());
+        servers.sort_by_cached_key(|server| server["url"].to_string());
+        servers.dedup();
+    }
+    for mut server in servers.into_iter().map(Settings::of) {
+        let Some(url) = server.text("url") else {
+            route.close_for_unknown(server, &format!("service {name}, server"));
+            continue;
+        };
         let (address, path) = split_url(&url);
-        if !matches!(path, "" | "/") {
-            let instead = "filters: [{ rewrite: { pathTemplate: \"…{path}\" } }]";
-            route.draft.note(Note::new(format!("{url}: a target has no path"), instead));
+        // Traefik ignores the path of a server unless it is told to preserve it.
+        if server.flag("preservePath") && !matches!(path, "" | "/") {
+            let instead = "move the path into the middleware addPrefix";
+            route.draft.note(Note::closing(format!("{url}: a target has no path"), instead));
         }
         let mut target = json!({ "url": address });
         if let Some(weight) = server.number("weight") {
             target["weight"] = json!(weight);
         }
-        server.ignore(&["preservePath", "port", "scheme"]);
-        rest(server, &format!("service {name}, server"), route);
+        server.ignore(&["port", "scheme"]);
+        route.close_for_unknown(server, &format!("service {name}, server"));
         hosts.extend(address.split_once("://").map(|(_, host)| host.to_owned()));
         found.push(target);
     }
     if balancer.optional_flag("passHostHeader") == Some(false) {
         match &hosts[..] {
-            [host] if depth == 0 => route.rewrite_host("host", host),
+            [host] if depth == 0 => route.host = Some(host.clone()),
             _ => {
                 let what =
                     format!("service {name}, passHostHeader: false: there are other servers");
@@ -108,17 +184,23 @@ fn servers(
         health_check(check, name, route);
     }
     sticky(&mut balancer, found.len(), route);
-    if let Some(transport) = balancer.text("serversTransport") {
-        settings_of_transport(&plain(&transport), configuration, &mut found, route);
+    let transport_name = balancer.text("serversTransport");
+    match find_transport(transport_name.as_deref(), &part.provider, configuration) {
+        Ok(Some((settings, place))) => transport(settings, &place, &mut found, route),
+        Ok(None) => {}
+        Err(note) => route.draft.note(note),
     }
     match balancer.text("strategy").map(|strategy| strategy.to_ascii_lowercase()).as_deref() {
         Some("p2c") => route.draft.set_in("balance", "policy", json!("least_requests")),
         Some("hrw") => client_address(route),
-        _ => {}
+        None | Some("wrr" | "leasttime") => {}
+        Some(other) => {
+            route.draft.note(Note::unknown(&format!("service {name}, strategy {other}")))
+        }
     }
     // Responses are never held back, and failing servers are always ejected.
     balancer.ignore(&["responseForwarding", "passiveHealthCheck"]);
-    rest(balancer, &format!("service {name}"), route);
+    route.close_for_unknown(balancer, &format!("service {name}"));
     found
 }
 
@@ -128,7 +210,7 @@ pub(super) fn split_url(url: &str) -> (&str, &str) {
     url.split_at(end)
 }
 
-fn health_check(mut check: Fields, name: &str, route: &mut Route) {
+fn health_check(mut check: Settings, name: &str, route: &mut Route) {
     let mut active = json!({});
     let path = check.text("path").unwrap_or_else(|| "/".to_owned());
     match check.text("mode").as_deref() {
@@ -144,12 +226,14 @@ fn health_check(mut check: Fields, name: &str, route: &mut Route) {
         active["host"] = json!(host);
     }
     route.draft.set_in("health", "active", active);
+    let place = format!("service {name}, healthCheck");
     check.ignore(&["unhealthyInterval", "followRedirects"]);
-    rest(check, &format!("service {name}, healthCheck"), route);
+    route.note_untranslated(&mut check, &["scheme", "method", "status", "port", "headers"], &place);
+    route.close_for_unknown(check, &place);
 }
 
 /// A cookie that Traefik sets itself. With one server it says nothing.
-fn sticky(balancer: &mut Fields, servers: usize, route: &mut Route) {
+fn sticky(balancer: &mut Settings, servers: usize, route: &mut Route) {
     if balancer.section("sticky").is_none() || servers < 2 {
         return;
     }
@@ -161,27 +245,43 @@ fn client_address(route: &mut Route) {
     route.draft.set("balance", json!({ "policy": "hash", "hash": { "clientIp": true } }));
 }
 
-fn settings_of_transport(
-    name: &str,
-    configuration: &Configuration,
-    targets: &mut [Value],
-    route: &mut Route,
-) {
-    let Some(part) = configuration.transports.get(name) else {
-        let instead = "import its file together with this one";
-        return route
-            .draft
-            .note(Note::new(format!("serversTransport {name}: it is not here"), instead));
+/// The named transport or else that of the static configuration, and how notes refer to it.
+fn find_transport<'a>(
+    name: Option<&str>,
+    provider: &str,
+    configuration: &'a Configuration,
+) -> Result<Option<(&'a Value, String)>, Note> {
+    let kind = "serversTransport";
+    let Some(name) = name.filter(|name| *name != "default@internal") else {
+        let settings = configuration.static_settings.transport.as_ref();
+        return Ok(settings.map(|settings| (settings, kind.to_owned())));
     };
-    let mut transport = Fields::of(part.settings.clone());
-    if let Some(server_name) = transport.text("serverName") {
-        for target in targets {
-            target["serverName"] = json!(server_name);
+    let part = configuration.transports.find(kind, name, provider)?;
+    Ok(Some((&part.settings, format!("{kind} {name}"))))
+}
+
+/// Applies a `serversTransport` to the targets of a service.
+fn transport(settings: &Value, place: &str, targets: &mut [Value], route: &mut Route) {
+    let mut transport = Settings::of(settings.clone());
+    let server_name = transport.text("serverName");
+    let mut has_tls = false;
+    for target in targets {
+        if target["url"].as_str().is_some_and(|url| url.starts_with("https://")) {
+            has_tls = true;
+            if let Some(server_name) = &server_name {
+                target["serverName"] = json!(server_name);
+            }
         }
     }
-    if transport.flag("insecureSkipVerify") {
-        let setting = format!("serversTransport {name}, insecureSkipVerify");
-        route.draft.note(Missing::NoCertificateCheck.note(&setting));
+    if transport.flag("insecureSkipVerify") && has_tls {
+        route.draft.note(Missing::NoCertificateCheck.note(&format!("{place}, insecureSkipVerify")));
+    }
+    if transport.is_set("rootCAs") && has_tls {
+        let what = format!("{place}, rootCAs: the flags of a node name the CAs of targets");
+        route.draft.note(Note::advice(what, "start nodes with --target-ca FILE"));
+    }
+    if has_tls {
+        route.note_untranslated(&mut transport, &TRANSPORT_TLS, place);
     }
     if let Some(mut times) = transport.section("forwardingTimeouts") {
         for (key, field) in [("dialTimeout", "connect"), ("responseHeaderTimeout", "perTry")] {
@@ -189,9 +289,12 @@ fn settings_of_transport(
                 route.draft.set_in("timeouts", field, json!(duration(&time)));
             }
         }
+        times.ignore(&["idleConnTimeout", "readIdleTimeout", "pingTimeout"]);
+        route.close_for_unknown(times, &format!("{place}, forwardingTimeouts"));
     }
+    transport.ignore(&TRANSPORT_TLS);
     transport.ignore(&["maxIdleConnsPerHost", "disableHTTP2"]);
-    rest(transport, &format!("serversTransport {name}"), route);
+    route.close_for_unknown(transport, place);
 }
 
 /// A duration as rules write it: a number alone means seconds, and there are no fractions.
@@ -211,19 +314,11 @@ fn whole_seconds(seconds: f64) -> String {
     show_duration(time)
 }
 
-/// Notes what nobody has taken.
-pub(super) fn rest(fields: Fields, place: &str, route: &mut Route) {
-    for (key, _) in fields.rest() {
-        let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
-        route.draft.note(Note::new(format!("{place}, {key}: rules have no such setting"), instead));
-    }
-}
-
 /// The group of its targets: a region or label has the same letters.
 fn group(name: &str) -> String {
     let fits = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     name.chars().take(60).map(fits).collect::<String>().trim_matches('-').to_owned()
 }
 
-/// Services that refer to each other.
-const DEPTH: usize = 8;
+/// The kinds of services that consist of other services.
+const COMPOSITE_KINDS: [&str; 4] = ["weighted", "highestRandomWeight", "failover", "mirroring"];

@@ -1,0 +1,74 @@
+//! The hosts that have routers for HTTPS, and their TLS options.
+//!
+//! Traefik chooses TLS options by the server name, before it knows the router. The options of one
+//! router therefore affect other routers of its host.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, json};
+
+use super::configuration::Configuration;
+use super::rules::order;
+use super::tls::{Tls, option_notes};
+use crate::import::draft::Draft;
+use crate::import::host_patterns::{covering, is_exact};
+
+/// For each host pattern, the names of its TLS options with their provider. None is the default.
+#[derive(Default)]
+pub(super) struct HttpsHosts(BTreeMap<String, BTreeSet<Option<String>>>);
+
+impl HttpsHosts {
+    pub(super) fn add<'a>(
+        &mut self,
+        hosts: impl Iterator<Item = &'a str>,
+        tls: &Tls,
+        provider: &str,
+    ) {
+        let options = tls.options.as_ref().map(|name| {
+            if name.contains('@') { name.clone() } else { format!("{name}@{provider}") }
+        });
+        for host in hosts {
+            self.0.entry(host.to_owned()).or_default().insert(options.clone());
+        }
+    }
+
+    /// Whether a router for HTTPS may take requests for this host pattern.
+    pub(super) fn overlaps(&self, host: &str) -> bool {
+        if !is_exact(host) {
+            return !self.0.is_empty();
+        }
+        covering(host).iter().any(|pattern| self.0.contains_key(pattern))
+    }
+
+    /// Traefik uses the default options if a router names no host, or if those of a host disagree.
+    pub(super) fn falls_back_to_default(&self, host: &str) -> bool {
+        !is_exact(host) || self.0.get(host).is_some_and(|options| options.len() > 1)
+    }
+
+    /// Closes the hosts whose options refuse clients, where a router for several hosts would serve them.
+    pub(super) fn closed_hosts(&self, configuration: &Configuration) -> Vec<Draft> {
+        let mut drafts = Vec::new();
+        for (host, options) in &self.0 {
+            let Some(Some(name)) = options.first() else { continue };
+            let is_covered = covering(host).iter().skip(1).any(|other| self.0.contains_key(other));
+            if !is_covered || self.falls_back_to_default(host) {
+                continue;
+            }
+            let mut notes = option_notes(Some(name), "", configuration);
+            notes.retain(|note| note.closes);
+            if notes.is_empty() {
+                continue;
+            }
+            drafts.push(Draft {
+                name: format!("{host}-tls"),
+                source: format!("TLS options {name} of the host {host}"),
+                hosts: vec![host.clone()],
+                alternatives: vec![Map::from_iter([("scheme".to_owned(), json!("https"))])],
+                notes,
+                order: Some(order(vec![i64::MAX])),
+                ..Draft::default()
+            });
+        }
+        drafts
+    }
+}

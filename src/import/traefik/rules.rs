@@ -1,0 +1,181 @@
+//! Turns a router into rules: one for each redirect, and one for each way in which the path changes.
+
+use serde_json::json;
+
+use super::conditions::Conditions;
+use super::entry_points::Scheme;
+use super::paths::{PathEdit, variants};
+use super::redirects::{UrlRedirect, exclude};
+use super::settings::Settings;
+use crate::import::draft::Draft;
+use crate::import::missing::Note;
+use crate::import::order::Order;
+
+/// How deep chains and services may be nested.
+const MAX_DEPTH: usize = 8;
+/// How many middlewares and services one router may use. It bounds the work for wide cycles.
+const MAX_REFERENCES: usize = 1_000;
+
+/// A router for one scheme or for both, as middlewares and services add to it.
+#[derive(Debug, Default)]
+pub(super) struct Route {
+    pub(super) draft: Draft,
+    pub(super) scheme: Option<Scheme>,
+    pub(super) edits: Vec<PathEdit>,
+    pub(super) redirects: Vec<UrlRedirect>,
+    /// The `Host` that targets receive.
+    pub(super) host: Option<String>,
+    references: usize,
+}
+
+impl Route {
+    pub(super) fn new(name: &str, source: &str, scheme: Option<Scheme>) -> Route {
+        let draft = Draft { name: name.to_owned(), source: source.to_owned(), ..Draft::default() };
+        Route { draft, scheme, ..Route::default() }
+    }
+
+    pub(super) fn add_notes(&mut self, notes: impl IntoIterator<Item = Note>) {
+        notes.into_iter().for_each(|note| self.draft.note(note));
+    }
+
+    /// Closes the route if any of these settings are left.
+    pub(super) fn close_for_unknown(&mut self, settings: Settings, place: &str) {
+        self.add_notes(settings.unknown(place));
+    }
+
+    /// Notes those of these keys that are set. They are not translated, and protect nothing.
+    pub(super) fn note_untranslated(
+        &mut self,
+        settings: &mut Settings,
+        keys: &[&str],
+        place: &str,
+    ) {
+        for key in keys.iter().filter(|key| settings.is_set(key)) {
+            let what = format!("{place}, {key}: rules have no such setting");
+            let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
+            self.draft.note(Note::new(what, instead));
+        }
+    }
+
+    /// Counts a reference to a middleware or service. Beyond the limits, it closes the route.
+    pub(super) fn may_follow(&mut self, depth: usize) -> bool {
+        self.references += 1;
+        let is_allowed = depth < MAX_DEPTH && self.references <= MAX_REFERENCES;
+        if !is_allowed {
+            let what = "its middlewares or services form a cycle, or are nested too deeply";
+            self.draft.note(Note::closing(what, "refer to them directly"));
+        }
+        is_allowed
+    }
+
+    /// Whether a middleware redirects every request, so that nothing after it runs.
+    pub(super) fn always_redirects(&self) -> bool {
+        self.draft.data.contains_key("redirect")
+    }
+
+    fn is_protected(&self) -> bool {
+        let has = |key: &str| self.draft.filters.0.iter().any(|filter| filter.contains_key(key));
+        ["access", "basicAuth", "forwardAuth"].into_iter().any(has)
+    }
+}
+
+pub(super) fn order(priority: Vec<i64>) -> Order {
+    Order { proxy: "traefik", priority }
+}
+
+/// Makes the rules of a route. Without a priority, they come after all other routers.
+pub(super) fn drafts(
+    mut route: Route,
+    mut groups: Vec<Conditions>,
+    priority: Option<i64>,
+) -> Vec<Draft> {
+    if let Some(scheme) = route.scheme {
+        for alternative in groups.iter_mut().flat_map(|group| &mut group.alternatives) {
+            alternative.insert("scheme".to_owned(), json!(scheme.name()));
+        }
+    }
+    let mut redirects = Vec::new();
+    let mut rules = Vec::new();
+    for mut group in groups {
+        redirects.extend(split_redirects(&mut route, &mut group));
+        rules.extend(split_by_path(&mut route, &group));
+    }
+    for (index, draft) in redirects.iter_mut().enumerate() {
+        draft.name.push_str("-redirect");
+        if index > 0 {
+            draft.name.push_str(&format!("-{}", index + 1));
+        }
+    }
+    // The last rule is the most general one, and keeps the plain id.
+    for (index, draft) in rules.iter_mut().enumerate().rev().skip(1) {
+        draft.name.push_str(&format!("-{}", index + 1));
+    }
+    // Traefik leaves the order of equal priorities to chance. Here, the protected router wins.
+    let priority = match priority {
+        Some(priority) => vec![priority, i64::from(route.is_protected())],
+        None => vec![i64::MIN],
+    };
+    for draft in &mut redirects {
+        draft.notes = route.draft.notes.iter().filter(|note| note.closes).cloned().collect();
+    }
+    for draft in &mut rules {
+        draft.notes.clone_from(&route.draft.notes);
+    }
+    redirects.extend(rules);
+    redirects.iter_mut().for_each(|draft| draft.order = Some(order(priority.clone())));
+    redirects
+}
+
+/// Makes a rule for each `redirectRegex`, and takes its requests out of the group.
+fn split_redirects(route: &mut Route, group: &mut Conditions) -> Vec<Draft> {
+    let mut drafts = Vec::new();
+    for redirect in route.redirects.clone() {
+        match redirect.rule(group) {
+            Ok(None) => {}
+            Ok(Some((conditions, condition))) => {
+                exclude(group, &conditions, &condition);
+                if redirect.may_keep_url() {
+                    for mut draft in split_by_path(route, &conditions) {
+                        draft.filters.add("redirect", redirect.settings().clone());
+                        drafts.push(draft);
+                    }
+                    continue;
+                }
+                let mut draft = route.draft.clone();
+                draft.data.clear();
+                draft.set("redirect", redirect.settings().clone());
+                draft.hosts = conditions.hosts;
+                draft.alternatives = conditions.alternatives;
+                drafts.push(draft);
+            }
+            Err(why) => {
+                let instead = "write a rule with redirect: docs/reference/rules.md#redirect";
+                route.draft.note(Note::closing(format!("redirectRegex: {why}"), instead));
+            }
+        }
+    }
+    drafts
+}
+
+fn split_by_path(route: &mut Route, group: &Conditions) -> Vec<Draft> {
+    let edits = if route.draft.has_targets() { &route.edits[..] } else { &[] };
+    let variants = variants(&group.alternatives, edits).unwrap_or_else(|why| {
+        // A prefix may be all that keeps clients out of the other paths of the target.
+        let instead = "write the filter rewrite by hand: docs/reference/filters.md#rewrite";
+        route.draft.note(Note::closing(format!("path for the target: {why}"), instead));
+        vec![(group.alternatives.clone(), None)]
+    });
+    let mut drafts = Vec::new();
+    for (alternatives, rewrite) in variants {
+        let mut draft = Draft { hosts: group.hosts.clone(), alternatives, ..route.draft.clone() };
+        let mut rewrite = rewrite.unwrap_or_else(|| json!({}));
+        if let Some(host) = &route.host {
+            rewrite["host"] = json!(host);
+        }
+        if rewrite != json!({}) {
+            draft.filters.add("rewrite", rewrite);
+        }
+        drafts.push(draft);
+    }
+    drafts
+}

@@ -1,0 +1,181 @@
+//! A mapping of Traefik's settings that remembers what was not understood.
+//!
+//! Files, labels and flags write the same settings in different forms: names in any case, lists as
+//! text with commas, numbers in quotes. Invariant: a key that nobody takes, or whose value has the
+//! wrong type, is part of [`Settings::unknown`].
+
+use std::str::FromStr;
+
+use serde_json::{Map, Value};
+
+use crate::import::fields::text_of;
+use crate::import::missing::Note;
+
+/// The keys that nobody has taken yet.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Settings {
+    entries: Map<String, Value>,
+    /// Keys whose values could not be read.
+    unreadable: Vec<String>,
+}
+
+impl Settings {
+    /// Reads a mapping. Labels write `tls=true` for an empty one.
+    pub(super) fn of(value: Value) -> Settings {
+        let mut settings = Settings::default();
+        match value {
+            Value::Object(entries) => settings.entries = entries,
+            value if !has_effect(&value) || flag_of(&value) == Some(true) => {}
+            _ => settings.unreadable.push("its content".to_owned()),
+        }
+        settings
+    }
+
+    pub(super) fn take(&mut self, name: &str) -> Option<Value> {
+        let key = self.entries.keys().find(|key| key.eq_ignore_ascii_case(name))?.clone();
+        self.entries.remove(&key).filter(|value| !value.is_null())
+    }
+
+    /// Takes a value and converts it. A value that cannot be converted is remembered.
+    pub(super) fn read<T>(
+        &mut self,
+        name: &str,
+        convert: impl FnOnce(&Value) -> Option<T>,
+    ) -> Option<T> {
+        let converted = convert(&self.take(name)?);
+        if converted.is_none() {
+            self.unreadable.push(name.to_owned());
+        }
+        converted
+    }
+
+    /// Takes a text. An empty text is the same as none.
+    pub(super) fn text(&mut self, name: &str) -> Option<String> {
+        self.read(name, text_of).filter(|text| !text.is_empty())
+    }
+
+    pub(super) fn flag(&mut self, name: &str) -> bool {
+        self.optional_flag(name).unwrap_or(false)
+    }
+
+    pub(super) fn optional_flag(&mut self, name: &str) -> Option<bool> {
+        self.read(name, flag_of)
+    }
+
+    pub(super) fn number(&mut self, name: &str) -> Option<u64> {
+        self.parsed(name)
+    }
+
+    pub(super) fn parsed<T: FromStr>(&mut self, name: &str) -> Option<T> {
+        let parsed = self.text(name)?.trim().parse().ok();
+        if parsed.is_none() {
+            self.unreadable.push(name.to_owned());
+        }
+        parsed
+    }
+
+    pub(super) fn list(&mut self, name: &str) -> Vec<Value> {
+        match self.take(name) {
+            Some(Value::Array(items)) => items,
+            // Labels number their entries, as in `servers[0].url`.
+            Some(Value::Object(entries)) if entries.keys().all(|key| is_index(key)) => {
+                entries.into_iter().map(|(_, value)| value).collect()
+            }
+            Some(value) => vec![value],
+            None => Vec::new(),
+        }
+    }
+
+    /// Takes a list of texts, also where it is written with commas.
+    pub(super) fn texts(&mut self, name: &str) -> Vec<String> {
+        let mut texts = Vec::new();
+        for item in self.list(name) {
+            match text_of(&item) {
+                Some(text) => texts.extend(text.split(',').map(|part| part.trim().to_owned())),
+                None => self.unreadable.push(name.to_owned()),
+            }
+        }
+        texts.retain(|text| !text.is_empty());
+        texts
+    }
+
+    /// Takes a mapping, unless it is switched off. The caller reports its unknown keys.
+    pub(super) fn section(&mut self, name: &str) -> Option<Settings> {
+        self.take(name).filter(|value| flag_of(value) != Some(false)).map(Settings::of)
+    }
+
+    /// Takes a mapping whose keys are names that the user has chosen.
+    pub(super) fn entries(&mut self, name: &str) -> Map<String, Value> {
+        match self.take(name) {
+            Some(Value::Object(entries)) => return entries,
+            Some(value) if has_effect(&value) => self.unreadable.push(name.to_owned()),
+            _ => {}
+        }
+        Map::new()
+    }
+
+    /// Takes the names and texts of a mapping, such as headers.
+    pub(super) fn pairs(&mut self, name: &str) -> Vec<(String, String)> {
+        let mut pairs = Vec::new();
+        for (key, value) in self.entries(name) {
+            match text_of(&value) {
+                Some(text) => pairs.push((key, text)),
+                None if value.is_null() => pairs.push((key, String::new())),
+                None => self.unreadable.push(format!("{name}.{key}")),
+            }
+        }
+        pairs
+    }
+
+    /// Takes a key, and returns whether it is neither switched off nor empty.
+    pub(super) fn is_set(&mut self, name: &str) -> bool {
+        self.take(name).is_some_and(|value| has_effect(&value))
+    }
+
+    /// Takes keys that affect neither routing nor protection.
+    pub(super) fn ignore(&mut self, names: &[&str]) {
+        for name in names {
+            self.take(name);
+        }
+    }
+
+    /// Takes all keys that are not switched off, also those without settings: `compress: {}`.
+    pub(super) fn switched_on(&mut self) -> Vec<(String, Value)> {
+        let entries = std::mem::take(&mut self.entries).into_iter();
+        entries.filter(|(_, value)| !value.is_null() && flag_of(value) != Some(false)).collect()
+    }
+
+    /// A closing note for each key that is left, or that could not be read.
+    pub(super) fn unknown(self, place: &str) -> Vec<Note> {
+        let left = self.entries.iter().filter(|(_, value)| !value.is_null());
+        let left = left.map(|(key, _)| Note::unknown(&format!("{place}, {key}")));
+        let unreadable = self.unreadable.iter().map(|key| {
+            let what = format!("{place}, {key}: the value cannot be read");
+            Note::closing(what, "correct the value, and import again")
+        });
+        left.chain(unreadable).collect()
+    }
+}
+
+fn is_index(key: &str) -> bool {
+    key.parse::<u32>().is_ok()
+}
+
+/// Reads a flag in the spellings that Go accepts.
+fn flag_of(value: &Value) -> Option<bool> {
+    match &*text_of(value)?.trim().to_ascii_lowercase() {
+        "true" | "t" | "1" => Some(true),
+        "false" | "f" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+fn has_effect(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::String(text) if text.is_empty() => false,
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(entries) => !entries.is_empty(),
+        scalar => flag_of(scalar) != Some(false),
+    }
+}

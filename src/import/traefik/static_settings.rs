@@ -1,0 +1,191 @@
+//! Reads Traefik's static configuration: its entry points, and what applies to all routers.
+//!
+//! Providers are read together with the containers, and not here.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::settings::Settings;
+use super::tls::Tls;
+use crate::import::missing::Note;
+use crate::import::translation::Translation;
+
+/// Sections that affect neither routing nor protection. Plugins close the routers that use them.
+const HARMLESS: [&str; 14] = [
+    "providers",
+    "api",
+    "log",
+    "accessLog",
+    "metrics",
+    "tracing",
+    "ping",
+    "global",
+    "experimental",
+    "core",
+    "spiffe",
+    "ocsp",
+    "pilot",
+    "tcpServersTransport",
+];
+
+/// Settings of an entry point that concern only its connections and its logs.
+const HARMLESS_IN_ENTRY_POINT: [&str; 7] =
+    ["allowACMEByPass", "reusePort", "transport", "http2", "http3", "udp", "observability"];
+
+/// The static configuration of all sources together.
+#[derive(Debug, Default)]
+pub(super) struct StaticSettings {
+    /// By their names in lower case, because variables have no other case.
+    pub(super) entry_points: BTreeMap<String, EntryPoint>,
+    /// The `serversTransport` of services that name none.
+    pub(super) transport: Option<Value>,
+    /// The value of `--configFile`.
+    file: Option<String>,
+    unknown: Vec<Note>,
+}
+
+/// A port of Traefik, and what it does with the requests of its routers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EntryPoint {
+    pub(super) source: String,
+    pub(super) port: Option<u16>,
+    pub(super) is_udp: bool,
+    pub(super) is_default: bool,
+    /// Whether it believes the `X-Forwarded-Proto` of a proxy in front.
+    pub(super) trusts_proxies: bool,
+    /// The TLS settings of those routers that have none of their own.
+    pub(super) tls: Option<Tls>,
+    pub(super) middlewares: Vec<String>,
+    pub(super) redirection: Option<Redirection>,
+    /// Notes that each of its routers gets.
+    pub(super) notes: Vec<Note>,
+}
+
+/// `http.redirections.entryPoint`, which Traefik turns into a router for all hosts.
+#[derive(Clone, Debug)]
+pub(super) struct Redirection {
+    /// The name of an entry point, or a port such as `:8443`.
+    pub(super) to: String,
+    pub(super) scheme: String,
+    pub(super) is_permanent: bool,
+    /// Without one, the redirection comes before all routers.
+    pub(super) priority: Option<i64>,
+}
+
+impl StaticSettings {
+    pub(super) fn add(&mut self, mut settings: Value, source: &str, all: &mut Translation) {
+        if let Some(entries) = settings.as_object_mut() {
+            // People keep their YAML anchors below keys of this kind.
+            entries.retain(|key, _| !key.starts_with("x-") && !key.starts_with('.'));
+        }
+        let mut settings = Settings::of(settings);
+        for (name, value) in settings.entries("entryPoints") {
+            let name = name.to_ascii_lowercase();
+            let place = format!("entry point {name}");
+            let entry_point = self.entry_points.entry(name).or_default();
+            entry_point.source = format!("{place} of {source}");
+            entry_point.read(Settings::of(value), &place, all);
+        }
+        if settings.is_set("certificatesResolvers") {
+            let instead = "tradewind orchestrator --acme …, and tradewind certificate add HOST";
+            let what = "certificatesResolvers: the orchestrator orders certificates";
+            all.note(source, Note::advice(what, instead));
+        }
+        if settings.is_set("hostResolver") {
+            let what = "hostResolver: rules match the host of the request, and not its CNAME";
+            all.note(source, Note::new(what, "add the aliases to match.hosts"));
+        }
+        self.transport = settings.take("serversTransport").or(self.transport.take());
+        self.file = settings.text("configFile").or(self.file.take());
+        settings.ignore(&HARMLESS);
+        self.unknown.extend(settings.unknown(source));
+    }
+
+    /// The notes that close every router.
+    pub(super) fn closing_notes(&self) -> Vec<Note> {
+        let mut notes = self.unknown.clone();
+        if let Some(file) = &self.file
+            && self.entry_points.is_empty()
+        {
+            let what = format!("configFile {file}: its entry points may protect the router");
+            notes.push(Note::closing(what, "import that file together with this one"));
+        }
+        notes
+    }
+}
+
+impl EntryPoint {
+    /// Adds settings. If several sources define the entry point, the protection of all applies.
+    fn read(&mut self, mut settings: Settings, place: &str, all: &mut Translation) {
+        if let Some(address) = settings.text("address") {
+            let (address, protocol) = address.split_once('/').unwrap_or((&address, "tcp"));
+            self.port = address.rsplit(':').next().and_then(|port| port.parse().ok());
+            self.is_udp = protocol.eq_ignore_ascii_case("udp");
+        }
+        self.is_default |= settings.flag("asDefault");
+        for key in ["forwardedHeaders", "proxyProtocol"] {
+            let Some(mut proxies) = settings.section(key) else { continue };
+            let has_networks = proxies.is_set("trustedIPs");
+            if proxies.flag("insecure") || has_networks {
+                self.trusts_proxies |= key == "forwardedHeaders";
+                let what = format!("{key}: the flags of a node name the proxies in front of it");
+                let instead = "see docs/guides/access-rules.md#client-addresses";
+                all.note(&self.source, Note::advice(what, instead));
+            }
+            proxies.ignore(&["connection", "notAppendXForwardedFor", "addXForwardedSchemeHeaders"]);
+            self.notes.extend(proxies.unknown(&format!("{place}, {key}")));
+        }
+        if let Some(http) = settings.section("http") {
+            self.read_http(http, &format!("{place}, http"));
+        }
+        settings.ignore(&HARMLESS_IN_ENTRY_POINT);
+        self.notes.extend(settings.unknown(place));
+    }
+
+    fn read_http(&mut self, mut http: Settings, place: &str) {
+        for middleware in http.texts("middlewares") {
+            if !self.middlewares.contains(&middleware) {
+                self.middlewares.push(middleware);
+            }
+        }
+        if let Some(settings) = http.section("tls") {
+            let mut tls = Tls::read(settings, &format!("{place}.tls"), &mut self.notes);
+            let earlier = self.tls.take().and_then(|earlier| earlier.options);
+            if earlier.is_some() && tls.options.is_some() && earlier != tls.options {
+                let what = format!("{place}.tls.options: it is set twice, with different values");
+                self.notes.push(Note::closing(what, "import only the one that Traefik uses"));
+            }
+            tls.options = tls.options.or(earlier);
+            self.tls = Some(tls);
+        }
+        if let Some(mut redirections) = http.section("redirections") {
+            let place = format!("{place}.redirections");
+            if let Some(mut settings) = redirections.section("entryPoint") {
+                self.redirection = Some(Redirection {
+                    to: settings.text("to").unwrap_or_default().to_ascii_lowercase(),
+                    scheme: settings.text("scheme").unwrap_or_else(|| "https".to_owned()),
+                    is_permanent: settings.optional_flag("permanent").unwrap_or(true),
+                    priority: settings.parsed("priority"),
+                });
+                self.notes.extend(settings.unknown(&place));
+            }
+            self.notes.extend(redirections.unknown(&place));
+        }
+        for (key, value) in http.pairs("encodedCharacters") {
+            if !value.eq_ignore_ascii_case("true") {
+                let what = format!("{place}.encodedCharacters, {key}: rules accept such paths");
+                let instead = "refuse them with path.regex in the filter access";
+                self.notes.push(Note::closing(what, instead));
+            }
+        }
+        if http.text("underscoreHeadersStrategy").is_some_and(|strategy| strategy != "keep") {
+            let what = format!("{place}, underscoreHeadersStrategy: targets get such headers");
+            let instead = "list the headers that the target trusts in requestHeaders.remove";
+            self.notes.push(Note::closing(what, instead));
+        }
+        // Protection applies to every spelling of a path, and nodes limit the size of headers.
+        http.ignore(&["sanitizePath", "encodeQuerySemicolons", "maxHeaderBytes"]);
+        self.notes.extend(http.unknown(place));
+    }
+}
