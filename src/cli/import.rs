@@ -1,6 +1,6 @@
 //! `import`: rules from files of Traefik, Compose and Kubernetes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::Path;
 
@@ -13,7 +13,9 @@ use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
 use crate::import::documents::Documents;
+use crate::import::host::Host;
 use crate::import::translation::Import;
+use crate::sync::disk::{Disk, configuration_files};
 use crate::wire::file_text;
 use crate::wire::rules::lines::problems_of_file;
 use crate::wire::rules::other_proxies::OtherProxy;
@@ -43,12 +45,7 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
     let mut wrong = Vec::new();
     for file in files(&arguments.files)? {
         let (name, text) = read(&file)?;
-        let beside = Path::new(&file).with_file_name(".env");
-        let settings = std::fs::read(beside).ok().and_then(|bytes| file_text::decode(bytes).ok());
-        let settings = settings.map(|text| variables(&text)).unwrap_or_default();
-        // As Compose: what is exported counts before the file.
-        let variable =
-            |name: &str| std::env::var(name).ok().or_else(|| settings.get(name).cloned());
+        let variable = |name: &str| Disk.variable(name);
         if let Err(problems) = documents.read(&name, &text, &variable) {
             match OtherProxy::of(&text) {
                 Some(proxy) if proxy.translation().is_some() => {
@@ -62,7 +59,12 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
         let failure = Failure::configuration("not every file can be read; nothing was translated");
         return Err(failure.evidence(wrong.join("\n")));
     }
-    let import = documents.translate().finish(&arguments.prefix);
+    let translated = documents.translate_on(&Disk).map_err(|problems| {
+        Failure::configuration("not every file can be read; nothing was translated")
+            .evidence(problems.to_string())
+            .next("let Compose resolve the files: docker compose config | tradewind import -")
+    })?;
+    let import = translated.translation.finish(&arguments.prefix);
     report(&import);
     if import.rules.is_empty() {
         return Err(Failure::configuration("the files have nothing that becomes a rule"));
@@ -102,18 +104,8 @@ fn files(named: &[String]) -> Result<Vec<String>, Failure> {
             continue;
         }
         let unreadable = |error| Failure::failed(format!("{name} cannot be read: {error}"));
-        let mut inside = Vec::new();
-        for entry in std::fs::read_dir(name).map_err(unreadable)? {
-            let path = entry.map_err(unreadable)?.path();
-            let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
-            let file = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            let is_known = ["yaml", "yml", "toml", "json"].contains(&&*ending.to_ascii_lowercase());
-            if is_known && !file_text::is_temporary(file) && path.is_file() {
-                inside.push(path.display().to_string());
-            }
-        }
-        inside.sort();
-        files.extend(inside);
+        let inside = configuration_files(Path::new(name)).map_err(unreadable)?;
+        files.extend(inside.iter().map(|path| path.display().to_string()));
     }
     Ok(files)
 }
@@ -127,31 +119,4 @@ fn read(file: &str) -> Result<(String, String), Failure> {
     let text = read.map_err(|error| error.to_string()).and_then(file_text::decode);
     let text = text.map_err(|error| Failure::failed(format!("{name} cannot be read: {error}")))?;
     Ok((name.to_owned(), text))
-}
-
-/// The variables of an `.env` file.
-fn variables(text: &str) -> BTreeMap<String, String> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-    let pair = |line: &str| {
-        let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=')?;
-        let value = value.trim();
-        let quoted = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-        let plain = value.split(" #").next().unwrap_or_default().trim_end();
-        let value = quoted('"').or(quoted('\'')).unwrap_or(plain);
-        Some((name.trim().to_owned(), value.to_owned()))
-    };
-    lines.filter_map(pair).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_env_file_is_read_as_compose_does() {
-        let found = variables("# a\nA=1\r\nexport B = \"two words\"\nC='x' \nD=y # why\n\nE=\n");
-        let shown: Vec<String> =
-            found.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        assert_eq!(shown, ["A=1", "B=two words", "C=x", "D=y", "E="]);
-    }
 }

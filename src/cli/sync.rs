@@ -13,7 +13,8 @@ use crate::console::failure::Failure;
 use crate::console::runtime::Signals;
 use crate::import::choices::Choices;
 use crate::model::moment::WallTime;
-use crate::sync::docker::Docker;
+use crate::sync::docker::daemon::Docker;
+use crate::sync::docker::files::TraefikFiles;
 use crate::sync::kubernetes::Kubernetes;
 use crate::sync::prefix::{Claim, Prefix, Source};
 use crate::telemetry::logs;
@@ -42,6 +43,14 @@ pub(crate) enum SyncCommand {
             conflicts_with = "network"
         )]
         published_at: Option<String>,
+        /// Traefik's static configuration file, which is reloaded when it changes [default: the
+        /// flags or variables of Traefik's container]
+        #[arg(long, env = "TRADEWIND_TRAEFIK_CONFIG", value_name = "FILE")]
+        traefik_config: Option<PathBuf>,
+        /// A file or directory with Traefik's dynamic configuration, which is reloaded when it
+        /// changes; repeat the flag for several
+        #[arg(long, env = "TRADEWIND_TRAEFIK_DYNAMIC", value_name = "PATH")]
+        traefik_dynamic: Vec<PathBuf>,
         #[command(flatten)]
         entrances: TraefikEntrances,
         #[command(flatten)]
@@ -87,10 +96,19 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let follow = async {
         match command {
-            SyncCommand::Docker { socket, network, published_at, entrances, what } => {
+            SyncCommand::Docker {
+                socket,
+                network,
+                published_at,
+                traefik_config,
+                traefik_dynamic,
+                entrances,
+                what,
+            } => {
                 let mut docker = Docker::at(socket)?;
-                docker.network.clone_from(network);
-                docker.published_at.clone_from(published_at);
+                docker.addressing.network.clone_from(network);
+                docker.addressing.published_at.clone_from(published_at);
+                docker.files = TraefikFiles::read(traefik_config.as_deref(), traefik_dynamic)?;
                 docker.choices = entrances.choices();
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
                 Err(docker.follow(&mut prefix, &ids).await)

@@ -1,16 +1,22 @@
 //! Files of other proxies: recognised by what they hold, gathered, and translated together, so that
 //! one may refer to another.
 
+use std::path::PathBuf;
+
 use serde_json::Value;
 
 use super::choices::Choices;
-use super::compose::{Project, Variables, read as read_project};
+use super::compose::merge::with_tags_in_keys;
+use super::compose::{projects, services};
+use super::docker::containers::Container;
+use super::docker::instance::Instance;
+use super::docker::setup::Setup;
 use super::fields::Fields;
+use super::host::{Host, Variables};
 use super::kubernetes::{self, Cluster};
 use super::missing::Note;
-use super::traefik::{self, Configuration};
+use super::template;
 use super::translation::Translation;
-use super::{compose, containers};
 use crate::schema::problems::{ProblemCode, Problems};
 use crate::schema::tree::Tree;
 use crate::wire::rules::text::parse_text;
@@ -18,11 +24,17 @@ use crate::wire::rules::text::parse_text;
 /// What the files hold.
 #[derive(Debug, Default)]
 pub(crate) struct Documents {
-    configuration: Configuration,
+    traefik: Setup,
     cluster: Cluster,
-    projects: Vec<Project>,
-    static_settings: Vec<(String, Value)>,
+    compose_files: Vec<projects::File>,
     translation: Translation,
+}
+
+/// The result of translating documents.
+pub(crate) struct Translated {
+    pub(crate) translation: Translation,
+    /// Notes about files that Traefik reads and that were not given. They close all of its routes.
+    pub(crate) unread_files: Vec<Note>,
 }
 
 impl Documents {
@@ -30,22 +42,24 @@ impl Documents {
         Documents { translation: Translation::new(choices), ..Documents::default() }
     }
 
-    /// Reads a text. `name` is that of its file, for people and for its ending.
+    /// Reads a text. `name` is the path of its file, and `variables` are those for `{{ env }}`.
     pub(crate) fn read(
         &mut self,
         name: &str,
         text: &str,
-        variables: compose::Variables<'_>,
+        variables: Variables<'_>,
     ) -> Result<(), Problems> {
+        let text =
+            if looks_dynamic(text) { rendered(text, variables)? } else { with_tags_in_keys(text) };
         let documents = if name.to_ascii_lowercase().ends_with(".toml") {
-            vec![parse_toml(text)?]
+            vec![parse_toml(&text)?]
         } else {
-            parse_text(text)
-                .or_else(|problems| parse_toml(text).map(|one| vec![one]).map_err(|_| problems))?
+            parse_text(&text)
+                .or_else(|problems| parse_toml(&text).map(|one| vec![one]).map_err(|_| problems))?
         };
         let mut is_known = false;
         for document in documents {
-            is_known |= document == Tree::Null || self.add(Value::from(document), name, variables);
+            is_known |= document == Tree::Null || self.add(Value::from(document), name);
         }
         if is_known {
             return Ok(());
@@ -54,12 +68,23 @@ impl Documents {
         Err(Problems::whole(ProblemCode::Unsupported, detail))
     }
 
+    /// Adds the containers of a daemon, and how those that run Traefik were started.
+    pub(crate) fn add_containers(&mut self, containers: Vec<Container>, instances: Vec<Instance>) {
+        self.traefik.containers.extend(containers);
+        self.traefik.instances.extend(instances);
+    }
+
+    /// Whether one of the texts was a static configuration of Traefik.
+    pub(crate) fn has_static_file(&self) -> bool {
+        !self.traefik.static_files.is_empty()
+    }
+
     /// Adds a document; false if it is none of these.
-    fn add(&mut self, document: Value, name: &str, variables: Variables<'_>) -> bool {
+    fn add(&mut self, document: Value, name: &str) -> bool {
         if let Value::Array(items) = document {
             let mut is_known = false;
             for item in items {
-                is_known |= self.add(item, name, variables);
+                is_known |= self.add(item, name);
             }
             return is_known;
         }
@@ -67,8 +92,8 @@ impl Documents {
             self.cluster.add(document, name, &mut self.translation);
             return true;
         }
-        if document["services"].is_object() {
-            self.projects.push(read_project(document, name, variables, &mut self.translation));
+        if document["services"].is_object() || document["include"].is_array() {
+            self.compose_files.push(projects::File { path: PathBuf::from(name), document });
             return true;
         }
         let has = |keys: &[&str]| {
@@ -82,44 +107,69 @@ impl Documents {
         }
         let mut root = Fields::of(document);
         if is_dynamic {
-            self.configuration.add(&mut root, name, &mut self.translation);
+            self.traefik.configuration.add(&mut root, name, &mut self.translation);
+            self.traefik.dynamic_files.push(PathBuf::from(name));
         }
-        let rest = Value::Object(root.rest().into_iter().collect());
-        self.static_settings.push((name.to_owned(), rest));
+        // People keep their anchors below keys that start with `x-`.
+        let rest = root.rest().into_iter().filter(|(key, _)| !key.starts_with("x-"));
+        if is_static {
+            self.traefik.static_files.push((name.to_owned(), Value::Object(rest.collect())));
+            return true;
+        }
+        for (key, _) in rest {
+            let note = Note::new(format!("{key}: not known"), "see docs/reference/rules.md");
+            self.translation.note(name, note);
+        }
         true
     }
 
-    /// Translates everything that was read.
-    pub(crate) fn translate(self) -> Translation {
-        let Documents {
-            mut configuration,
-            cluster,
-            projects,
-            mut static_settings,
-            mut translation,
-        } = self;
-        for project in projects {
-            for container in &project.containers {
-                containers::add(container, &mut configuration, &mut translation);
-            }
-            static_settings
-                .extend(project.flags.map(|flags| ("the flags of Traefik".to_owned(), flags)));
-        }
-        traefik::translate(&configuration, &mut translation);
-        for (source, settings) in static_settings {
-            let mut settings = Fields::of(settings);
-            traefik::static_settings(&mut settings, &source, &configuration, &mut translation);
-            // People keep their anchors below keys of this kind.
-            for (key, _) in settings.rest().into_iter().filter(|(key, _)| !key.starts_with("x-")) {
-                translation.note(
-                    &source,
-                    Note::new(format!("{key}: not known"), "see docs/reference/rules.md"),
-                );
-            }
-        }
+    /// Translates everything that was read. Fails if a Compose file refers to an unreadable file.
+    pub(crate) fn translate_on(self, host: &dyn Host) -> Result<Translated, Problems> {
+        let Documents { mut traefik, cluster, compose_files, mut translation } = self;
+        let projects = projects::resolve(compose_files, host, &mut translation)?;
+        let (containers, instances) = services::read(&projects, host)?;
+        traefik.containers.extend(containers);
+        traefik.instances.extend(instances);
+        let unread_files = traefik.translate(host, &mut translation);
         kubernetes::translate(&cluster, &mut translation);
-        translation
+        Ok(Translated { translation, unread_files })
     }
+
+    /// Translates documents that refer to no further files.
+    #[cfg(test)]
+    pub(crate) fn translate(self) -> Translation {
+        self.translate_on(&super::host::MemoryHost::default()).unwrap().translation
+    }
+}
+
+/// Whether a text, which templates may have made invalid, has a section of a dynamic file.
+fn looks_dynamic(text: &str) -> bool {
+    text.lines().any(|line| {
+        let is_table = line.trim_start().starts_with('[');
+        let line = if is_table { line.trim_start() } else { line };
+        let key =
+            line.trim_start_matches(['[', '"', '\'']).split([':', '.', ']', '"', '\'']).next();
+        ["http", "tcp", "udp", "tls"].iter().any(|section| key == Some(section))
+    })
+}
+
+/// Evaluates the Go templates in a dynamic file of Traefik.
+fn rendered(text: &str, variables: Variables<'_>) -> Result<String, Problems> {
+    let mut rendered = String::new();
+    for (index, line) in text.split_inclusive('\n').enumerate() {
+        // A file can have the static configuration too, whose `defaultRule` is for containers.
+        if line.trim_start().starts_with('#') || line.to_ascii_lowercase().contains("defaultrule") {
+            rendered.push_str(line);
+            continue;
+        }
+        let line = template::render(line, &Value::Null, variables).map_err(|why| {
+            let detail = format!("line {} has a Go template, and {why}", index + 1);
+            let hint = "export the variables that Traefik has, or write the result into the file";
+            Problems::whole(ProblemCode::Unsupported, detail).hint(hint.to_owned())
+        })?;
+        rendered.push_str(&line);
+    }
+    Ok(rendered)
 }
 
 fn parse_toml(text: &str) -> Result<Tree, Problems> {

@@ -1,11 +1,16 @@
 //! Labels and flags such as `http.routers.shop.rule=…` as the mapping that a file would have.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value, json};
 
 /// The mapping that these names and values stand for. `a[0].b` is the first entry of a list.
 pub(super) fn tree<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Value {
     let mut root = Value::Object(Map::new());
+    // The first spelling of each part, by the path up to it in lower case.
+    let mut spellings: BTreeMap<String, String> = BTreeMap::new();
     for (name, value) in entries {
+        let mut path = String::new();
         let name = name.replace('[', ".").replace(']', "");
         let mut place = &mut root;
         for part in name.split('.').filter(|part| !part.is_empty()).take(DEPTH) {
@@ -14,8 +19,9 @@ pub(super) fn tree<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) ->
                 *place = json!({});
             }
             let Value::Object(entries) = place else { break };
-            let known = entries.keys().find(|key| key.eq_ignore_ascii_case(part)).cloned();
-            place = entries.entry(known.unwrap_or_else(|| part.to_owned())).or_insert(Value::Null);
+            path.extend([".", &part.to_ascii_lowercase()]);
+            let key = spellings.entry(path.clone()).or_insert_with(|| part.to_owned());
+            place = entries.entry(key.clone()).or_insert(Value::Null);
         }
         if !place.is_object() {
             *place = json!(value);

@@ -7,16 +7,17 @@
 
 pub(crate) mod choices;
 pub(crate) mod documents;
+pub(crate) mod host;
 pub(crate) mod translation;
 
-pub(crate) mod compose;
-pub(crate) mod containers;
+pub(crate) mod docker;
 pub(crate) mod kubernetes;
 pub(crate) mod traefik;
 
 mod alternative;
 mod auth_services;
 mod closed;
+mod compose;
 mod draft;
 mod expression;
 mod fields;
@@ -27,6 +28,8 @@ pub(crate) mod missing;
 mod order;
 mod shared_sites;
 mod summary;
+mod template;
+mod unset;
 mod weights;
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //!
 //! A client of both sides, and no part of a node: without it the rules stay as they are.
 
+pub(crate) mod disk;
 pub(crate) mod docker;
 pub(crate) mod kubernetes;
 pub(crate) mod prefix;

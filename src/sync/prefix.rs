@@ -154,6 +154,11 @@ impl Prefix {
         Ok(())
     }
 
+    /// The ids of the rules that the prefix has now.
+    pub(crate) async fn ids(&self) -> Result<Vec<String>, Failure> {
+        Ok(self.client.list(&self.prefix).await?.into_iter().map(|rule| rule.id).collect())
+    }
+
     /// Whether all connected nodes have the newest rules in force.
     pub(crate) async fn is_in_force(&self) -> Result<bool, Failure> {
         let state = self.client.propagation(0, "").await?;

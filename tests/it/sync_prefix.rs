@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 
 use crate::harness::{Fleet, Process, eventually, http, ok};
 
+mod traefik;
+
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The exit code for a command line that cannot be used.
 const USAGE: Option<i32> = Some(2);
@@ -191,7 +193,7 @@ impl Orchestrator {
 
 const SOCKET: &str = "docker.sock";
 
-/// The three endpoints of a Docker daemon that `sync docker` uses.
+/// The endpoints of a Docker daemon that `sync docker` uses.
 struct MockDocker {
     directory: tempfile::TempDir,
     state: Arc<Mutex<DockerState>>,
@@ -201,6 +203,8 @@ struct MockDocker {
 struct DockerState {
     /// The status and the body of the response to `/containers/json`.
     listing: (u16, Value),
+    /// Replaces the response to `/info`.
+    info: Option<Value>,
     event_streams: Vec<UnixStream>,
 }
 
@@ -244,14 +248,19 @@ fn respond(
     let path = head.first().and_then(|line| line.split([' ', '?']).nth(1));
     let mut state = state.lock().unwrap();
     let (status, body) = match path {
-        Some("/info") => (200, info.clone()),
+        Some("/info") => (200, state.info.as_ref().unwrap_or(info).clone()),
         Some("/containers/json") => state.listing.clone(),
         Some("/events") => {
             stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n")?;
             state.event_streams.push(stream);
             return Ok(());
         }
-        _ => (404, Value::Null),
+        Some(path) => {
+            let mut listed = state.listing.1.as_array().into_iter().flatten();
+            let found = listed.find(|one| path.split('/').nth(2) == one["Id"].as_str());
+            found.map_or((404, Value::Null), |one| (200, one.clone()))
+        }
+        None => (404, Value::Null),
     };
     write!(stream, "HTTP/1.1 {status} Status\r\nconnection: close\r\n\r\n{body}")
 }

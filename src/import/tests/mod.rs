@@ -1,5 +1,6 @@
 //! Whole files, and the tables of the Gateway API.
 
+mod compose;
 mod conformance;
 mod files;
 mod order;

@@ -20,6 +20,7 @@ mod redirects;
 mod services;
 
 pub(super) mod conditions;
+pub(super) mod constraints;
 pub(super) mod paths;
 
 pub(crate) use configuration::Configuration;

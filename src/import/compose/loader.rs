@@ -1,0 +1,232 @@
+//! Resolves the files of one Compose project: variables, `extends`, `include` and overrides.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::merge::{merge, with_tags_in_keys};
+use super::variables::{interpolate_all, read_env};
+use crate::import::host::{Host, Variables};
+use crate::import::unset;
+use crate::schema::problems::{ProblemCode, Problems};
+use crate::wire::rules::text::parse_text;
+
+/// The longest chain of `include` or `extends`. A longer one is a cycle.
+const MAX_DEPTH: usize = 16;
+/// The most `include` entries that are followed, so that repeated ones cannot multiply for ever.
+const MAX_INCLUDES: usize = 20_000;
+/// The key under which a resolved service keeps the name of the file that defines it.
+pub(super) const DEFINED_IN: &str = "x-defined-in";
+
+/// A parsed Compose file.
+#[derive(Clone, Debug)]
+pub(in crate::import) struct File {
+    pub(in crate::import) path: PathBuf,
+    pub(in crate::import) document: Value,
+}
+
+/// Reads the files that a project refers to.
+pub(super) struct Loader<'a> {
+    pub(super) host: &'a dyn Host,
+    includes: Cell<usize>,
+}
+
+/// What the files of one project, or of one `include` entry, have in common.
+#[derive(Clone, Copy)]
+pub(super) struct Scope<'a> {
+    /// Relative paths start here.
+    pub(super) directory: &'a Path,
+    pub(super) variables: Variables<'a>,
+    pub(super) depth: usize,
+}
+
+impl<'a> Loader<'a> {
+    pub(super) fn new(host: &'a dyn Host) -> Loader<'a> {
+        Loader { host, includes: Cell::new(0) }
+    }
+
+    /// Merges files into one document, in which nothing refers to another Compose file.
+    pub(super) fn load(&self, files: Vec<File>, scope: Scope<'_>) -> Result<Value, Problems> {
+        let mut project = json!({ "services": {} });
+        for mut file in files {
+            prepare(&mut file, scope);
+            for include in list(&file.document["include"]) {
+                merge(&mut project, self.include(include, &file.path, scope)?);
+            }
+            let mut services = json!({});
+            for name in file.document["services"].as_object().into_iter().flat_map(|all| all.keys())
+            {
+                services[name] = self.service(&file, name, scope)?;
+                let is_new = project["services"][name].is_null();
+                if is_new && services[name].is_object() {
+                    services[name][DEFINED_IN] = json!(file.path.display().to_string());
+                }
+            }
+            merge(
+                &mut project,
+                json!({ "services": services, "configs": file.document["configs"] }),
+            );
+        }
+        Ok(project)
+    }
+
+    fn include(&self, entry: &Value, from: &Path, scope: Scope<'_>) -> Result<Value, Problems> {
+        self.includes.set(self.includes.get() + 1);
+        if scope.depth > MAX_DEPTH || self.includes.get() > MAX_INCLUDES {
+            return Err(problem(from, "include: the files include each other"));
+        }
+        let paths = |value: &Value| -> Vec<PathBuf> {
+            list(value)
+                .iter()
+                .filter_map(Value::as_str)
+                .map(|one| scope.directory.join(one))
+                .collect()
+        };
+        let named = paths(entry.get("path").unwrap_or(entry));
+        let first = named.first().ok_or_else(|| problem(from, "include: an entry has no path"))?;
+        let directory = paths(&entry["project_directory"]).pop().unwrap_or(directory_of(first));
+        let mut own = BTreeMap::new();
+        if entry["env_file"].is_null() {
+            self.default_env(&directory, scope.variables, &mut own)?;
+        }
+        for path in paths(&entry["env_file"]) {
+            read_env(&self.text(&path)?, scope.variables, &mut own);
+        }
+        let variables = |name: &str| (scope.variables)(name).or_else(|| own.get(name).cloned());
+        let files = named.iter().map(|path| self.file(path)).collect::<Result<_, _>>()?;
+        self.load(
+            files,
+            Scope { directory: &directory, variables: &variables, depth: scope.depth + 1 },
+        )
+    }
+
+    /// A service of a prepared file, merged into the service that it extends.
+    fn service(&self, file: &File, name: &str, scope: Scope<'_>) -> Result<Value, Problems> {
+        let service = file.document["services"].get(name);
+        let service = service
+            .ok_or_else(|| problem(&file.path, &format!("extends: there is no service {name}")))?;
+        let extends = &service["extends"];
+        let Some(base_name) = extends.as_str().or(extends["service"].as_str()) else {
+            return Ok(service.clone());
+        };
+        if scope.depth > MAX_DEPTH {
+            return Err(problem(&file.path, "extends: the services extend each other"));
+        }
+        let scope = Scope { depth: scope.depth + 1, ..scope };
+        let base = match extends["file"].as_str() {
+            None => self.service(file, base_name, scope)?,
+            Some(path) => {
+                let mut other = self.file(&scope.directory.join(path))?;
+                let directory = directory_of(&other.path);
+                let scope = Scope { directory: &directory, ..scope };
+                prepare(&mut other, scope);
+                self.service(&other, base_name, scope)?
+            }
+        };
+        let mut merged = Value::Null;
+        merge(&mut merged, base);
+        merge(&mut merged, service.clone());
+        Ok(merged)
+    }
+
+    /// Adds the variables of the `.env` file in a directory, if there is one.
+    pub(super) fn default_env(
+        &self,
+        directory: &Path,
+        outer: Variables<'_>,
+        entries: &mut BTreeMap<String, String>,
+    ) -> Result<(), Problems> {
+        let text = self.optional_text(&directory.join(".env"))?;
+        read_env(&text.unwrap_or_default(), outer, entries);
+        Ok(())
+    }
+
+    pub(super) fn file(&self, path: &Path) -> Result<File, Problems> {
+        let trees = parse_text(&with_tags_in_keys(&self.text(path)?));
+        let mut trees = trees.map_err(|problems| problem(path, &problems.to_string()))?.into_iter();
+        let mut document = trees.next().map(Value::from).unwrap_or_default();
+        trees.for_each(|tree| merge(&mut document, Value::from(tree)));
+        Ok(File { path: path.to_owned(), document })
+    }
+
+    pub(super) fn text(&self, path: &Path) -> Result<String, Problems> {
+        let detail = "a Compose file refers to this file, but it does not exist";
+        self.optional_text(path)?.ok_or_else(|| problem(path, detail))
+    }
+
+    pub(super) fn optional_text(&self, path: &Path) -> Result<Option<String>, Problems> {
+        self.host.read(path).map_err(|error| problem(path, &format!("it cannot be read: {error}")))
+    }
+}
+
+/// Interpolates a file, and resolves its relative paths before it is merged with other files.
+fn prepare(file: &mut File, scope: Scope<'_>) {
+    interpolate_all(&mut file.document, scope.variables);
+    let resolve = |path: &mut Value| {
+        if let Value::String(text) = path {
+            *text = scope.directory.join(text.trim_start_matches("./")).display().to_string();
+        }
+    };
+    for config in values_mut(&mut file.document, "configs") {
+        config.get_mut("file").into_iter().for_each(resolve);
+    }
+    for service in values_mut(&mut file.document, "services") {
+        for (key, value) in service.as_object_mut().into_iter().flatten() {
+            let key = key.split('!').next().unwrap_or_default();
+            if !matches!(key, "label_file" | "env_file" | "volumes") {
+                continue;
+            }
+            let mut entries = list(value).to_vec();
+            for entry in &mut entries {
+                match (key, entry) {
+                    ("volumes", entry) => {
+                        *entry = long_volume(entry);
+                        if entry["type"] == "bind" {
+                            resolve(&mut entry["source"]);
+                        }
+                    }
+                    (_, Value::Object(long)) => long.get_mut("path").into_iter().for_each(resolve),
+                    (_, path) => resolve(path),
+                }
+            }
+            *value = Value::Array(entries);
+        }
+    }
+}
+
+/// The long form of a volume such as `./traefik.yaml:/etc/traefik/traefik.yaml:ro`.
+fn long_volume(volume: &Value) -> Value {
+    let Some(short) = volume.as_str() else { return volume.clone() };
+    let mut parts = short.split(':');
+    let (source, target) = (parts.next().unwrap_or_default(), parts.next());
+    let is_bind = source.contains(['/', '.']) || unset::is_in(source);
+    match target {
+        Some(target) if is_bind => json!({ "type": "bind", "source": source, "target": target }),
+        _ => json!({ "type": "volume", "target": target.unwrap_or(source) }),
+    }
+}
+
+fn values_mut<'a>(document: &'a mut Value, key: &str) -> Vec<&'a mut Value> {
+    let entries = document.get_mut(key).and_then(Value::as_object_mut);
+    entries.into_iter().flat_map(|entries| entries.values_mut()).collect()
+}
+
+/// The entries of a setting that is a list or a single value.
+pub(super) fn list(value: &Value) -> &[Value] {
+    match value {
+        Value::Null => &[],
+        Value::Array(items) => items,
+        single => std::slice::from_ref(single),
+    }
+}
+
+pub(super) fn directory_of(file: &Path) -> PathBuf {
+    file.parent().map(Path::to_owned).unwrap_or_default()
+}
+
+fn problem(path: &Path, detail: &str) -> Problems {
+    let path = unset::replace(&path.display().to_string(), |_, name| format!("${{{name}}}"));
+    Problems::whole(ProblemCode::Unsupported, format!("{path}: {detail}"))
+}

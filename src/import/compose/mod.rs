@@ -1,0 +1,9 @@
+//! Compose files, resolved as `docker compose config` resolves them, and read as containers.
+
+pub(super) mod projects;
+pub(super) mod services;
+
+pub(super) mod merge;
+
+mod loader;
+mod variables;

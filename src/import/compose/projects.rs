@@ -1,0 +1,135 @@
+//! Which Compose files form a project, and what its name and variables are.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+pub(in crate::import) use super::loader::File;
+use super::loader::{Loader, Scope, directory_of};
+use crate::import::host::{Host, is_blank};
+use crate::import::missing::Note;
+use crate::import::translation::Translation;
+use crate::import::unset;
+use crate::schema::problems::Problems;
+
+/// The files that Compose reads if none is named, in the order in which it looks for them.
+const DEFAULT_FILES: [&str; 4] =
+    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const OVERRIDE_FILES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+
+/// A resolved project.
+#[derive(Debug)]
+pub(in crate::import) struct Project {
+    /// Empty if neither the files nor their directory give a name.
+    pub(super) name: String,
+    /// The merged `services` and `configs`.
+    pub(super) document: Value,
+    /// The entries of its `.env` file.
+    pub(super) variables: BTreeMap<String, String>,
+}
+
+/// Resolves the files that the user has named.
+pub(in crate::import) fn resolve(
+    mut files: Vec<File>,
+    host: &dyn Host,
+    all: &mut Translation,
+) -> Result<Vec<Project>, Problems> {
+    // In a directory, `compose.prod.yaml` is listed before the file that it overrides.
+    files.sort_by_key(|file| !is_default(&file.path));
+    let mut groups: Vec<Vec<File>> = Vec::new();
+    let mut by_directory: BTreeMap<PathBuf, usize> = BTreeMap::new();
+    let mut by_service: BTreeMap<String, usize> = BTreeMap::new();
+    for file in files {
+        let directory = host.absolute(&directory_of(&file.path));
+        let beside = by_directory.get(&directory).copied().filter(|index| {
+            let names = (groups[*index][0].document.get("name"), file.document.get("name"));
+            !matches!(names, (Some(one), Some(other)) if one != other)
+        });
+        let services = || file.document["services"].as_object().into_iter().flatten();
+        // A service that has no image of its own overrides one that is defined in an earlier file.
+        let mut partial = services().filter(|(_, service)| {
+            ["image", "build", "extends"].iter().all(|key| service[key].is_null())
+        });
+        let index = beside.or_else(|| partial.find_map(|(name, _)| by_service.get(name).copied()));
+        let index = index.unwrap_or_else(|| {
+            by_directory.insert(directory, groups.len());
+            groups.push(Vec::new());
+            groups.len() - 1
+        });
+        by_service.extend(services().map(|(name, _)| (name.clone(), index)));
+        if let Some(base) = groups[index].first().filter(|base| base.path != file.path) {
+            let what =
+                format!("it is merged into {}, as by docker compose -f", base.path.display());
+            let instead = "if it is a separate project, give each file a different `name`";
+            all.note(&file.path.display().to_string(), Note::advice(what, instead));
+        }
+        groups[index].push(file);
+    }
+    let loader = Loader::new(host);
+    groups.into_iter().map(|files| project(files, &loader, all)).collect()
+}
+
+fn project(
+    mut files: Vec<File>,
+    loader: &Loader<'_>,
+    all: &mut Translation,
+) -> Result<Project, Problems> {
+    let directory = directory_of(&files[0].path);
+    let exported = |name: &str| loader.host.variable(name);
+    let mut own = BTreeMap::new();
+    loader.default_env(&directory, &exported, &mut own)?;
+    let variables = |name: &str| exported(name).or_else(|| own.get(name).cloned());
+    if files.len() == 1 && is_default(&files[0].path) {
+        for path in unnamed_files(&files[0].path, variables("COMPOSE_FILE"), loader)? {
+            let what = "this file was not named, but is merged because docker compose uses it";
+            let instead = "to leave it out: docker compose -f FILE config | tradewind import -";
+            all.note(&path.display().to_string(), Note::advice(what, instead));
+            files.push(loader.file(&path)?);
+        }
+    }
+    let written = files.iter().rev().find_map(|file| file.document.get("name"));
+    let mut written = written.cloned().unwrap_or_default();
+    super::variables::interpolate_all(&mut written, &variables);
+    let folder = loader.host.absolute(&directory);
+    let folder = folder.file_name().unwrap_or_default().to_string_lossy();
+    let name = variables("COMPOSE_PROJECT_NAME");
+    let name = name.as_deref().or(written.as_str()).unwrap_or(&folder);
+    let mut name = unset::removed(name).to_ascii_lowercase();
+    name.retain(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+    let with_name = |key: &str| match key {
+        "COMPOSE_PROJECT_NAME" => Some(name.clone()),
+        key => variables(key),
+    };
+    let scope = Scope { directory: &directory, variables: &with_name, depth: 0 };
+    let document = loader.load(files, scope)?;
+    Ok(Project { name, document, variables: own })
+}
+
+/// The files that `docker compose` without `-f` merges into its default file.
+fn unnamed_files(
+    base: &Path,
+    compose_file: Option<String>,
+    loader: &Loader<'_>,
+) -> Result<Vec<PathBuf>, Problems> {
+    if let Some(names) = compose_file {
+        let paths = names.split(':').map(|name| directory_of(base).join(name));
+        let base = loader.host.absolute(base);
+        return Ok(paths.filter(|path| loader.host.absolute(path) != base).collect());
+    }
+    for path in OVERRIDE_FILES.map(|name| base.with_file_name(name)) {
+        if loader.optional_text(&path)?.is_some_and(|text| !is_blank(&text)) {
+            return Ok(vec![path]);
+        }
+    }
+    Ok(Vec::new())
+}
+
+fn is_default(path: &Path) -> bool {
+    DEFAULT_FILES.iter().any(|name| path.ends_with(name))
+}

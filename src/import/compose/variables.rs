@@ -1,0 +1,165 @@
+//! Compose's interpolation of variables, and its `.env` files.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::import::host::Variables;
+use crate::import::unset;
+
+/// How deeply defaults may be nested. Deeper ones are treated as variables without a value.
+const MAX_DEPTH: usize = 32;
+
+/// Interpolates all values of a document. Compose leaves keys as they are.
+pub(super) fn interpolate_all(document: &mut Value, variables: Variables<'_>) {
+    match document {
+        Value::String(text) => *text = interpolate(text, variables, 0),
+        Value::Array(items) => items.iter_mut().for_each(|one| interpolate_all(one, variables)),
+        Value::Object(map) => map.values_mut().for_each(|one| interpolate_all(one, variables)),
+        _ => {}
+    }
+}
+
+/// Replaces `$$`, `$NAME`, and `${NAME}` with the operators `-`, `+` and `?`.
+fn interpolate(text: &str, variables: Variables<'_>, depth: usize) -> String {
+    let mut filled = String::new();
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once('$') {
+        filled.push_str(before);
+        let (expression, next) = braced(after).unwrap_or_else(|| split_name(after));
+        if expression.is_empty() {
+            filled.push('$');
+            rest = after.strip_prefix('$').unwrap_or(after);
+        } else {
+            filled.push_str(&evaluate(expression, variables, depth));
+            rest = next;
+        }
+    }
+    filled + rest
+}
+
+fn evaluate(expression: &str, variables: Variables<'_>, depth: usize) -> String {
+    let (name, operator) = split_name(expression);
+    let (operator, value) = match operator.strip_prefix(':') {
+        Some(operator) => (operator, variables(name).filter(|value| !value.is_empty())),
+        None => (operator, variables(name)),
+    };
+    let argument = || interpolate(&operator[1..], variables, depth + 1);
+    match (operator.chars().next(), value) {
+        _ if name.is_empty() || depth > MAX_DEPTH => unset::mark(&unset::removed(expression)),
+        (None | Some('-' | '?'), Some(value)) => value,
+        (Some('-'), None) | (Some('+'), Some(_)) => argument(),
+        (Some('+'), None) => String::new(),
+        _ => unset::mark(name),
+    }
+}
+
+/// The text in the braces at the start, and the text after them.
+fn braced(text: &str) -> Option<(&str, &str)> {
+    let inner = text.strip_prefix('{')?;
+    let mut open = 1_usize;
+    for (at, c) in inner.char_indices() {
+        match c {
+            '{' => open += 1,
+            '}' if open == 1 => return Some((&inner[..at], &inner[at + 1..])),
+            '}' => open -= 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+fn split_name(text: &str) -> (&str, &str) {
+    if text.starts_with(|c: char| c.is_ascii_digit()) {
+        return ("", text);
+    }
+    let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    text.split_at(end.unwrap_or(text.len()))
+}
+
+/// Adds the entries of an `.env` file. A value can use the `outer` variables and earlier entries.
+pub(super) fn read_env(text: &str, outer: Variables<'_>, entries: &mut BTreeMap<String, String>) {
+    let mut rest = text.trim_start();
+    while !rest.is_empty() {
+        let (line, mut next) = rest.split_once('\n').unwrap_or((rest, ""));
+        if let Some(at) = line.find(['=', ':']).filter(|_| !line.starts_with('#')) {
+            let name = line[..at].strip_prefix("export ").unwrap_or(&line[..at]).trim();
+            let variables = |name: &str| outer(name).or_else(|| entries.get(name).cloned());
+            let value = match quoted(rest[at + 1..].trim_start_matches([' ', '\t'])) {
+                Some((value, after)) => {
+                    next = after.split_once('\n').map_or("", |(_, next)| next);
+                    value
+                }
+                None => line[at + 1..].split(" #").next().unwrap_or_default().trim().to_owned(),
+            };
+            let value = interpolate(&value, &variables, 0);
+            entries.insert(name.to_owned(), value);
+        }
+        rest = next.trim_start();
+    }
+}
+
+/// The quoted value at the start, with `$$` for each literal dollar sign, and the text after it.
+fn quoted(text: &str) -> Option<(String, &str)> {
+    let mut characters = text.char_indices();
+    let (_, quote) = characters.next().filter(|(_, c)| matches!(c, '"' | '\''))?;
+    let mut value = String::new();
+    while let Some((at, c)) = characters.next() {
+        match c {
+            c if c == quote => return Some((value, &text[at + 1..])),
+            '$' if quote == '\'' => value.push_str("$$"),
+            '\\' => match (quote, characters.next()?.1) {
+                (_, c) if c == quote => value.push(c),
+                ('"', '$') => value.push_str("$$"),
+                ('"', 'n') => value.push('\n'),
+                ('"', 'r') => value.push('\r'),
+                ('"', 't') => value.push('\t'),
+                ('"', '\\') => value.push('\\'),
+                (_, '$') => value.push_str("\\$$"),
+                (_, c) => value.extend(['\\', c]),
+            },
+            c => value.push(c),
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn variables(name: &str) -> Option<String> {
+        match name {
+            "DOMAIN" => Some("shop.example".to_owned()),
+            "EMPTY" => Some(String::new()),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn variables_are_interpolated_as_compose_does() {
+        for (text, expected) in [
+            ("Host(`$DOMAIN`)", "Host(`shop.example`)"),
+            ("${EMPTY:-a}${EMPTY-b}${NONE-c}", "ac"),
+            ("${NONE:-app.${DOMAIN}}", "app.shop.example"),
+            ("${NONE:-${DOMAIN:+x{y}}}z${NONE+a}", "x{y}z"),
+            ("${DOMAIN:-$NONE}", "shop.example"),
+            ("^a$$ $${b} $1 $(x) $", "^a$ ${b} $1 $(x) $"),
+            ("${NONE}/${EMPTY:?needed}", "\0NONE\0/\0EMPTY\0"),
+        ] {
+            assert_eq!(interpolate(text, &variables, 0), expected);
+        }
+    }
+
+    #[test]
+    fn an_env_file_is_read_as_compose_does() {
+        let text = "# a=b\nA=app.${DOMAIN}\r\nexport B = \"\\$A \\\"$A\\\"\" # c\nC='$A $$'\n\
+                    D=a#b #c\n\nE=\nF: a:$$1$$x\nG=\"one\ntwo\"\n";
+        let mut entries = BTreeMap::new();
+        read_env(text, &variables, &mut entries);
+        let values: Vec<&String> = entries.values().collect();
+        let host = "app.shop.example";
+        let quoted = "$A \"app.shop.example\"";
+        assert_eq!(values, [host, quoted, "$A $$", "a#b", "", "a:$1$x", "one\ntwo"]);
+    }
+}

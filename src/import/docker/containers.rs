@@ -1,0 +1,354 @@
+//! The labels of a container as Traefik's dynamic configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::provider::{DockerProvider, boolean};
+use crate::import::fields::{Fields, text_of};
+use crate::import::missing::Note;
+use crate::import::traefik::Configuration;
+use crate::import::translation::Translation;
+use crate::import::{labels, template, unset};
+
+pub(in crate::import) const SERVICE_LABEL: &str = "com.docker.compose.service";
+pub(in crate::import) const PROJECT_LABEL: &str = "com.docker.compose.project";
+const PREFIX: &str = "traefik.";
+/// Labels that choose the address of a container, or that only Traefik 1 used for that purpose.
+const HARMLESS_LABELS: [&str; 9] = [
+    "backend",
+    "docker.allownonrunning",
+    "docker.lbswarm",
+    "docker.network",
+    "port",
+    "protocol",
+    "swarm.lbswarm",
+    "swarm.network",
+    "weight",
+];
+
+/// A container as far as rules need it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Container {
+    /// Its name in Docker.
+    pub(crate) name: String,
+    /// Its name in messages.
+    pub(crate) source: String,
+    pub(crate) labels: BTreeMap<String, String>,
+    /// A name or an address at which nodes reach it.
+    pub(crate) host: Option<String>,
+    /// Addresses by network. The one in the provider's `network` takes precedence over `host`.
+    pub(crate) networks: BTreeMap<String, String>,
+    /// The lowest port that it declares.
+    pub(crate) port: Option<u16>,
+    /// Where `host` is a machine: its port for each port of the container.
+    pub(crate) published: Option<BTreeMap<u16, u16>>,
+    /// Notes for all of its routers.
+    pub(crate) notes: Vec<Note>,
+}
+
+impl Container {
+    /// The name of its default router and service, such as `whoami-shop`.
+    pub(crate) fn service_name(&self) -> String {
+        let name = match [SERVICE_LABEL, PROJECT_LABEL].map(|key| self.labels.get(key)) {
+            [Some(service), Some(project)] => format!("{service}-{project}"),
+            [Some(service), None] => service.clone(),
+            _ => self.name.clone(),
+        };
+        name.replace(|c: char| !c.is_ascii_alphanumeric(), "-").to_ascii_lowercase()
+    }
+}
+
+/// The network that labels name for a container.
+pub(crate) fn network(labels: &BTreeMap<String, String>) -> Option<&str> {
+    label(labels, "traefik.docker.network").or_else(|| label(labels, "traefik.swarm.network"))
+}
+
+fn label<'a>(labels: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+    labels.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+}
+
+/// The name of a label without `traefik.`, if it is one of Traefik's.
+fn setting(name: &str) -> Option<&str> {
+    let (start, rest) = name.split_at_checked(PREFIX.len())?;
+    start.eq_ignore_ascii_case(PREFIX).then_some(rest)
+}
+
+/// Adds the routers, services and middlewares of a container. Returns the notes for each router.
+pub(super) fn add(
+    container: &Container,
+    providers: &[DockerProvider],
+    configuration: &mut Configuration,
+    all: &mut Translation,
+) -> BTreeMap<String, Vec<Note>> {
+    let Some((provider, mut notes)) = provider_of(container, providers, all) else {
+        return BTreeMap::new();
+    };
+    let usable = usable_labels(container, providers, &mut notes, all);
+    let tree = labels::tree(usable.iter().map(|(name, value)| (name.as_str(), *value)));
+    let mut root = Fields::of(tree);
+    let mut http = root.section("http").unwrap_or_default();
+    let others = root.rest();
+    let mut services = http.entries("services");
+    if services.is_empty() {
+        services.insert(container.service_name(), json!({ "loadBalancer": {} }));
+    }
+    let mut address_notes = BTreeMap::new();
+    for (name, service) in &mut services {
+        address_notes.insert(name.clone(), add_address(name, service, container, provider));
+    }
+    let mut routers = http.entries("routers");
+    if routers.is_empty() && others.is_empty() {
+        routers.insert(container.service_name(), json!({}));
+    }
+    let mut by_router = BTreeMap::new();
+    for (name, router) in &mut routers {
+        let mut notes = notes.clone();
+        complete_router(router, container, provider, &mut notes);
+        let named = Fields::of(router.clone()).text("service");
+        match (&named, services.keys().next()) {
+            (None, Some(only)) if services.len() == 1 => router["service"] = json!(only),
+            (None, _) => {
+                let what = "the container has several services";
+                notes.push(Note::closing(what, "name one in the label …routers.NAME.service"));
+            }
+            _ => {}
+        }
+        let service = named.as_deref().or(router["service"].as_str()).unwrap_or_default();
+        let own = address_notes.get(service.trim_end_matches("@docker"));
+        notes.extend(own.cloned().flatten());
+        by_router.insert(name.clone(), notes);
+    }
+    let mut whole = json!({ "http": { "routers": routers, "services": services } });
+    for (key, value) in http.rest() {
+        whole["http"][key] = value;
+    }
+    for (key, value) in others {
+        whole[key] = value;
+    }
+    configuration.add_from("docker", &mut Fields::of(whole), &container.source, all);
+    by_router
+}
+
+/// The provider that serves a container, and the notes for all routers of the container.
+fn provider_of<'a>(
+    container: &Container,
+    providers: &'a [DockerProvider],
+    all: &mut Translation,
+) -> Option<(&'a DockerProvider, Vec<Note>)> {
+    let mut notes = container.notes.clone();
+    let enable = label(&container.labels, "traefik.enable").map(|text| {
+        boolean(text).unwrap_or_else(|| {
+            let wrong =
+                Note::closing("traefik.enable: the value is not a boolean", "write true or false");
+            notes.push(if unset::is_in(text) { unset::note(text) } else { wrong });
+            true
+        })
+    });
+    let exposing: Vec<&DockerProvider> =
+        providers.iter().filter(|one| one.exposes(enable, &container.labels)).collect();
+    let has_labels = container.labels.keys().any(|name| setting(name).is_some());
+    let Some(provider) = exposing.first() else {
+        if has_labels && enable != Some(false) {
+            let what = "it is left out, because exposedByDefault or constraints exclude it";
+            all.note(&container.source, Note::advice(what, "change its labels to publish it"));
+        }
+        return None;
+    };
+    if !has_labels {
+        if provider.default_rule.is_some() {
+            let what = "it is left out, although Traefik may serve it with defaultRule";
+            all.note(&container.source, Note::new(what, "give it the label traefik.enable=true"));
+        }
+        return None;
+    }
+    if exposing.len() < providers.len() {
+        let what = "there are several Traefik configurations, and only some serve this container";
+        let instead =
+            "use only the one that this fleet replaces; for sync docker: --traefik-config";
+        notes.push(Note::closing(what, instead));
+    }
+    notes.extend(exposing.iter().flat_map(|provider| provider.notes.clone()));
+    Some((provider, notes))
+}
+
+/// The labels that are dynamic configuration, without `traefik.`. Unknown ones close the routers.
+fn usable_labels<'a>(
+    container: &'a Container,
+    providers: &[DockerProvider],
+    notes: &mut Vec<Note>,
+    all: &mut Translation,
+) -> Vec<(String, &'a str)> {
+    let middleware = |name: &str| {
+        let name = name.to_ascii_lowercase();
+        Some(name.strip_prefix("http.middlewares.")?.split('.').next()?.to_owned())
+    };
+    let mut usable = Vec::new();
+    let mut incomplete = BTreeSet::new();
+    for (full_name, value) in &container.labels {
+        let both = format!("{full_name}={value}");
+        let is_read = providers.iter().any(|provider| provider.uses(full_name));
+        if is_read && unset::is_in(value) {
+            notes.push(unset::note(value));
+        }
+        let Some(written) = setting(full_name) else { continue };
+        let name = unset::replace(written, |_, variable| variable.to_ascii_lowercase());
+        let lower = name.to_ascii_lowercase();
+        if !["http.", "tcp.", "udp.", "tls."].iter().any(|start| lower.starts_with(start)) {
+            if !is_read && lower != "enable" && !HARMLESS_LABELS.contains(&lower.as_str()) {
+                notes.push(Note::unknown(&format!("label {PREFIX}{name}")));
+            }
+            continue;
+        }
+        // `complete_router` deals with the values of a router.
+        let is_of_router = lower.starts_with("http.routers.") && !unset::is_in(written);
+        if unset::is_in(&both) && !is_of_router {
+            match middleware(&name) {
+                Some(middleware) => {
+                    all.note(&container.source, unset::note(&both));
+                    incomplete.insert(middleware);
+                }
+                None => notes.push(unset::note(&both)),
+            }
+            if unset::is_in(value) && !lower.starts_with("http.routers.") {
+                continue;
+            }
+        }
+        usable.push((name, value.as_str()));
+    }
+    // A missing middleware closes every router that uses it, also in other containers.
+    usable.retain(|(name, _)| middleware(name).is_none_or(|name| !incomplete.contains(&name)));
+    usable
+}
+
+/// Gives a router the default rule if it has none, and removes what depends on unset variables.
+fn complete_router(
+    router: &mut Value,
+    container: &Container,
+    provider: &DockerProvider,
+    notes: &mut Vec<Note>,
+) {
+    if !router.is_object() {
+        *router = json!({});
+    }
+    let rule = Fields::of(router.clone()).text("rule").filter(|rule| !rule.is_empty());
+    let rule = rule.map_or_else(|| default_rule(container, provider), Ok).unwrap_or_else(|why| {
+        let instead = "give the container the label …routers.NAME.rule";
+        notes.push(Note::closing(format!("defaultRule: {why}"), instead));
+        format!("Host(`{}.invalid`)", container.service_name())
+    });
+    if let Value::Object(entries) = router {
+        entries.retain(|key, value| {
+            let text = texts(value).into_iter().find(|text| unset::is_in(text));
+            notes.extend(text.map(unset::note));
+            text.is_none() && !key.eq_ignore_ascii_case("rule")
+        });
+    }
+    if unset::is_in(&rule) {
+        notes.push(unset::note(&rule));
+    }
+    // An unknown host must not become every host. An unknown path becomes a shorter one.
+    router["rule"] = json!(unset::replace(&rule, |before, _| match before.rsplit_once('(') {
+        Some((matcher, _)) if matcher.ends_with("Host") => "unset.invalid".to_owned(),
+        Some(_) => String::new(),
+        None => "Host(`unset.invalid`)".to_owned(),
+    }));
+}
+
+/// All strings in a tree of labels.
+fn texts(value: &Value) -> Vec<&str> {
+    match value {
+        Value::Object(entries) => entries.values().flat_map(texts).collect(),
+        other => other.as_str().into_iter().collect(),
+    }
+}
+
+fn default_rule(container: &Container, provider: &DockerProvider) -> Result<String, String> {
+    let name = container.service_name();
+    let Some(rule) = &provider.default_rule else { return Ok(format!("Host(`{name}`)")) };
+    let data = json!({ "Name": name, "ContainerName": container.name, "Labels": container.labels });
+    template::render(rule, &data, &|name| provider.environment.get(name).cloned())
+}
+
+/// Writes the address of the container where a file would have the servers.
+fn add_address(
+    name: &str,
+    service: &mut Value,
+    container: &Container,
+    provider: &DockerProvider,
+) -> Option<Note> {
+    let entries = service.as_object_mut()?;
+    let key = entries.keys().find(|key| key.eq_ignore_ascii_case("loadBalancer")).cloned()?;
+    let mut balancer = Fields::of(entries.remove(&key).unwrap_or_default());
+    let mut server = balancer.section("server").unwrap_or_default();
+    let (url, note) = match server.text("url") {
+        Some(url) => (Some(url), None),
+        None => url_of(name, &mut server, container, provider),
+    };
+    let mut settings = json!({ "servers": [] });
+    if let Some(url) = url {
+        let mut one = json!({ "url": url });
+        for (key, value) in server.rest() {
+            one[key] = value;
+        }
+        settings["servers"] = json!([one]);
+    }
+    for (key, value) in balancer.rest() {
+        settings[key] = value;
+    }
+    entries.insert(key, settings);
+    note
+}
+
+fn url_of(
+    name: &str,
+    server: &mut Fields,
+    container: &Container,
+    provider: &DockerProvider,
+) -> (Option<String>, Option<Note>) {
+    let in_network = provider.network.as_ref().and_then(|name| container.networks.get(name));
+    let Some(host) = in_network.or(container.host.as_ref()) else {
+        let what = format!("service {name}: the container has no address");
+        return (None, Some(Note::new(what, "start it, and connect it to a network")));
+    };
+    let how = "name it in the label …services.NAME.loadbalancer.server.port";
+    let (port, note) = match (server.text("port").map(|port| port.trim().parse()), container.port) {
+        (Some(Ok(port)), _) | (None, Some(port)) => (port, None),
+        (Some(Err(_)), _) => {
+            return (
+                None,
+                Some(Note::closing(format!("service {name}: the port is invalid"), how)),
+            );
+        }
+        (None, None) => (
+            80,
+            Some(Note::new(format!("service {name}: the port is unknown, so 80 is used"), how)),
+        ),
+    };
+    let outside = container.published.as_ref().map_or(Some(&port), |ports| ports.get(&port));
+    let Some(outside) = outside else {
+        let what = format!("service {name}: port {port} is not published");
+        return (None, Some(Note::new(what, format!("publish it: ports: [\"{port}\"]"))));
+    };
+    let scheme = server.text("scheme").unwrap_or_else(|| "http".to_owned());
+    (Some(format!("{scheme}://{host}:{outside}")), note)
+}
+
+/// Labels of a Compose file or of the API: a mapping, or a list of `NAME=VALUE`.
+pub(crate) fn labels_of(value: &Value) -> BTreeMap<String, String> {
+    match value {
+        Value::Object(entries) => {
+            let pairs = entries.iter();
+            pairs.map(|(name, value)| (name.clone(), text_of(value).unwrap_or_default())).collect()
+        }
+        Value::Array(items) => {
+            let texts = items.iter().filter_map(text_of);
+            let pair = |text: String| {
+                let (name, value) = text.split_once('=').unwrap_or((&text, ""));
+                (name.trim().to_owned(), value.to_owned())
+            };
+            texts.map(pair).collect()
+        }
+        _ => BTreeMap::new(),
+    }
+}

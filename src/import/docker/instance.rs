@@ -1,0 +1,154 @@
+//! A container that runs Traefik, and where that Traefik takes its static configuration from.
+//!
+//! Traefik uses exactly one source: a file if it finds one, else its flags, else its variables.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::import::host::Host;
+
+/// Where Traefik looks for its static file, without the extension.
+const STATIC_FILES: [&str; 3] = ["/etc/traefik/traefik", "/root/.config/traefik", "/traefik"];
+/// The sections of the static configuration. Traefik ignores other `TRAEFIK_…` variables.
+const SECTIONS: [&str; 17] = [
+    "accesslog",
+    "api",
+    "certificatesresolvers",
+    "core",
+    "entrypoints",
+    "experimental",
+    "global",
+    "hostresolver",
+    "log",
+    "metrics",
+    "ocsp",
+    "ping",
+    "providers",
+    "serverstransport",
+    "spiffe",
+    "tcpserverstransport",
+    "tracing",
+];
+/// Flags that are lists, to which a repeated flag adds an entry.
+const LIST_FLAGS: [&str; 3] = [".middlewares", ".trustedips", ".sans"];
+
+/// How a Traefik container is started.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Instance {
+    /// The name of the container in messages.
+    pub(crate) source: String,
+    pub(crate) arguments: Vec<String>,
+    pub(crate) environment: BTreeMap<String, String>,
+    /// Files with further variables that could not be read.
+    pub(crate) unread_env_files: Vec<String>,
+    /// For each path in the container, the path on the host if it is known.
+    pub(crate) mounts: BTreeMap<PathBuf, Option<PathBuf>>,
+}
+
+impl Instance {
+    /// Its flags as names and values. They are written `--name=value`, `--name value` or `--name`.
+    pub(super) fn flags(&self) -> Vec<(String, String)> {
+        let arguments = self.arguments.iter().flat_map(|word| {
+            // The script of `sh -c`.
+            let is_script = !word.starts_with('-') && word.contains(" --");
+            if is_script { words(word) } else { vec![word.clone()] }
+        });
+        let mut arguments = arguments.peekable();
+        let mut flags: Vec<(String, String)> = Vec::new();
+        while let Some(word) = arguments.next() {
+            let Some(flag) = word.strip_prefix("--") else { continue };
+            let (name, value) = match flag.split_once('=') {
+                Some((name, value)) => (name, value.to_owned()),
+                None => {
+                    let value = arguments.next_if(|next| !next.starts_with('-'));
+                    (flag, value.unwrap_or_else(|| "true".to_owned()))
+                }
+            };
+            let is_list = LIST_FLAGS.iter().any(|end| name.to_ascii_lowercase().ends_with(end));
+            match flags.iter_mut().find(|(known, _)| is_list && known.eq_ignore_ascii_case(name)) {
+                Some((_, list)) => *list = format!("{list},{value}"),
+                None => flags.push((name.to_owned(), value)),
+            }
+        }
+        flags
+    }
+
+    /// Its `TRAEFIK_…` variables, with the names that the flags would have.
+    pub(super) fn variables(&self) -> Vec<(String, String)> {
+        let setting = |(name, value): (&String, &String)| {
+            let name = name.strip_prefix("TRAEFIK_")?.to_ascii_lowercase().replace('_', ".");
+            let is_setting = SECTIONS.contains(&name.split('.').next()?);
+            is_setting.then(|| (name, value.clone()))
+        };
+        self.environment.iter().filter_map(setting).collect()
+    }
+
+    /// The static file that this Traefik reads or may read, by its path on the host if possible.
+    pub(super) fn static_file(&self, host: &dyn Host) -> Option<PathBuf> {
+        let mut flags = self.flags().into_iter();
+        if let Some((_, path)) = flags.find(|(name, _)| name.eq_ignore_ascii_case("configFile")) {
+            return Some(self.on_host(Path::new(&path)).unwrap_or_else(|| PathBuf::from(&path)));
+        }
+        let names = STATIC_FILES.iter().flat_map(|base| {
+            ["toml", "yaml", "yml"].map(|end| Path::new(base).with_extension(end))
+        });
+        for name in names {
+            let mut mounts = self.mounts.iter();
+            let Some((target, source)) = mounts.rfind(|(target, _)| name.starts_with(target))
+            else {
+                continue;
+            };
+            let Some(source) = source else { return Some(target.clone()) };
+            let listed = if *target == name { None } else { host.list(source) };
+            let Some(listed) = listed else { return Some(source.clone()) };
+            // The file may be in a subdirectory of the mount.
+            let path = self.on_host(&name)?;
+            let is_listed = listed.iter().any(|file| host.absolute(file) == host.absolute(&path));
+            if is_listed || !matches!(host.read(&path), Ok(None)) {
+                return Some(path);
+            }
+        }
+        None
+    }
+
+    /// The path on the host of a path in the container.
+    pub(super) fn on_host(&self, path: &Path) -> Option<PathBuf> {
+        let path = Path::new("/").join(path);
+        let (target, source) = self.mounts.iter().rfind(|(target, _)| path.starts_with(target))?;
+        let inside = path.strip_prefix(target).ok()?;
+        Some(source.as_ref()?.components().chain(inside.components()).collect())
+    }
+}
+
+/// Whether a container runs Traefik, also from an image with another name.
+pub(crate) fn is_traefik(image: &str, arguments: &[String]) -> bool {
+    let name = image.rsplit('/').next().unwrap_or_default();
+    let is_flag = |word: &String| {
+        let word = word.to_ascii_lowercase();
+        word.starts_with("--providers.docker") || word.starts_with("--entrypoints.")
+    };
+    name.split([':', '@']).next() == Some("traefik") || arguments.iter().any(is_flag)
+}
+
+/// Splits a command line as a shell does.
+pub(crate) fn words(line: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut quote = None;
+    let mut characters = line.chars();
+    while let Some(c) = characters.next() {
+        match (quote, c) {
+            (None, c) if c.is_whitespace() => words.extend(word.take()),
+            (None, '"' | '\'') => quote = Some(c),
+            (Some(open), c) if c == open => quote = None,
+            (None | Some('"'), '\\') => {
+                if let Some(escaped) = characters.next().filter(|c| *c != '\n') {
+                    word.get_or_insert_default().push(escaped);
+                }
+            }
+            (_, c) => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    words
+}

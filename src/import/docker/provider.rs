@@ -1,0 +1,160 @@
+//! The section `providers` of Traefik's static configuration, which decides what Traefik serves.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::import::fields::{Fields, text_of};
+use crate::import::missing::Note;
+use crate::import::traefik::constraints::Constraints;
+use crate::import::unset;
+
+/// Settings that only say how Traefik reaches the daemon.
+const HARMLESS_SETTINGS: [&str; 10] = [
+    "endpoint",
+    "httpClientTimeout",
+    "password",
+    "refreshSeconds",
+    "swarmMode",
+    "swarmModeRefreshSeconds",
+    "tls",
+    "username",
+    "watch",
+    "debugLogGeneratedTemplate",
+];
+
+/// The providers of one Traefik.
+#[derive(Debug, Default)]
+pub(in crate::import) struct Providers {
+    /// The Docker and Swarm providers.
+    pub(super) docker: Vec<DockerProvider>,
+    /// The file or directory of the file provider, as Traefik sees it.
+    pub(super) dynamic_path: Option<String>,
+    /// Notes that apply to every route.
+    pub(super) notes: Vec<Note>,
+}
+
+/// The settings that turn containers into routes.
+#[derive(Debug, Default)]
+pub(in crate::import) struct DockerProvider {
+    /// `exposedByDefault` is false.
+    needs_enable_label: bool,
+    constraints: Option<Constraints>,
+    pub(super) default_rule: Option<String>,
+    pub(super) network: Option<String>,
+    /// The variables of Traefik's container, which `defaultRule` can use.
+    pub(super) environment: BTreeMap<String, String>,
+    /// Notes that apply to the routes of all containers.
+    pub(super) notes: Vec<Note>,
+}
+
+impl Providers {
+    pub(super) fn read(section: Value) -> Providers {
+        let mut providers = Providers::default();
+        let Value::Object(entries) = section else { return providers };
+        for (name, settings) in entries {
+            if text_of(&settings).and_then(|text| boolean(&text)) == Some(false) {
+                continue;
+            }
+            let mut settings = Fields::of(settings);
+            match name.to_ascii_lowercase().as_str() {
+                "docker" | "swarm" => providers.docker.push(DockerProvider::read(&name, settings)),
+                "file" => {
+                    let filename = settings.text("filename");
+                    providers.dynamic_path = settings.text("directory").or(filename);
+                    providers.notes.extend(unknown(&name, settings));
+                }
+                "providersthrottleduration" => {}
+                "precedence" => {
+                    let what = "providers.precedence: it does not order routers of equal priority";
+                    providers.notes.push(Note::new(what, "give such routers a priority"));
+                }
+                // Their objects are imported separately, and have their own entrances.
+                other if other.starts_with("kubernetes") => {}
+                _ => {
+                    let what = format!(
+                        "providers.{name}: its configuration is not read, and may protect the route"
+                    );
+                    let instead = "write it as a dynamic file, and remove the provider";
+                    providers.notes.push(Note::closing(what, instead));
+                }
+            }
+        }
+        providers
+    }
+}
+
+impl DockerProvider {
+    fn read(name: &str, mut settings: Fields) -> DockerProvider {
+        let mut provider = DockerProvider::default();
+        let mut text = |key: &str| {
+            let value = settings.take(key)?;
+            let text = text_of(&value);
+            if text.is_none() {
+                provider.notes.push(Note::unknown(&format!("providers.{name}.{key}")));
+            }
+            text.filter(|text| !text.is_empty())
+        };
+        let [exposed, constraints, default_rule, network] =
+            ["exposedByDefault", "constraints", "defaultRule", "network"].map(&mut text);
+        provider.default_rule = default_rule;
+        provider.network = network;
+        match exposed.as_deref().map_or(Some(true), boolean) {
+            Some(is_exposed) => provider.needs_enable_label = !is_exposed,
+            None => {
+                let what = format!("providers.{name}.exposedByDefault: the value is not a boolean");
+                provider.notes.push(Note::closing(what, "write true or false"));
+            }
+        }
+        match constraints.as_deref().map(Constraints::parse).transpose() {
+            Ok(constraints) => provider.constraints = constraints,
+            Err(why) => {
+                let what = format!("providers.{name}.constraints: {why}");
+                provider.notes.push(Note::closing(what, "correct the expression"));
+            }
+        }
+        if settings.flag("useBindPortIP") {
+            let what =
+                format!("providers.{name}.useBindPortIP: published ports are not the targets");
+            provider.notes.push(Note::new(what, "tradewind sync docker --published-at HOST"));
+        }
+        if settings.flag("allowEmptyServices") {
+            let what =
+                format!("providers.{name}.allowEmptyServices: sync skips unhealthy containers");
+            let instead = "write a rule with `respond` for their hosts if clients need a 503";
+            provider.notes.push(Note::advice(what, instead));
+        }
+        provider.notes.extend(unknown(name, settings));
+        provider
+    }
+
+    /// Whether Traefik may serve a container. `enable` is the value of its label `traefik.enable`.
+    pub(super) fn exposes(&self, enable: Option<bool>, labels: &BTreeMap<String, String>) -> bool {
+        // The routes of such a container are closed because of the variable.
+        let is_unknown = labels.iter().any(|(name, value)| self.uses(name) && unset::is_in(value));
+        let is_selected = self.constraints.as_ref().is_none_or(|one| one.select(labels));
+        enable.unwrap_or(!self.needs_enable_label) && (is_selected || is_unknown)
+    }
+
+    /// Whether `constraints` or `defaultRule` read a label.
+    pub(super) fn uses(&self, label: &str) -> bool {
+        let is_in_rule = |rule: &String| rule.contains(&format!("\"{label}\""));
+        self.constraints.as_ref().is_some_and(|constraints| constraints.uses(label))
+            || self.default_rule.as_ref().is_some_and(is_in_rule)
+    }
+}
+
+fn unknown(provider: &str, mut settings: Fields) -> Vec<Note> {
+    settings.ignore(&HARMLESS_SETTINGS);
+    let keys = settings.switched_on().into_iter();
+    keys.map(|(key, _)| Note::unknown(&format!("providers.{provider}.{key}"))).collect()
+}
+
+/// A boolean as Go parses it.
+pub(super) fn boolean(text: &str) -> Option<bool> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "t" | "1" => Some(true),
+        "false" | "f" | "0" => Some(false),
+        _ => None,
+    }
+}

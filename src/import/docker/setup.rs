@@ -1,0 +1,213 @@
+//! Everything that configures Traefik, translated together: static files, dynamic files, the flags
+//! and variables of its containers, and the labels of all containers.
+//!
+//! Invariant: if Traefik reads configuration that is not here, all of its routes are closed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::containers::{self, Container};
+use super::instance::Instance;
+use super::provider::{DockerProvider, Providers};
+use crate::import::fields::Fields;
+use crate::import::host::{Host, is_blank};
+use crate::import::missing::Note;
+use crate::import::traefik::{self, Configuration};
+use crate::import::translation::Translation;
+use crate::import::{labels, unset};
+
+/// Parts of the names of static settings whose values do not decide who reaches a target.
+const HARMLESS_IF_UNSET: [&str; 12] = [
+    "accesslog",
+    "address",
+    "api",
+    "certificatesresolvers",
+    "certresolver",
+    "domains",
+    "endpoint",
+    "global",
+    "log",
+    "metrics",
+    "network",
+    "tracing",
+];
+const HOW_TO_ADD_FILES: &str = "name it in the same import, or give it to sync docker with \
+                                --traefik-config (static) or --traefik-dynamic";
+
+/// The inputs for Traefik.
+#[derive(Debug, Default)]
+pub(in crate::import) struct Setup {
+    pub(in crate::import) configuration: Configuration,
+    /// The names and settings of static files.
+    pub(in crate::import) static_files: Vec<(String, Value)>,
+    /// The dynamic files that were added to `configuration`.
+    pub(in crate::import) dynamic_files: Vec<PathBuf>,
+    pub(in crate::import) instances: Vec<Instance>,
+    pub(in crate::import) containers: Vec<Container>,
+    providers: Vec<DockerProvider>,
+    has_other_providers: bool,
+    /// Notes for all routes.
+    notes: Vec<Note>,
+    unread_files: Vec<Note>,
+}
+
+impl Setup {
+    /// Adds the drafts of all routers. Returns the notes about files that Traefik reads, and that
+    /// are not among the inputs.
+    pub(in crate::import) fn translate(
+        mut self,
+        host: &dyn Host,
+        all: &mut Translation,
+    ) -> Vec<Note> {
+        let mut file_reader = None;
+        for instance in std::mem::take(&mut self.instances) {
+            match instance.static_file(host) {
+                Some(path) => {
+                    self.require_static_file(&instance, &path, all);
+                    file_reader = Some(instance);
+                }
+                None => self.add_instance(&instance, host, all),
+            }
+        }
+        let file_reader = file_reader.unwrap_or_default();
+        for (name, settings) in self.static_files.clone() {
+            self.add_static(settings, &name, &file_reader, host, all);
+        }
+        if self.providers.is_empty() {
+            let mut provider = DockerProvider::default();
+            if self.has_other_providers {
+                let what = "Traefik has no Docker provider, so it does not serve this container";
+                provider.notes.push(Note::closing(what, "add providers.docker to its settings"));
+            }
+            self.providers.push(provider);
+        }
+        // Containers can share a router, which then gets the notes of all of them.
+        let mut by_router: BTreeMap<String, BTreeSet<Note>> = BTreeMap::new();
+        let mut router_of_source = BTreeMap::new();
+        for container in &self.containers {
+            let routers = containers::add(container, &self.providers, &mut self.configuration, all);
+            for (name, notes) in routers {
+                router_of_source
+                    .insert(format!("router {name} of {}", container.source), name.clone());
+                by_router.entry(name).or_default().extend(notes);
+            }
+        }
+        traefik::translate(&self.configuration, all);
+        // A closed site would also close the rules of the fleet that do not come from Traefik.
+        for draft in all.drafts.iter_mut().filter(|draft| !draft.data.contains_key("site")) {
+            let router = router_of_source.get(&draft.source);
+            let own = router.and_then(|name| by_router.get(name)).into_iter().flatten();
+            for note in own.chain(&self.notes).chain(&self.unread_files) {
+                draft.note(note.clone());
+            }
+        }
+        self.unread_files
+    }
+
+    fn require_static_file(&mut self, instance: &Instance, path: &Path, all: &mut Translation) {
+        if self.static_files.is_empty() {
+            self.note_unread(&instance.source, path);
+        } else if instance.flags().iter().any(|(name, _)| !name.eq_ignore_ascii_case("configFile"))
+            || !instance.variables().is_empty()
+        {
+            let what = "Traefik ignores its flags and variables, because it has a static file";
+            all.note(&instance.source, Note::advice(what, "move those that you need to the file"));
+        }
+    }
+
+    /// Adds the flags or the variables of a Traefik that has no static file.
+    fn add_instance(&mut self, instance: &Instance, host: &dyn Host, all: &mut Translation) {
+        let mut source = "the flags of Traefik";
+        let mut settings = instance.flags();
+        if settings.is_empty() {
+            source = "the variables of Traefik";
+            settings = instance.variables();
+            for path in &instance.unread_env_files {
+                let what = format!("Traefik may take settings from {path}, which cannot be read");
+                self.notes.push(Note::closing(what, "run the import where this file is"));
+            }
+        } else if !instance.variables().is_empty() {
+            let what = "Traefik ignores its TRAEFIK_ variables, because it has flags";
+            all.note(&instance.source, Note::advice(what, "write those that you need as flags"));
+        }
+        // A variable can also stand for whole flags.
+        let unknown_flags =
+            instance.arguments.iter().filter(|word| word.starts_with(unset::is_mark));
+        self.notes.extend(unknown_flags.map(|word| unset::note(word)));
+        for (name, value) in &mut settings {
+            let is_harmless = |part: &str| HARMLESS_IF_UNSET.contains(&&*part.to_ascii_lowercase());
+            // The second part is a name that the user has chosen.
+            let mut parts = name.split('.');
+            let is_harmless =
+                parts.next().is_some_and(is_harmless) || parts.skip(1).any(is_harmless);
+            let setting = format!("{name}={value}");
+            if unset::is_in(&setting) && !is_harmless {
+                self.notes.push(unset::note(&setting));
+            }
+            *name = unset::removed(name);
+            *value = unset::removed(value);
+        }
+        if !settings.is_empty() {
+            let tree = labels::tree(settings.iter().map(|(name, value)| (&**name, &**value)));
+            self.add_static(tree, source, instance, host, all);
+        }
+    }
+
+    fn add_static(
+        &mut self,
+        mut settings: Value,
+        source: &str,
+        instance: &Instance,
+        host: &dyn Host,
+        all: &mut Translation,
+    ) {
+        let section = Fields::of(settings.clone()).take("providers");
+        if let Value::Object(entries) = &mut settings {
+            entries.retain(|key, _| !key.eq_ignore_ascii_case("providers"));
+        }
+        self.configuration.add_static(settings, source, all);
+        self.has_other_providers |= section.is_some();
+        let providers = Providers::read(section.unwrap_or_default());
+        self.notes.extend(providers.notes);
+        for mut provider in providers.docker {
+            provider.environment.clone_from(&instance.environment);
+            self.providers.push(provider);
+        }
+        if let Some(path) = providers.dynamic_path {
+            let path = instance.on_host(Path::new(&path)).unwrap_or_else(|| PathBuf::from(&path));
+            self.require_dynamic_files(source, &path, host);
+        }
+    }
+
+    /// Checks that the files of the file provider are among the inputs, possibly as copies.
+    fn require_dynamic_files(&mut self, source: &str, path: &Path, host: &dyn Host) {
+        let is_empty = |file: &Path| matches!(host.read(file), Ok(Some(text)) if is_blank(&text));
+        let Some(files) = host.list(path) else {
+            if self.dynamic_files.is_empty() && !is_empty(path) {
+                self.note_unread(source, path);
+            }
+            return;
+        };
+        let static_files = self.static_files.iter().map(|(name, _)| Path::new(name));
+        let given = self.dynamic_files.iter().map(PathBuf::as_path).chain(static_files);
+        let names: BTreeSet<_> = given.filter_map(Path::file_name).collect();
+        let unread = files.into_iter().filter(|file| {
+            !file.file_name().is_some_and(|name| names.contains(name))
+                && file.extension().is_some_and(|extension| extension != "json")
+                && !is_empty(file)
+        });
+        for file in unread.collect::<Vec<_>>() {
+            self.note_unread(source, &file);
+        }
+    }
+
+    fn note_unread(&mut self, source: &str, path: &Path) {
+        let path = unset::replace(&path.display().to_string(), |_, name| format!("${{{name}}}"));
+        let what = format!(
+            "according to {source}, Traefik reads {path}, which was not given and may protect routes"
+        );
+        self.unread_files.push(Note::closing(what, HOW_TO_ADD_FILES));
+    }
+}

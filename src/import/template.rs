@@ -1,0 +1,150 @@
+//! The part of Go's templates that is common in Traefik's `defaultRule` and dynamic files.
+//!
+//! Supports fields, strings, parentheses, pipes and a few functions. Anything else, such as `if` and
+//! `range`, is an error that names it.
+
+use serde_json::{Value, json};
+
+use super::host::Variables;
+
+const MAX_DEPTH: usize = 16;
+
+/// Replaces each `{{ … }}`. `data` holds the fields, such as `.Name`.
+pub(super) fn render(text: &str, data: &Value, variables: Variables<'_>) -> Result<String, String> {
+    let mut rendered = String::new();
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once("{{") {
+        let (action, next) = after.split_once("}}").ok_or("{{ is not closed")?;
+        rendered.push_str(if action.starts_with("- ") { before.trim_end() } else { before });
+        rest = if action.ends_with(" -") { next.trim_start() } else { next };
+        let mut reader = Reader { rest: action.trim_matches('-'), data, variables };
+        match reader.pipeline(0)? {
+            Value::String(value) if reader.rest.is_empty() => rendered.push_str(&value),
+            _ => return Err(format!("{{{{{action}}}}} does not result in a string")),
+        }
+    }
+    Ok(rendered + rest)
+}
+
+struct Reader<'a> {
+    rest: &'a str,
+    data: &'a Value,
+    variables: Variables<'a>,
+}
+
+impl<'a> Reader<'a> {
+    fn pipeline(&mut self, depth: usize) -> Result<Value, String> {
+        if depth > MAX_DEPTH {
+            return Err("the parentheses are nested too deeply".to_owned());
+        }
+        let mut value = self.command(None, depth)?;
+        while self.takes('|') {
+            value = self.command(Some(value), depth)?;
+        }
+        Ok(value)
+    }
+
+    /// An operand, or a function with its arguments. A piped value is the last argument.
+    fn command(&mut self, piped: Option<Value>, depth: usize) -> Result<Value, String> {
+        self.rest = self.rest.trim_start();
+        if piped.is_none() && !self.rest.starts_with(char::is_alphabetic) {
+            return self.operand(depth);
+        }
+        let function = self.word();
+        let mut arguments = Vec::new();
+        while self.rest.trim_start().starts_with(['.', '"', '`', '(']) {
+            arguments.push(self.operand(depth)?);
+        }
+        arguments.extend(piped);
+        self.call(function, &arguments)
+    }
+
+    fn operand(&mut self, depth: usize) -> Result<Value, String> {
+        if self.takes('(') {
+            let value = self.pipeline(depth + 1)?;
+            return self.takes(')').then_some(value).ok_or_else(|| "( is not closed".to_owned());
+        }
+        for quote in ['"', '`'] {
+            if self.takes(quote) {
+                let (text, rest) = self.rest.split_once(quote).ok_or("a quote is not closed")?;
+                self.rest = rest;
+                return Ok(json!(text));
+            }
+        }
+        let word = self.word();
+        let field = self.data.pointer(&word.replace('.', "/")).filter(|_| word.starts_with('.'));
+        field.cloned().ok_or_else(|| format!("{word} is not supported"))
+    }
+
+    fn call(&self, function: &str, arguments: &[Value]) -> Result<Value, String> {
+        use Value::{Array, Object, String as Text};
+
+        Ok(match (function, arguments) {
+            ("env", [Text(name)]) => {
+                json!((self.variables)(name).ok_or(format!("the variable {name} is not set"))?)
+            }
+            ("index", [Object(entries), Text(key)]) => {
+                entries.get(key).cloned().unwrap_or(json!(""))
+            }
+            ("normalize", [Text(text)]) => {
+                let words = text.split(|c: char| !c.is_alphanumeric());
+                json!(words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-"))
+            }
+            ("lower", [Text(text)]) => json!(text.to_lowercase()),
+            ("trimPrefix", [Text(start), Text(text)]) => {
+                json!(text.strip_prefix(start.as_str()).unwrap_or(text))
+            }
+            ("trimSuffix", [Text(end), Text(text)]) => {
+                json!(text.strip_suffix(end.as_str()).unwrap_or(text))
+            }
+            ("replace", [Text(old), Text(new), Text(text)]) => {
+                json!(text.replace(old.as_str(), new))
+            }
+            ("default", [Text(second), Text(first)]) | ("or", [Text(first), Text(second)]) => {
+                json!(if first.is_empty() { second } else { first })
+            }
+            ("splitList", [Text(separator), Text(text)]) => {
+                json!(text.split(separator.as_str()).collect::<Vec<_>>())
+            }
+            ("first", [Array(items)]) => items.first().cloned().unwrap_or_default(),
+            _ => return Err(format!("this use of `{function}` is not supported")),
+        })
+    }
+
+    fn takes(&mut self, mark: char) -> bool {
+        self.rest = self.rest.trim_start();
+        let rest = self.rest.strip_prefix(mark);
+        self.rest = rest.unwrap_or(self.rest);
+        rest.is_some()
+    }
+
+    fn word(&mut self) -> &'a str {
+        let is_end = |c: char| c.is_whitespace() || "|()\"`".contains(c);
+        let (word, rest) = self.rest.split_at(self.rest.find(is_end).unwrap_or(self.rest.len()));
+        self.rest = rest;
+        word
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn common_templates_are_rendered_and_others_are_errors() {
+        let data = json!({ "Name": "wiki_home", "Labels": { "a.b": "docs" } });
+        let render = |text| render(text, &data, &|name| (name == "D").then(|| "x".to_owned()));
+        for (text, expected) in [
+            ("{{ normalize .Name }}.{{env `D`}}", "wiki-home.x"),
+            ("a {{- index .Labels \"a.b\" -}} b", "adocsb"),
+            ("{{ .Name | splitList \"_\" | first }}", "wiki"),
+            ("{{ or (index .Labels \"none\") (trimSuffix \"_home\" .Name) }}", "wiki"),
+        ] {
+            assert_eq!(render(text).unwrap(), expected);
+        }
+        for text in ["{{ if .Name }}a{{ end }}", "{{ .Id }}", "{{ env \"E\" }}", "{{ .Name", "{{}}"]
+        {
+            assert!(render(text).is_err(), "{text}");
+        }
+    }
+}

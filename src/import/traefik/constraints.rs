@@ -1,0 +1,61 @@
+//! The expression in `constraints` of Traefik's Docker provider, which selects containers by label.
+
+use std::collections::BTreeMap;
+
+use regex_automata::meta::Regex;
+
+use super::rule_syntax::{Matcher, conjunctions};
+
+/// Alternatives of which one has to hold, each with conditions that all have to hold.
+#[derive(Debug)]
+pub(in crate::import) struct Constraints(Vec<Vec<Condition>>);
+
+#[derive(Debug)]
+struct Condition {
+    label: String,
+    expected: Expected,
+    is_negated: bool,
+}
+
+#[derive(Debug)]
+enum Expected {
+    Value(String),
+    Regex(Regex),
+}
+
+impl Constraints {
+    pub(in crate::import) fn parse(text: &str) -> Result<Constraints, String> {
+        let alternatives = conjunctions(text)?.into_iter();
+        let alternatives = alternatives.map(|all| all.iter().map(condition).collect());
+        Ok(Constraints(alternatives.collect::<Result<_, _>>()?))
+    }
+
+    /// Whether Traefik uses a container with these labels. A missing label has the empty value.
+    pub(in crate::import) fn select(&self, labels: &BTreeMap<String, String>) -> bool {
+        let holds = |condition: &Condition| {
+            let value = labels.get(&condition.label).map_or("", String::as_str);
+            let matches = match &condition.expected {
+                Expected::Value(expected) => value == expected,
+                Expected::Regex(regex) => regex.is_match(value),
+            };
+            matches != condition.is_negated
+        };
+        self.0.iter().any(|all| all.iter().all(holds))
+    }
+
+    pub(in crate::import) fn uses(&self, label: &str) -> bool {
+        self.0.iter().flatten().any(|condition| condition.label == label)
+    }
+}
+
+fn condition(matcher: &Matcher) -> Result<Condition, String> {
+    let (label, expected) = match (matcher.name.as_str(), &matcher.arguments[..]) {
+        ("Label", [label, value]) => (label, Expected::Value(value.clone())),
+        ("LabelRegex", [label, regex]) => {
+            let regex = Regex::new(regex).map_err(|error| format!("{regex}: {error}"))?;
+            (label, Expected::Regex(regex))
+        }
+        (name, _) => return Err(format!("{name} is not Label or LabelRegex with two arguments")),
+    };
+    Ok(Condition { label: label.clone(), expected, is_negated: matcher.is_negated })
+}

@@ -1,0 +1,47 @@
+//! Marks for variables without a value.
+//!
+//! Compose replaces such a variable with nothing, but the real deployment probably has a value. The
+//! mark stays in the text through `.env` files and overrides, so that exactly the routes that
+//! depend on the variable can be closed.
+
+use super::missing::Note;
+
+/// No environment variable or label can contain this character.
+const DELIMITER: char = '\0';
+
+/// The text that stands for a variable without a value.
+pub(super) fn mark(name: &str) -> String {
+    format!("{DELIMITER}{name}{DELIMITER}")
+}
+
+pub(super) fn is_mark(c: char) -> bool {
+    c == DELIMITER
+}
+
+pub(super) fn is_in(text: &str) -> bool {
+    text.contains(DELIMITER)
+}
+
+/// The note for a text with marks.
+pub(super) fn note(text: &str) -> Note {
+    let mut names: Vec<&str> = text.split(DELIMITER).skip(1).step_by(2).collect();
+    names.sort_unstable();
+    names.dedup();
+    let instead = "set them in the environment or in .env; write $$ for a dollar sign";
+    Note::closing(format!("variables without a value: {}", names.join(", ")), instead)
+}
+
+/// Replaces each mark. The function receives the text before it and the name of the variable.
+pub(super) fn replace(text: &str, replacement: impl Fn(&str, &str) -> String) -> String {
+    let mut replaced = String::new();
+    for (index, part) in text.split(DELIMITER).enumerate() {
+        let part = if index % 2 == 0 { part.to_owned() } else { replacement(&replaced, part) };
+        replaced.push_str(&part);
+    }
+    replaced
+}
+
+/// Replaces each mark with nothing, as Compose does.
+pub(super) fn removed(text: &str) -> String {
+    replace(text, |_, _| String::new())
+}

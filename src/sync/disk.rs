@@ -1,0 +1,64 @@
+//! The files and variables of this machine, for translations of `import` and `sync`.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use crate::import::host::Host;
+use crate::wire::file_text;
+
+/// The machine on which this process runs.
+pub(crate) struct Disk;
+
+impl Host for Disk {
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Option<String>> {
+        match std::fs::read(path) {
+            Ok(bytes) => file_text::decode(bytes).map(Some).map_err(io::Error::other),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            // Python's virtual environments are often directories with this name.
+            Err(_) if path.ends_with(".env") && path.is_dir() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn list(&self, directory: &Path) -> Option<Vec<PathBuf>> {
+        files_below(&Path::new(".").join(directory)).ok()
+    }
+
+    fn absolute(&self, path: &Path) -> PathBuf {
+        Path::new(".").join(path).canonicalize().unwrap_or_else(|_| path.to_owned())
+    }
+}
+
+/// The YAML, TOML and JSON files directly in a directory, sorted.
+pub(crate) fn configuration_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let is_known = ["yaml", "yml", "toml", "json"].contains(&&*ending.to_ascii_lowercase());
+        if is_known && !file_text::is_temporary(name) && path.is_file() {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// The same with subdirectories, which Traefik's file provider reads too. Links to directories are
+/// not followed.
+pub(super) fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = configuration_files(directory)?;
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            files.extend(files_below(&entry.path())?);
+        }
+    }
+    files.sort();
+    Ok(files)
+}

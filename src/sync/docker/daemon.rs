@@ -1,0 +1,216 @@
+//! The running containers of a Docker daemon, as it reports them over its socket.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::files::TraefikFiles;
+use super::listing::{Addressing, Listing};
+use super::traefiks::Traefiks;
+use crate::console::failure::Failure;
+use crate::http_client::dialer::{Destination, Dialer};
+use crate::import::choices::Choices;
+use crate::import::translation::Import;
+use crate::sync::api::{Api, Lines, Refused, Token};
+use crate::sync::disk::Disk;
+use crate::sync::prefix::{NotWritten, Prefix, Source};
+
+/// A Docker daemon, and how its containers become rules.
+pub(crate) struct Docker {
+    api: Api,
+    pub(crate) addressing: Addressing,
+    pub(crate) choices: Choices,
+    pub(crate) files: TraefikFiles,
+    traefiks: Traefiks,
+    /// Whether this process has brought the rules up to date at least once.
+    has_started: bool,
+}
+
+impl Docker {
+    /// The daemon behind a socket, given as a path or as in `DOCKER_HOST`.
+    pub(crate) fn at(socket: &str) -> Result<Docker, Failure> {
+        let path = socket.strip_prefix("unix://").unwrap_or(socket);
+        if path.contains("://") {
+            let cause = format!("{socket}: only the Unix socket of a daemon is followed");
+            return Err(Failure::usage(cause).next("run this command on the machine of the daemon"));
+        }
+        let destination = Destination::Unix(PathBuf::from(path));
+        let dialer = Dialer { destination, ..Dialer::default() };
+        let api = Api::new(dialer, "http://localhost".to_owned(), Token::None);
+        Ok(Docker {
+            api,
+            addressing: Addressing::default(),
+            choices: Choices::default(),
+            files: TraefikFiles::default(),
+            traefiks: Traefiks::default(),
+            has_started: false,
+        })
+    }
+
+    /// What distinguishes this daemon from others.
+    pub(crate) async fn source(&self) -> Result<Source, Failure> {
+        let info = self.api.get("/info").await.map_err(|refused| {
+            Failure::failed("the Docker daemon does not answer")
+                .evidence(refused.why)
+                .next("name its socket: --socket PATH; its group or root may use it")
+        })?;
+        let text = |key: &str| info[key].as_str().unwrap_or_default().to_owned();
+        // Podman reports a new random id each time. Each of its users has their own directory.
+        let is_podman = info.get("BuildahVersion").is_some();
+        let id = text(if is_podman { "DockerRootDir" } else { "ID" });
+        // Copies of a virtual machine have the same id, and mostly another name.
+        let identity = format!("{id} {}", text("Name"));
+        Ok(Source {
+            kind: "docker",
+            identity,
+            name: format!("the Docker daemon of {}", text("Name")),
+        })
+    }
+
+    /// Keeps the rules equal to the containers, until the prefix belongs to somebody else.
+    pub(crate) async fn follow(&mut self, prefix: &mut Prefix, ids: &str) -> Failure {
+        let (mut pause, mut logged) = (FIRST_PAUSE, String::new());
+        loop {
+            let why = match self.follow_events(prefix, ids, &mut pause).await {
+                Ended::Refused(failure) => return failure,
+                Ended::Failed(why) => why,
+            };
+            if why != logged {
+                tracing::warn!(why, "the rules stay as they are until the next attempt");
+                logged = why;
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    async fn follow_events(
+        &mut self,
+        prefix: &mut Prefix,
+        ids: &str,
+        pause: &mut Duration,
+    ) -> Ended {
+        // Before the containers are listed: what happens meanwhile is an event.
+        let mut events = match self.events().await {
+            Ok(events) => events,
+            Err(refused) => return refused.into(),
+        };
+        loop {
+            let import = match self.rules(prefix, ids).await {
+                Ok(import) => import,
+                Err(ended) => return ended,
+            };
+            match prefix.keep(&import).await {
+                Ok(()) => {
+                    *pause = FIRST_PAUSE;
+                    self.has_started = true;
+                }
+                Err(NotWritten::Refused(failure)) => return Ended::Refused(failure),
+                Err(NotWritten::Failed(failure)) => {
+                    return Ended::Failed(failure.summary());
+                }
+            }
+            if let Err(refused) = wait(&mut events, &mut self.files).await {
+                return refused.into();
+            }
+        }
+    }
+
+    async fn events(&self) -> Result<Lines, Refused> {
+        // Not those of health checks, which come all the time.
+        let filters = json!({
+            "type": ["container", "network"],
+            "event": [
+                "start", "die", "pause", "unpause", "rename", "health_status", "connect",
+                "disconnect",
+            ],
+        });
+        self.api.lines(&format!("/events?filters={}", encoded(&filters.to_string()))).await
+    }
+
+    /// The rules that the containers and Traefik's files stand for.
+    async fn rules(&mut self, prefix: &Prefix, ids: &str) -> Result<Import, Ended> {
+        // Stopped containers are listed too, because Traefik's container may be among them.
+        let listed = self.api.get("/containers/json?all=1").await?;
+        let listing = Listing::new(&listed, &self.addressing);
+        self.traefiks.update(&listing, &self.api).await?;
+        let mut containers = listing.applications();
+        containers.extend(self.traefiks.containers());
+        containers.sort_by(|one, other| one.source.cmp(&other.source));
+        let mut documents = self.files.documents(self.choices.clone()).map_err(Ended::Refused)?;
+        let has_static_file = documents.has_static_file();
+        let instances = if has_static_file { Vec::new() } else { self.traefiks.instances() };
+        documents.add_containers(containers, instances);
+        let translated = documents.translate_on(&Disk);
+        let translated = translated.map_err(|problems| Ended::Failed(problems.to_string()))?;
+        let markers = self.traefiks.markers(ids, has_static_file).map_err(Ended::Refused)?;
+        if !self.has_started {
+            if let Some(note) = translated.unread_files.first() {
+                let failure = Failure::usage(format!("no rule was changed: {}", note.what));
+                return Err(Ended::Refused(failure.next(note.instead.clone())));
+            }
+            if !has_static_file {
+                let held =
+                    prefix.ids().await.map_err(|failure| Ended::Failed(failure.summary()))?;
+                Traefiks::check_markers(ids, &held, &markers).map_err(Ended::Refused)?;
+            }
+        }
+        let mut import = translated.translation.finish(ids);
+        import.rules.extend(markers);
+        Ok(import)
+    }
+}
+
+/// Why the events of a daemon are not followed any more.
+enum Ended {
+    Refused(Failure),
+    Failed(String),
+}
+
+impl From<Refused> for Ended {
+    fn from(refused: Refused) -> Ended {
+        Ended::Failed(refused.why)
+    }
+}
+
+/// Waits for an event and those that come with it, for a change of the files, or until the rules
+/// are compared anyway.
+async fn wait(events: &mut Lines, files: &mut TraefikFiles) -> Result<(), Refused> {
+    let ended = || Refused::lost("the Docker daemon has ended the events");
+    let deadline = Instant::now() + RESYNC_INTERVAL;
+    let first = loop {
+        let event = tokio::time::timeout(FILE_POLL_INTERVAL, events.next()).await;
+        let has_changed = files.reload();
+        match event {
+            Ok(first) => break first,
+            Err(_) if has_changed || Instant::now() >= deadline => return Ok(()),
+            Err(_) => {}
+        }
+    };
+    first?.ok_or_else(ended)?;
+    for _ in 0..MAX_BATCH {
+        match tokio::time::timeout(BATCH_WINDOW, events.next()).await {
+            Ok(next) => drop(next?.ok_or_else(ended)?),
+            Err(_) => break,
+        }
+    }
+    Ok(())
+}
+
+/// A value in a query.
+pub(in crate::sync) fn encoded(text: &str) -> String {
+    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
+/// Events of one `docker compose up` come within this time of each other.
+const BATCH_WINDOW: Duration = Duration::from_millis(50);
+/// Events that are awaited together, so that they cannot delay the rules for long.
+const MAX_BATCH: usize = 10;
+/// How often the rules are compared without an event: somebody may have edited them.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// How often Traefik's files are read. A change takes effect after two readings.
+const FILE_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);

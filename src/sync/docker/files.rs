@@ -1,0 +1,111 @@
+//! Traefik's static and dynamic files, reloaded while `sync docker` runs.
+//!
+//! Invariant: the texts in use are valid. A file that is broken or half written changes nothing.
+
+use std::path::{Path, PathBuf};
+
+use crate::console::failure::Failure;
+use crate::import::choices::Choices;
+use crate::import::documents::Documents;
+use crate::import::host::{Host, is_blank};
+use crate::sync::disk::{Disk, files_below};
+
+/// The paths of files, and their texts or the reason why they cannot be read.
+type Texts = Vec<(PathBuf, Result<String, String>)>;
+
+/// The files that the command line names.
+#[derive(Default)]
+pub(crate) struct TraefikFiles {
+    static_file: Option<PathBuf>,
+    dynamic: Vec<PathBuf>,
+    in_use: Texts,
+    /// The result of the previous reading.
+    previous: Texts,
+    /// The texts whose problem was logged.
+    rejected: Texts,
+}
+
+impl TraefikFiles {
+    /// Reads the files for the first time.
+    pub(crate) fn read(
+        static_file: Option<&Path>,
+        dynamic: &[PathBuf],
+    ) -> Result<TraefikFiles, Failure> {
+        let mut files = TraefikFiles {
+            static_file: static_file.map(Path::to_owned),
+            dynamic: dynamic.to_vec(),
+            ..TraefikFiles::default()
+        };
+        files.in_use = files.texts();
+        files.documents(Choices::default())?;
+        Ok(files)
+    }
+
+    /// The contents of the files.
+    pub(super) fn documents(&self, choices: Choices) -> Result<Documents, Failure> {
+        self.parse(&self.in_use, choices)
+    }
+
+    /// Reads the files again, and returns whether new texts are in use. They have to be the same in
+    /// two consecutive readings, because the first part of a file can be valid without the rest.
+    pub(super) fn reload(&mut self) -> bool {
+        let texts = self.texts();
+        if texts != self.previous {
+            self.previous = texts;
+            return false;
+        }
+        if texts == self.in_use || texts == self.rejected {
+            return false;
+        }
+        if let Err(failure) = self.parse(&texts, Choices::default()) {
+            tracing::warn!(why = failure.summary(), "Traefik's previous files remain in use");
+            self.rejected = texts;
+            return false;
+        }
+        tracing::info!("Traefik's files were reloaded");
+        self.in_use = texts;
+        self.rejected.clear();
+        true
+    }
+
+    fn texts(&self) -> Texts {
+        let read = |path: PathBuf| {
+            let text = Disk.read(&path).map_err(|error| error.to_string());
+            (path, text.and_then(|text| text.ok_or_else(|| "it does not exist".to_owned())))
+        };
+        let mut texts: Texts = self.static_file.iter().cloned().map(read).collect();
+        for path in &self.dynamic {
+            if !path.is_dir() {
+                texts.push(read(path.clone()));
+                continue;
+            }
+            match files_below(path) {
+                Ok(mut files) => {
+                    // Traefik ignores JSON files there, such as `acme.json`.
+                    files.retain(|file| file.extension().is_some_and(|ending| ending != "json"));
+                    files.retain(|file| Some(file) != self.static_file.as_ref());
+                    texts.extend(files.into_iter().map(read));
+                }
+                Err(error) => texts.push((path.clone(), Err(error.to_string()))),
+            }
+        }
+        texts
+    }
+
+    fn parse(&self, texts: &Texts, choices: Choices) -> Result<Documents, Failure> {
+        let mut documents = Documents::new(choices);
+        for (path, text) in texts {
+            let name = path.display().to_string();
+            let wrong = |why: &str| Failure::configuration(format!("{name} cannot be used: {why}"));
+            let text = text.as_ref().map_err(|why| wrong(why))?;
+            if !is_blank(text) {
+                let read = documents.read(&name, text, &|name| Disk.variable(name));
+                read.map_err(|problems| wrong(&problems.to_string()))?;
+            }
+            if Some(path) == self.static_file.as_ref() && !documents.has_static_file() {
+                return Err(wrong("it has neither entryPoints nor providers"));
+            }
+        }
+        Ok(documents)
+    }
+}

@@ -1,0 +1,10 @@
+//! Follows the containers of a Docker daemon, together with the configuration of the Traefik that
+//! served them.
+
+pub(crate) mod daemon;
+pub(crate) mod files;
+
+mod listing;
+mod traefiks;
+
+pub(super) use daemon::encoded;

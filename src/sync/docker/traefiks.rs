@@ -1,0 +1,135 @@
+//! Traefik's own containers, whose flags and labels protect the routes of other containers.
+//!
+//! Invariant: no route opens because such a container is gone. This process remembers every one
+//! that it has seen. Marker rules record which settings the rules depend on, and a later process
+//! that lacks these settings does not start. The settings themselves are not stored, because they
+//! can contain secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use super::listing::Listing;
+use crate::console::failure::Failure;
+use crate::import::docker::containers::{Container, labels_of};
+use crate::import::docker::instance::Instance;
+use crate::import::translation::Imported;
+use crate::sync::api::{Api, Refused};
+use crate::wire::rules::document::rules_from_yaml_or_json;
+
+/// What the ids of the markers begin with, after the prefix.
+const MARKER: &str = "sync.traefik";
+/// The longest part of a container's name that the id of a marker contains.
+const MAX_NAME_CHARS: usize = 48;
+
+/// The containers by their service names, which stay the same when Compose recreates them.
+#[derive(Default)]
+pub(super) struct Traefiks(BTreeMap<String, Traefik>);
+
+struct Traefik {
+    id: String,
+    container: Container,
+    instance: Instance,
+    is_removed: bool,
+}
+
+impl Traefiks {
+    pub(super) async fn update(&mut self, listing: &Listing<'_>, api: &Api) -> Result<(), Refused> {
+        let listed = listing.traefiks().into_iter();
+        let listed: BTreeMap<String, (&str, Container)> =
+            listed.map(|(id, container)| (container.service_name(), (id, container))).collect();
+        for (name, known) in &mut self.0 {
+            if !listed.contains_key(name) && !known.is_removed {
+                tracing::warn!(
+                    "Traefik's {} was removed. Its settings and labels apply until sync ends; \
+                     the next start needs --traefik-config",
+                    known.container.source
+                );
+                known.is_removed = true;
+                known.container.host = None;
+                known.container.networks.clear();
+            }
+        }
+        for (name, (id, container)) in listed {
+            let instance = match self.0.get(&name).filter(|known| known.id == id) {
+                Some(known) => known.instance.clone(),
+                None => instance(&api.get(&format!("/containers/{id}/json")).await?, &container),
+            };
+            self.0.insert(
+                name,
+                Traefik { id: id.to_owned(), container, instance, is_removed: false },
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn containers(&self) -> Vec<Container> {
+        self.0.values().map(|known| known.container.clone()).collect()
+    }
+
+    pub(super) fn instances(&self) -> Vec<Instance> {
+        self.0.values().map(|known| known.instance.clone()).collect()
+    }
+
+    /// A site without effect for the static file, or else for each container.
+    pub(super) fn markers(
+        &self,
+        prefix: &str,
+        has_static_file: bool,
+    ) -> Result<Vec<Imported>, Failure> {
+        let of_container = |name: &String| {
+            let name: String = name.chars().take(MAX_NAME_CHARS).collect();
+            format!("{prefix}{MARKER}.{}", name.trim_matches('-'))
+        };
+        let ids: BTreeSet<String> = if has_static_file {
+            BTreeSet::from([format!("{prefix}{MARKER}-config")])
+        } else {
+            self.0.keys().map(of_container).collect()
+        };
+        let marker = |id: String| {
+            let hash = blake3::hash(id.as_bytes()).to_hex();
+            let hosts = [format!("{}.traefik.owner.invalid", &hash[..32])];
+            let rule = json!({ "id": id, "data": { "site": {}, "match": { "hosts": hosts } } });
+            let mut rules = rules_from_yaml_or_json(&rule.to_string())
+                .map_err(|problems| Failure::failed(problems.to_string()))?;
+            Ok(Imported { rule: rules.remove(0), source: id, notes: Vec::new() })
+        };
+        ids.into_iter().map(marker).collect()
+    }
+
+    /// Fails if the rules that are `held` depend on settings for which there is no marker now.
+    pub(super) fn check_markers(
+        prefix: &str,
+        held: &[String],
+        markers: &[Imported],
+    ) -> Result<(), Failure> {
+        let start = format!("{prefix}{MARKER}");
+        let is_lost = |id: &&String| {
+            id.starts_with(&start) && !markers.iter().any(|marker| marker.rule.id.as_str() == *id)
+        };
+        let Some(id) = held.iter().find(is_lost) else { return Ok(()) };
+        let cause = "no rule was changed, because the rules depend on settings of Traefik whose \
+                     container or file is gone";
+        Err(Failure::usage(cause).next(format!(
+            "give these settings with --traefik-config FILE; if no route needs them, delete the \
+             rule {id}"
+        )))
+    }
+}
+
+/// How a container was started, from the response to `/containers/ID/json`.
+fn instance(inspected: &Value, container: &Container) -> Instance {
+    let arguments = inspected["Args"].as_array().into_iter().flatten();
+    let mount = |mount: &Value| {
+        let source = mount["Source"].as_str().map(PathBuf::from);
+        Some((PathBuf::from(mount["Destination"].as_str()?), source))
+    };
+    Instance {
+        source: container.source.clone(),
+        arguments: arguments.filter_map(Value::as_str).map(str::to_owned).collect(),
+        environment: labels_of(&inspected["Config"]["Env"]),
+        mounts: inspected["Mounts"].as_array().into_iter().flatten().filter_map(mount).collect(),
+        ..Instance::default()
+    }
+}
