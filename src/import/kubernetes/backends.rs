@@ -124,22 +124,27 @@ impl Backends {
     }
 }
 
-/// The addresses of the ready endpoints of a port.
+/// The addresses of the ready endpoints of a port. If there are none, those of the endpoints that
+/// are terminating but still serving, which kube-proxy uses too.
 fn endpoints(namespace: &str, name: &str, port: Option<&Value>, cluster: &Cluster) -> Vec<String> {
     let port_name = port.and_then(|port| port["name"].as_str()).unwrap_or_default();
-    let mut addresses = Vec::new();
-    let slices = cluster.of_kind("EndpointSlice").filter(|slice| {
-        let labels = &slice.body["metadata"]["labels"];
-        slice.namespace() == namespace && labels["kubernetes.io/service-name"] == json!(name)
-    });
-    for slice in slices {
+    let mut ready = Vec::new();
+    let mut terminating = Vec::new();
+    for slice in cluster.slices(namespace, name) {
         let ports = list(&slice.body["ports"]).iter();
         let mut ports = ports.filter(|port| port["name"].as_str().unwrap_or_default() == port_name);
         let Some(port) = ports.find_map(|port| port["port"].as_u64()) else { continue };
         for endpoint in list(&slice.body["endpoints"]) {
-            if endpoint["conditions"]["ready"] == json!(false) {
+            let conditions = &endpoint["conditions"];
+            let addresses = if conditions["ready"] != json!(false) {
+                &mut ready
+            } else if conditions["terminating"] == json!(true)
+                && conditions["serving"] == json!(true)
+            {
+                &mut terminating
+            } else {
                 continue;
-            }
+            };
             let address = list(&endpoint["addresses"]).first().and_then(Value::as_str);
             addresses.extend(address.map(|address| match address.contains(':') {
                 true => format!("[{address}]:{port}"),
@@ -147,6 +152,7 @@ fn endpoints(namespace: &str, name: &str, port: Option<&Value>, cluster: &Cluste
             }));
         }
     }
+    let mut addresses = if ready.is_empty() { terminating } else { ready };
     addresses.sort();
     addresses.dedup();
     addresses
@@ -161,9 +167,9 @@ fn is_granted(namespace: &str, name: &str, route: &Object, cluster: &Cluster) ->
         let to = list(&grant.spec()["to"]).iter().any(|to| {
             to["kind"] == json!("Service") && (to["name"].is_null() || to["name"] == json!(name))
         });
-        grant.namespace() == namespace && from && to
+        from && to
     };
     namespace == route.namespace()
         || !cluster.is_live()
-        || cluster.of_kind("ReferenceGrant").any(fits)
+        || cluster.in_namespace("ReferenceGrant", namespace).any(fits)
 }

@@ -1,30 +1,19 @@
-//! GRPCRoute: as HTTPRoute, with services and methods in place of paths, and targets that speak
-//! HTTP/2.
+//! The matches of a GRPCRoute, which have services and methods in place of paths.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::RouteState;
-use super::http_route::{add_text_conditions, rules};
-use super::objects::{Cluster, Object, list};
+use super::http_route::{Match, add_text_conditions};
 use crate::import::expression::literal;
-use crate::import::translation::Translation;
 
-/// Adds the rules of a route; says what becomes of it.
-pub(super) fn translate(route: &Object, cluster: &Cluster, all: &mut Translation) -> RouteState {
-    rules(route, cluster, "h2c", all, |rule, draft| {
-        draft.alternatives = list(&rule["matches"]).iter().map(alternative).collect();
-    })
-}
-
-fn alternative(one: &Value) -> Map<String, Value> {
-    let mut alternative = Map::new();
-    let method = &one["method"];
+pub(super) fn read_match(written: &Value) -> Match {
+    let mut found = Match::default();
+    let method = &written["method"];
     let is_expression = method["type"] == json!("RegularExpression");
     let [service, name] = ["service", "method"].map(|key| method[key].as_str());
-    let part = |text: Option<&str>| match text {
-        Some(text) if is_expression => format!("(?:{text})"),
-        Some(text) => literal(text),
-        None => "[^/]+".to_owned(),
+    let mut part = |text: Option<&str>| match text {
+        Some(text) if !is_expression => literal(text),
+        Some(text) if found.check_expression(text) => format!("(?:{text})"),
+        _ => "[^/]+".to_owned(),
     };
     let path = match (service, name) {
         (None, None) => None,
@@ -34,7 +23,8 @@ fn alternative(one: &Value) -> Map<String, Value> {
         (Some(service), None) if !is_expression => Some(json!({ "prefix": format!("/{service}") })),
         _ => Some(json!({ "regex": format!("/{}/{}", part(service), part(name)) })),
     };
-    alternative.extend(path.map(|path| ("path".to_owned(), path)));
-    add_text_conditions(&one["headers"], ("headers", "headerText"), &mut alternative);
-    alternative
+    found.alternative.extend(path.map(|path| ("path".to_owned(), path)));
+    let headers = add_text_conditions(&written["headers"], ("headers", "headerText"), &mut found);
+    found.conditions = [0, headers, 0];
+    found
 }

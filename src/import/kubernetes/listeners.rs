@@ -1,10 +1,14 @@
-//! The listeners of gateways that a route is attached to: its hosts and schemes.
+//! Attaches a route to the listeners of the Gateways that this fleet serves.
 
-use std::collections::BTreeMap;
+use serde_json::Value;
 
-use serde_json::{Value, json};
-
+use super::gateways::{Gateways, ParentGateway, is_for_http};
+use super::hosts::{ServedHost, intersection};
+use super::listener_settings;
 use super::objects::{Cluster, Object, list};
+use super::policies::Policies;
+use super::selectors::selects_namespace;
+use crate::import::missing::Note;
 
 /// A condition of a status: whether it holds, with reason and message.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,175 +28,221 @@ impl Condition {
     }
 }
 
-/// A gateway that a route refers to, and whether it takes the route.
+/// A Gateway that a route refers to, and whether it accepts the route.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Parent {
     pub(crate) reference: Value,
+    /// `NAMESPACE/NAME`.
+    pub(crate) gateway: String,
+    /// The names of the listeners that the route is attached to.
+    pub(crate) listeners: Vec<String>,
     pub(crate) accepted: Condition,
 }
 
-/// Hosts with the scheme at which they are served; none for both. No hosts stand for all.
-pub(super) type Hosts = Vec<(Option<&'static str>, Vec<String>)>;
+/// Everything outside a route that decides where and how it is served.
+pub(super) struct Surroundings<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) gateways: Gateways,
+    pub(super) policies: Policies<'a>,
+}
 
-/// Finds the gateways of a route that belong to this controller, and the hosts that they serve for
-/// it.
-pub(super) fn attach(route: &Object, cluster: &Cluster) -> (Vec<Parent>, Hosts) {
-    let texts = list(&route.spec()["hostnames"]).iter().filter_map(Value::as_str);
-    let hostnames: Vec<String> = texts.map(str::to_ascii_lowercase).collect();
-    let mut parents = Vec::new();
-    // For each host whether it is served in clear text and over TLS.
-    let mut served: BTreeMap<Option<String>, (bool, bool)> = BTreeMap::new();
-    let mut serve = |host: Option<String>, is_tls: bool| {
-        let schemes = served.entry(host).or_default();
-        *schemes = (schemes.0 || !is_tls, schemes.1 || is_tls);
-    };
-    for reference in list(&route.spec()["parentRefs"]) {
-        if reference["kind"].as_str().is_some_and(|kind| kind != "Gateway") {
-            continue;
+/// Where a route is served.
+#[derive(Debug, Default)]
+pub(super) struct Attachment {
+    /// The Gateways of the route that this fleet serves.
+    pub(super) parents: Vec<Parent>,
+    /// The Gateways that it does not serve, each with the route's reference to it.
+    pub(super) unserved: Vec<(String, Value)>,
+    pub(super) hosts: Vec<ServedHost>,
+    /// Why a listener or a parent does not serve the route.
+    pub(super) notes: Vec<Note>,
+}
+
+impl Attachment {
+    pub(super) fn of(route: &Object, surroundings: &Surroundings<'_>) -> Attachment {
+        let Surroundings { cluster, gateways, .. } = surroundings;
+        let mut attachment = Attachment::default();
+        let references = &route.spec()["parentRefs"];
+        for reference in list(references) {
+            match ParentGateway::of(reference, route, cluster) {
+                Some(gateway) => attachment.add_gateway(&gateway, reference, route, surroundings),
+                None if cluster.is_live() => {}
+                None => attachment.add_other_parent(reference, route),
+            }
         }
-        let namespace = reference["namespace"].as_str().unwrap_or(route.namespace());
-        let name = reference["name"].as_str().unwrap_or_default();
-        let gateway = cluster.get("Gateway", namespace, name);
-        let accepted = match gateway {
-            None if cluster.is_live() => continue,
-            Some(gateway) if !cluster.has_gateway(gateway) => continue,
-            // Manifests often leave the gateway out.
-            None => {
-                hosts_or_all(&hostnames).for_each(|host| serve(host, false));
-                Condition::holds("Accepted")
+        if list(references).is_empty() && !cluster.is_live() {
+            let mut notes = Vec::new();
+            // Beside a Gateway, a route that does not refer to it was not public.
+            if !gateways.names.is_empty() {
+                let what = "parentRefs: the route names no Gateway";
+                notes.push(Note::closing(what, "add the Gateway to parentRefs"));
             }
-            Some(gateway) => {
-                let (found, state) = listeners(gateway, reference, route, &hostnames);
-                found.into_iter().for_each(|(host, is_tls)| serve(host, is_tls));
-                state
+            attachment.serve(common_hosts(route, None), false, &notes);
+        }
+        attachment
+    }
+
+    fn add_gateway(
+        &mut self,
+        gateway: &ParentGateway<'_>,
+        reference: &Value,
+        route: &Object,
+        surroundings: &Surroundings<'_>,
+    ) {
+        let Surroundings { cluster, gateways, policies } = surroundings;
+        if !gateway.object.map_or(!cluster.is_live(), |object| cluster.has_gateway(object)) {
+            return;
+        }
+        let name = gateway.full_name();
+        let is_served = gateways.serves(&name);
+        if !is_served {
+            self.unserved.push((name.clone(), reference.clone()));
+            if !gateways.needs_choice() {
+                return;
             }
+        }
+        let mut parent = Parent {
+            reference: reference.clone(),
+            gateway: name,
+            listeners: Vec::new(),
+            accepted: Condition::holds("Accepted"),
         };
-        parents.push(Parent { reference: reference.clone(), accepted });
-    }
-    if parents.is_empty() && !cluster.is_live() {
-        hosts_or_all(&hostnames).for_each(|host| serve(host, false));
-    }
-    let mut hosts: Hosts = Vec::new();
-    for (host, schemes) in served {
-        // What is only served over TLS asks for it. The other way round a balancer in front may end
-        // TLS.
-        let scheme = if schemes == (false, true) { Some("https") } else { None };
-        match hosts
-            .iter_mut()
-            .find(|(known, all)| *known == scheme && all.is_empty() == host.is_none())
-        {
-            Some((_, all)) => all.extend(host),
-            None => hosts.push((scheme, host.into_iter().collect())),
+        if gateway.object.is_some() {
+            self.add_listeners(gateway, &mut parent, route, surroundings);
+        } else {
+            let section = reference["sectionName"].as_str();
+            let notes = listener_settings::policy_notes(gateway, section, policies);
+            self.serve(common_hosts(route, None), names_tls_listener(reference), &notes);
+        }
+        if is_served {
+            self.parents.push(parent);
         }
     }
-    (parents, hosts)
-}
 
-/// Whether a gateway of a route asks clients for certificates.
-pub(super) fn asks_for_certificates(route: &Object, cluster: &Cluster) -> bool {
-    list(&route.spec()["parentRefs"]).iter().any(|reference| {
-        let namespace = reference["namespace"].as_str().unwrap_or(route.namespace());
-        let gateway =
-            cluster.get("Gateway", namespace, reference["name"].as_str().unwrap_or_default());
-        gateway.is_some_and(|gateway| {
-            let mut listeners = list(&gateway.spec()["listeners"]).iter();
-            !gateway.spec()["tls"]["frontend"].is_null()
-                || listeners.any(|listener| !listener["tls"]["frontendValidation"].is_null())
-        })
-    })
-}
-
-fn hosts_or_all(hostnames: &[String]) -> impl Iterator<Item = Option<String>> {
-    let all = hostnames.is_empty().then_some(None);
-    hostnames.iter().cloned().map(Some).chain(all)
-}
-
-/// The hosts that the listeners of a gateway serve for a route, and whether over TLS.
-fn listeners(
-    gateway: &Object,
-    reference: &Value,
-    route: &Object,
-    hostnames: &[String],
-) -> (Vec<(Option<String>, bool)>, Condition) {
-    let mut state = Condition::fails("NoMatchingParent", "no listener has this name or port");
-    let mut found = Vec::new();
-    for listener in list(&gateway.spec()["listeners"]) {
-        let is_named = ["sectionName", "port"].iter().zip(["name", "port"]).all(|(wanted, own)| {
-            reference[*wanted].is_null() || reference[*wanted] == listener[own]
-        });
-        let protocol = listener["protocol"].as_str().unwrap_or("HTTP");
-        if !is_named || !matches!(protocol, "HTTP" | "HTTPS") {
-            continue;
-        }
-        if !allows(listener, gateway, route) {
-            if found.is_empty() {
-                state = Condition::fails(
-                    "NotAllowedByListeners",
-                    "allowedRoutes leaves this route out",
-                );
+    fn add_listeners(
+        &mut self,
+        gateway: &ParentGateway<'_>,
+        parent: &mut Parent,
+        route: &Object,
+        surroundings: &Surroundings<'_>,
+    ) {
+        let Surroundings { cluster, policies, .. } = surroundings;
+        let Some(object) = gateway.object else { return };
+        let mut refusal = Condition::fails("NoMatchingParent", "no listener has this name or port");
+        for listener in list(&object.spec()["listeners"]) {
+            if !is_for_http(listener) || !is_referenced(listener, &parent.reference) {
+                continue;
             }
-            continue;
-        }
-        let own = listener["hostname"].as_str().filter(|host| !host.is_empty());
-        let common: Vec<Option<String>> = match own {
-            None => hosts_or_all(hostnames).collect(),
-            Some(own) if hostnames.is_empty() => vec![Some(own.to_ascii_lowercase())],
-            Some(own) => {
-                let own = own.to_ascii_lowercase();
-                hostnames.iter().filter_map(|host| intersection(host, &own)).map(Some).collect()
+            let mut notes = Vec::new();
+            match allows(listener, gateway.namespace, route, cluster) {
+                Some(true) => {}
+                Some(false) => {
+                    let message = "allowedRoutes leaves this route out";
+                    refusal = Condition::fails("NotAllowedByListeners", message);
+                    continue;
+                }
+                // A closed rule would let a namespace that is not selected block the hosts of
+                // others.
+                None if cluster.is_live() => {
+                    let instead = "allow sync to list and watch namespaces: \
+                                   docs/guides/kubernetes.md#permissions";
+                    let what = unknown_labels(route);
+                    refusal =
+                        Condition::fails("NotAllowedByListeners", format!("{what}; {instead}"));
+                    self.notes.push(Note::new(what, instead));
+                    continue;
+                }
+                None => {
+                    notes.push(Note::closing(unknown_labels(route), "import the Namespace too"))
+                }
             }
-        };
-        if common.is_empty() && found.is_empty() {
-            let message = "no host of the route is one of the listener's";
-            state = Condition::fails("NoMatchingListenerHostname", message);
+            let hosts = common_hosts(route, listener_host(listener).as_deref());
+            if hosts.is_empty() {
+                let message = "no host of the route is one of the listener's";
+                refusal = Condition::fails("NoMatchingListenerHostname", message);
+                continue;
+            }
+            let name = listener["name"].as_str();
+            notes.extend(listener_settings::notes(object, listener));
+            notes.extend(listener_settings::policy_notes(gateway, name, policies));
+            self.serve(hosts, listener["protocol"] == "HTTPS", &notes);
+            parent.listeners.push(name.unwrap_or_default().to_owned());
         }
-        found.extend(common.into_iter().map(|host| (host, protocol == "HTTPS")));
+        if parent.listeners.is_empty() {
+            parent.accepted = refusal;
+        }
     }
-    if !found.is_empty() {
-        state = Condition::holds("Accepted");
+
+    /// Adds a parent in a manifest that is no Gateway.
+    fn add_other_parent(&mut self, reference: &Value, route: &Object) {
+        let kind = reference["kind"].as_str().unwrap_or("Gateway of another group");
+        if kind == "Service" {
+            let what = "parentRefs: a route for a Service applies inside a mesh, and is left out";
+            return self.notes.push(Note::advice(what, "keep it in the mesh"));
+        }
+        let what = format!("parentRefs: a {kind} is not read, and may be private");
+        let note = Note::closing(what, "attach the route to a Gateway");
+        self.serve(common_hosts(route, None), false, &[note]);
     }
-    (found, state)
+
+    fn serve(&mut self, hosts: Vec<Option<String>>, is_tls: bool, notes: &[Note]) {
+        let served = |host| ServedHost { host, is_tls, notes: notes.to_vec() };
+        self.hosts.extend(hosts.into_iter().map(served));
+    }
 }
 
-/// Whether a listener takes routes of this namespace and kind.
-fn allows(listener: &Value, gateway: &Object, route: &Object) -> bool {
+/// The host pattern of a listener; none for all hosts.
+pub(super) fn listener_host(listener: &Value) -> Option<String> {
+    listener["hostname"].as_str().filter(|host| !host.is_empty()).map(str::to_ascii_lowercase)
+}
+
+/// The `hostnames` of a route.
+pub(super) fn hostnames(route: &Object) -> Vec<String> {
+    let written = &route.spec()["hostnames"];
+    // A single name without a list closes the route, which must then take no other host.
+    let texts = list(written).iter().chain([written]).filter_map(Value::as_str);
+    texts.map(str::to_ascii_lowercase).collect()
+}
+
+/// The hosts that a route has in common with a listener's host; `None` stands for all hosts.
+fn common_hosts(route: &Object, listener: Option<&str>) -> Vec<Option<String>> {
+    let hostnames = hostnames(route);
+    match listener {
+        _ if hostnames.is_empty() => vec![listener.map(str::to_owned)],
+        None => hostnames.into_iter().map(Some).collect(),
+        Some(own) => hostnames.iter().filter_map(|one| intersection(one, own)).map(Some).collect(),
+    }
+}
+
+fn is_referenced(listener: &Value, reference: &Value) -> bool {
+    let fits = |wanted: &Value, own: &Value| wanted.is_null() || wanted == own;
+    fits(&reference["sectionName"], &listener["name"])
+        && fits(&reference["port"], &listener["port"])
+}
+
+/// Whether a reference to a Gateway that is not in the input names an HTTPS listener by convention.
+fn names_tls_listener(reference: &Value) -> bool {
+    let section = reference["sectionName"].as_str().unwrap_or_default();
+    reference["port"] == 443 || section.split('-').any(|word| matches!(word, "https" | "websecure"))
+}
+
+/// Whether a listener accepts routes of this namespace and kind. None if the labels of the
+/// namespace would decide, and are not known.
+fn allows(listener: &Value, namespace: &str, route: &Object, cluster: &Cluster) -> Option<bool> {
     let allowed = &listener["allowedRoutes"];
     let kinds = list(&allowed["kinds"]);
-    let has_kind = kinds.is_empty() || kinds.iter().any(|kind| kind["kind"] == json!(route.key.0));
-    let from = allowed["namespaces"]["from"].as_str().unwrap_or("Same");
-    // Labels of namespaces are not read: whoever may write the route decides.
-    has_kind && (from != "Same" || gateway.namespace() == route.namespace())
+    if !kinds.is_empty() && !kinds.iter().any(|kind| kind["kind"] == route.key.0) {
+        return Some(false);
+    }
+    let namespaces = &allowed["namespaces"];
+    match namespaces["from"].as_str() {
+        Some("All") => Some(true),
+        Some("Selector") => selects_namespace(&namespaces["selector"], route.namespace(), cluster),
+        _ => Some(namespace == route.namespace()),
+    }
 }
 
-/// The hosts that two patterns have in common.
-pub(super) fn intersection(one: &str, other: &str) -> Option<String> {
-    let includes = |pattern: &str, host: &str| {
-        pattern
-            .strip_prefix('*')
-            .is_some_and(|suffix| host.strip_prefix('*').unwrap_or(host).ends_with(suffix))
-    };
-    if one == other || includes(other, one) {
-        return Some(one.to_owned());
-    }
-    includes(one, other).then(|| other.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hosts_of_route_and_listener_are_intersected() {
-        for (one, other, common) in [
-            ("a.example", "a.example", Some("a.example")),
-            ("a.example", "*.example", Some("a.example")),
-            ("*.example", "a.b.example", Some("a.b.example")),
-            ("*.b.example", "*.example", Some("*.b.example")),
-            ("a.example", "b.example", None),
-            ("example", "*.example", None),
-        ] {
-            assert_eq!(intersection(one, other).as_deref(), common, "{one} {other}");
-            assert_eq!(intersection(other, one).as_deref(), common, "{other} {one}");
-        }
-    }
+fn unknown_labels(route: &Object) -> String {
+    let namespace = route.namespace();
+    format!("a listener selects namespaces by their labels, and those of {namespace} are not known")
 }

@@ -6,36 +6,31 @@
 
 mod annotations;
 mod backends;
+mod gateways;
 mod grpc_route;
+mod hosts;
 mod http_route;
 mod ingress;
+mod known_fields;
+mod listener_settings;
 mod listeners;
 mod objects;
+mod policies;
+mod precedence;
 mod route_filters;
+mod routes;
+mod selectors;
 
+pub(crate) use gateways::Gateways;
 pub(crate) use listeners::{Condition, Parent};
-pub(crate) use objects::{Cluster, Key, Object};
+pub(crate) use objects::{Cluster, Key, Object, list};
+pub(crate) use routes::RouteState;
 
 use super::translation::Translation;
 
-/// What became of a route, for its status.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct RouteState {
-    pub(crate) route: Key,
-    pub(crate) parents: Vec<Parent>,
-    /// Whether all its references lead somewhere.
-    pub(crate) references: Condition,
-}
-
 /// Adds the rules of all routes and ingresses.
 pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
-    let mut states = Vec::new();
-    for route in cluster.of_kind("HTTPRoute") {
-        states.push(http_route::translate(route, cluster, all));
-    }
-    for route in cluster.of_kind("GRPCRoute") {
-        states.push(grpc_route::translate(route, cluster, all));
-    }
+    let states = routes::translate(cluster, all);
     ingress::translate(cluster, all);
     states
 }

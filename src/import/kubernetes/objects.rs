@@ -1,12 +1,15 @@
 //! Objects by kind, namespace and name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+use super::policies::is_policy;
 use crate::import::fields::text_of;
 use crate::import::missing::{Missing, Note};
 use crate::import::translation::Translation;
+
+pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
 /// Kind, namespace and name of an object.
 pub(crate) type Key = (String, String, String);
@@ -24,13 +27,18 @@ pub(crate) struct Object {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cluster {
     objects: BTreeMap<Key, Object>,
+    /// The EndpointSlices in `objects`, by the namespace and name of their Service.
+    slices: BTreeMap<(String, String), BTreeSet<Key>>,
+    /// The policies in manifests. Those of different groups can have the same key.
+    policies: Vec<Object>,
     /// The controller whose gateways count. None for manifests: there everything counts, and
     /// services are reached at their names.
     pub(crate) controller: Option<String>,
 }
 
 /// Kinds that are read.
-const KINDS: [&str; 9] = [
+const KINDS: [&str; 10] = [
+    "Namespace",
     "HTTPRoute",
     "GRPCRoute",
     "Gateway",
@@ -43,7 +51,7 @@ const KINDS: [&str; 9] = [
 ];
 
 /// Groups of further kinds that say something to a proxy.
-const GROUPS: [&str; 8] = [
+const GROUPS: [&str; 9] = [
     "gateway.networking.k8s.io",
     "traefik.io",
     "traefik.containo.us",
@@ -51,6 +59,7 @@ const GROUPS: [&str; 8] = [
     "gateway.envoyproxy.io",
     "projectcontour.io",
     "networking.istio.io",
+    "security.istio.io",
     "configuration.konghq.com",
 ];
 
@@ -83,6 +92,28 @@ impl Object {
         &self.key.2
     }
 
+    /// `NAMESPACE/NAME`.
+    pub(crate) fn full_name(&self) -> String {
+        format!("{}/{}", self.namespace(), self.name())
+    }
+
+    /// Whether the object states its namespace. If not, it is kept under `default`.
+    pub(super) fn has_namespace(&self) -> bool {
+        self.body["metadata"]["namespace"].as_str().is_some_and(|text| !text.is_empty())
+    }
+
+    /// The API group; empty for the core group.
+    pub(super) fn group(&self) -> &str {
+        let version = self.body["apiVersion"].as_str().unwrap_or_default();
+        version.split_once('/').map_or("", |(group, _)| group)
+    }
+
+    /// The namespace and name of the Service, if this is an EndpointSlice.
+    fn service_of_slice(&self) -> Option<(String, String)> {
+        let name = self.body["metadata"]["labels"]["kubernetes.io/service-name"].as_str()?;
+        (self.key.0 == "EndpointSlice").then(|| (self.namespace().to_owned(), name.to_owned()))
+    }
+
     /// For people: `HTTPRoute shop/web of a.yaml`.
     pub(super) fn source(&self) -> String {
         let (kind, namespace, name) = &self.key;
@@ -99,7 +130,7 @@ impl Object {
 impl Cluster {
     /// Of an API server, for one controller; of manifests for none.
     pub(crate) fn for_controller(controller: Option<String>) -> Cluster {
-        Cluster { objects: BTreeMap::new(), controller }
+        Cluster { controller, ..Cluster::default() }
     }
 
     /// Adds a document: an object, or a list of them.
@@ -109,9 +140,13 @@ impl Cluster {
             return items.into_iter().for_each(|item| self.add(item, file, all));
         }
         let Some(object) = Object::read(body, file) else { return };
-        let group = object.body["apiVersion"].as_str().unwrap_or_default();
-        let group = group.split_once('/').map_or("", |(group, _)| group);
-        if KINDS.contains(&&*object.key.0) {
+        if is_policy(&object) {
+            return self.policies.push(object);
+        }
+        let group = object.group();
+        // Istio has a kind with the same name.
+        let is_other_gateway = object.key.0 == "Gateway" && group != GATEWAY_GROUP;
+        if KINDS.contains(&&*object.key.0) && !is_other_gateway {
             if self.objects.contains_key(&object.key) {
                 let what = "there is another object of this kind and name, which takes precedence";
                 return all.note(&object.source(), Note::new(what, "remove one of them"));
@@ -129,24 +164,72 @@ impl Cluster {
 
     /// Adds or replaces an object.
     pub(crate) fn put(&mut self, object: Object) {
+        self.remove(&object.key);
+        if let Some(service) = object.service_of_slice() {
+            self.slices.entry(service).or_default().insert(object.key.clone());
+        }
         self.objects.insert(object.key.clone(), object);
     }
 
     pub(crate) fn remove(&mut self, key: &Key) {
-        self.objects.remove(key);
+        let service = self.objects.remove(key).and_then(|object| object.service_of_slice());
+        if let Some(service) = service
+            && let Some(slices) = self.slices.get_mut(&service)
+        {
+            slices.remove(key);
+            if slices.is_empty() {
+                self.slices.remove(&service);
+            }
+        }
     }
 
     /// Replaces all objects of a kind.
     pub(crate) fn replace(&mut self, kind: &str, objects: Vec<Object>) {
-        self.objects.retain(|key, _| key.0 != kind);
+        let keys: Vec<Key> = self.of_kind(kind).map(|object| object.key.clone()).collect();
+        keys.iter().for_each(|key| self.remove(key));
         objects.into_iter().for_each(|object| self.put(object));
     }
 
     pub(crate) fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Object> {
-        self.objects.values().filter(move |object| object.key.0 == kind)
+        self.starting_at(kind, "").take_while(move |object| object.key.0 == kind)
     }
 
-    pub(super) fn get(&self, kind: &str, namespace: &str, name: &str) -> Option<&Object> {
+    pub(super) fn in_namespace<'a>(
+        &'a self,
+        kind: &'a str,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = &'a Object> {
+        let objects = self.starting_at(kind, namespace);
+        objects.take_while(move |object| object.key.0 == kind && object.namespace() == namespace)
+    }
+
+    /// The objects in the order of their keys, from the first one of this kind and namespace.
+    fn starting_at(&self, kind: &str, namespace: &str) -> impl Iterator<Item = &Object> {
+        let first = (kind.to_owned(), namespace.to_owned(), String::new());
+        self.objects.range(first..).map(|(_, object)| object)
+    }
+
+    /// All HTTPRoutes and GRPCRoutes.
+    pub(super) fn routes(&self) -> impl Iterator<Item = &Object> {
+        self.of_kind("HTTPRoute").chain(self.of_kind("GRPCRoute"))
+    }
+
+    pub(super) fn policies(&self) -> impl Iterator<Item = &Object> {
+        self.objects.values().filter(|object| is_policy(object)).chain(&self.policies)
+    }
+
+    /// The EndpointSlices of a Service.
+    pub(super) fn slices(&self, namespace: &str, name: &str) -> impl Iterator<Item = &Object> {
+        let keys = self.slices.get(&(namespace.to_owned(), name.to_owned()));
+        keys.into_iter().flatten().filter_map(|key| self.objects.get(key))
+    }
+
+    /// An object that states no namespace, such as a Namespace or a GatewayClass.
+    pub(super) fn unscoped(&self, kind: &str, name: &str) -> Option<&Object> {
+        self.get(kind, "default", name).filter(|object| !object.has_namespace())
+    }
+
+    pub(crate) fn get(&self, kind: &str, namespace: &str, name: &str) -> Option<&Object> {
         self.objects.get(&(kind.to_owned(), namespace.to_owned(), name.to_owned()))
     }
 
@@ -159,12 +242,12 @@ impl Cluster {
     pub(crate) fn has_gateway(&self, gateway: &Object) -> bool {
         let Some(controller) = &self.controller else { return true };
         let class = gateway.spec()["gatewayClassName"].as_str().unwrap_or_default();
-        self.of_kind("GatewayClass")
-            .any(|one| one.name() == class && one.spec()["controllerName"] == json!(controller))
+        let class = self.unscoped("GatewayClass", class);
+        class.is_some_and(|class| class.spec()["controllerName"] == json!(controller))
     }
 }
 
 /// The entries of a list; none where there is none.
-pub(super) fn list(value: &Value) -> &[Value] {
+pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

@@ -88,22 +88,36 @@ fn redirect(redirect: &Value, draft: &mut Draft) {
 }
 
 fn cors(cors: &Value, draft: &mut Draft) {
+    let origins = list(&cors["allowOrigins"]);
+    if origins.is_empty() {
+        let what = "filter CORS: without allowOrigins it allows no origin, so it is left out, and \
+                    the target answers preflights";
+        return draft.note(Note::new(what, "list the origins in allowOrigins"));
+    }
     let mut settings = json!({});
-    for (key, field) in [
-        ("allowMethods", "methods"),
-        ("allowHeaders", "headers"),
-        ("exposeHeaders", "exposedHeaders"),
+    // A rule without such a list allows everything, but the Gateway API only allows what the Fetch
+    // standard calls safelisted.
+    for (key, field, safelisted) in [
+        ("allowMethods", "methods", &["GET", "HEAD", "POST"][..]),
+        ("allowHeaders", "headers", &["accept", "accept-language", "content-language"]),
+        ("exposeHeaders", "exposedHeaders", &[]),
     ] {
-        let names = list(&cors[key]);
-        if !names.is_empty() && !names.contains(&json!("*")) {
-            settings[field] = json!(names);
+        match list(&cors[key]) {
+            [] if safelisted.is_empty() => {}
+            [] => settings[field] = json!(safelisted),
+            names if names.contains(&json!("*")) => {}
+            names => settings[field] = json!(names),
         }
     }
-    let origins = list(&cors["allowOrigins"]);
-    let is_any = origins.is_empty() || origins.contains(&json!("*"));
+    let is_any = origins.contains(&json!("*"));
     settings["origins"] = if is_any { json!(["*"]) } else { json!(origins) };
-    if cors["allowCredentials"] == json!(true) && !is_any {
-        settings["credentials"] = json!(true);
+    if cors["allowCredentials"] == json!(true) {
+        if is_any {
+            let what = "filter CORS: allowCredentials is ignored for the origin *";
+            draft.note(Note::new(what, "list the origins in allowOrigins"));
+        } else {
+            settings["credentials"] = json!(true);
+        }
     }
     if let Some(seconds) = cors["maxAge"].as_u64() {
         let time = std::time::Duration::from_secs(seconds.min(86_400));
@@ -127,11 +141,16 @@ pub(super) fn policies(rule: &Value, draft: &mut Draft) {
         let on: Vec<String> = ["connect_failure".to_owned()].into_iter().chain(codes).collect();
         draft.set("retry", json!({ "attempts": attempts, "on": on }));
     }
+    if !retry["backoff"].is_null() {
+        let what = "retry.backoff: it is not translated";
+        draft.note(Note::new(what, "see retry in docs/reference/rules.md"));
+    }
     let session = &rule["sessionPersistence"];
     if session.is_null() {
         return;
     }
-    let name = session["sessionName"].as_str().unwrap_or_default();
+    let name = session["header"]["name"].as_str().or(session["sessionName"].as_str());
+    let name = name.unwrap_or_default();
     if session["type"] == json!("Header") && !name.is_empty() {
         draft.set("balance", json!({ "policy": "hash", "hash": { "header": name } }));
         return;

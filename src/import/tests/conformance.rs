@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use crate::import::choices::Choices;
 use crate::import::documents::Documents;
 use crate::model::moment::WallTime;
 use crate::routing::matcher::MatchInput;
@@ -32,7 +33,9 @@ fn answer(table: &Table<String>, request: &str) -> String {
 /// The services of a file name them as hosts of targets.
 fn table(objects: &[Value]) -> Table<String> {
     let text: Vec<String> = objects.iter().map(Value::to_string).collect();
-    let mut documents = Documents::default();
+    let parents = objects.iter().map(|object| &object["spec"]["parentRefs"][0]["name"]);
+    let gateways = parents.filter_map(Value::as_str).map(str::to_owned).collect();
+    let mut documents = Documents::new(Choices { gateways, ..Choices::default() });
     documents.read("routes.yaml", &text.join("\n---\n"), &|_| None).unwrap();
     let mut table = Table::new(7);
     for one in documents.translate().finish("").rules {

@@ -3,5 +3,6 @@
 mod compose;
 mod conformance;
 mod files;
+mod gateway;
 mod order;
 mod traefik;

@@ -1,0 +1,125 @@
+//! Which Gateways this fleet serves.
+//!
+//! A second Gateway is often a private one. Invariant: of several Gateways, only those that the
+//! user has named are served.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::objects::{Cluster, GATEWAY_GROUP, Object, list};
+use crate::import::choices::{Choices, Entrance, MissingChoice};
+use crate::import::missing::Note;
+use crate::import::translation::Translation;
+
+/// The Gateways of a cluster, and the user's choice among them.
+pub(crate) struct Gateways {
+    /// All Gateways for HTTP, as `NAMESPACE/NAME`.
+    pub(crate) names: BTreeSet<String>,
+    chosen: Vec<String>,
+}
+
+/// The Gateway that an entry of `parentRefs` names.
+pub(super) struct ParentGateway<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) name: &'a str,
+    /// Manifests often leave the Gateway out.
+    pub(super) object: Option<&'a Object>,
+}
+
+impl Gateways {
+    pub(crate) fn of(cluster: &Cluster, choices: &Choices) -> Gateways {
+        let for_http = cluster.of_kind("Gateway").filter(|gateway| {
+            let mut listeners = list(&gateway.spec()["listeners"]).iter();
+            cluster.has_gateway(gateway) && listeners.any(is_for_http)
+        });
+        let mut names: BTreeSet<String> = for_http.map(Object::full_name).collect();
+        if !cluster.is_live() {
+            for route in cluster.routes() {
+                let references = list(&route.spec()["parentRefs"]).iter();
+                let parents = references.filter_map(|one| ParentGateway::of(one, route, cluster));
+                names.extend(parents.filter(|one| one.object.is_none()).map(|one| one.full_name()));
+            }
+        }
+        Gateways { names, chosen: choices.gateways.clone() }
+    }
+
+    /// Whether this fleet serves the Gateway with this `NAMESPACE/NAME`.
+    pub(crate) fn serves(&self, gateway: &str) -> bool {
+        if self.chosen.is_empty() {
+            return !self.needs_choice();
+        }
+        self.chosen.iter().any(|chosen| is_named(gateway, chosen))
+    }
+
+    pub(super) fn needs_choice(&self) -> bool {
+        self.chosen.is_empty() && self.names.len() > 1
+    }
+
+    /// The note that closes every route until the user has chosen.
+    pub(super) fn choice_note(&self) -> Note {
+        let missing = self.missing_choice();
+        Note::closing(missing.to_string(), missing.next_step())
+    }
+
+    /// Reports a missing choice, or the Gateways that are not served with the routes that are left
+    /// out.
+    pub(super) fn report(&self, left_out: &BTreeMap<String, Vec<String>>, all: &mut Translation) {
+        if self.needs_choice() {
+            all.missing_choices.insert(self.missing_choice());
+            return;
+        }
+        for name in self.names.iter().filter(|name| !self.serves(name)) {
+            let routes = left_out.get(name).map_or_else(String::new, |routes| {
+                format!(", so these routes are left out: {}", routes.join(", "))
+            });
+            let what = format!("this fleet does not serve it{routes}");
+            let instead = format!("if it should, add --gateway {name}");
+            all.note(&format!("Gateway {name}"), Note::advice(what, instead));
+        }
+        for chosen in &self.chosen {
+            if !self.names.iter().any(|name| is_named(name, chosen)) {
+                let note = Note::new("there is no such Gateway", "correct the name");
+                all.note(&format!("--gateway {chosen}"), note);
+            }
+        }
+    }
+
+    fn missing_choice(&self) -> MissingChoice {
+        MissingChoice { kind: Entrance::Gateway, names: self.names.clone() }
+    }
+}
+
+impl<'a> ParentGateway<'a> {
+    /// None if the parent is of another kind, such as a Service of a mesh.
+    pub(super) fn of(
+        reference: &'a Value,
+        route: &'a Object,
+        cluster: &'a Cluster,
+    ) -> Option<ParentGateway<'a>> {
+        let group = reference["group"].as_str().unwrap_or(GATEWAY_GROUP);
+        if group != GATEWAY_GROUP || reference["kind"].as_str().unwrap_or("Gateway") != "Gateway" {
+            return None;
+        }
+        let namespace = reference["namespace"].as_str().unwrap_or(route.namespace());
+        let name = reference["name"].as_str().unwrap_or_default();
+        // A manifest without a namespace can be applied to any namespace.
+        let object =
+            cluster.get("Gateway", namespace, name).or_else(|| cluster.unscoped("Gateway", name));
+        Some(ParentGateway { namespace, name, object })
+    }
+
+    pub(super) fn full_name(&self) -> String {
+        self.object.map_or_else(|| format!("{}/{}", self.namespace, self.name), Object::full_name)
+    }
+}
+
+/// Whether a listener accepts HTTPRoutes and GRPCRoutes.
+pub(super) fn is_for_http(listener: &Value) -> bool {
+    matches!(listener["protocol"].as_str(), None | Some("HTTP" | "HTTPS"))
+}
+
+/// Whether a value of `--gateway` names the Gateway with this `NAMESPACE/NAME`.
+fn is_named(gateway: &str, chosen: &str) -> bool {
+    gateway == chosen || gateway.split_once('/').is_some_and(|(_, name)| name == chosen)
+}

@@ -1,0 +1,101 @@
+//! The hosts of a route, grouped so that one rule can serve each group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::import::missing::Note;
+
+/// A host that one listener serves for a route.
+#[derive(Clone, Debug)]
+pub(super) struct ServedHost {
+    /// None for all hosts.
+    pub(super) host: Option<String>,
+    pub(super) is_tls: bool,
+    /// What the listener requires and rules cannot express.
+    pub(super) notes: Vec<Note>,
+}
+
+/// Hosts that are served in the same way.
+#[derive(Debug)]
+pub(super) struct HostGroup {
+    /// Empty for all hosts.
+    pub(super) hosts: Vec<String>,
+    /// None for both schemes.
+    pub(super) scheme: Option<&'static str>,
+    pub(super) notes: BTreeSet<Note>,
+}
+
+/// The host patterns that have an HTTPS listener; `None` stands for all hosts.
+#[derive(Debug, Default)]
+pub(super) struct TlsHosts(pub(super) BTreeSet<Option<String>>);
+
+impl TlsHosts {
+    fn includes(&self, host: Option<&str>) -> bool {
+        let host = host.unwrap_or_default();
+        let wildcards = host.match_indices('.').map(|(at, _)| Some(format!("*{}", &host[at..])));
+        let mut patterns = wildcards.chain([Some(host.to_owned()), None]);
+        patterns.any(|pattern| self.0.contains(&pattern))
+    }
+}
+
+/// Groups the hosts of a route. A host gets the notes of all listeners that serve it.
+pub(super) fn group(served: &[ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGroup> {
+    let mut by_host: BTreeMap<Option<&str>, Vec<&ServedHost>> = BTreeMap::new();
+    for one in served {
+        by_host.entry(one.host.as_deref()).or_default().push(one);
+    }
+    let mut groups: Vec<HostGroup> = Vec::new();
+    for (host, listeners) in by_host {
+        let scheme = if listeners.iter().all(|one| one.is_tls) {
+            Some("https")
+        } else if listeners.iter().all(|one| !one.is_tls) && tls_hosts.includes(host) {
+            Some("http")
+        } else {
+            // Without an HTTPS listener, a load balancer in front of the Gateway may terminate TLS.
+            None
+        };
+        let notes: BTreeSet<Note> =
+            listeners.iter().flat_map(|one| one.notes.iter().cloned()).collect();
+        let same = groups.iter_mut().find(|group| {
+            group.scheme == scheme && group.notes == notes && !group.hosts.is_empty()
+        });
+        let host = host.map(str::to_owned);
+        match same {
+            Some(group) => group.hosts.extend(host),
+            None => groups.push(HostGroup { hosts: host.into_iter().collect(), scheme, notes }),
+        }
+    }
+    groups
+}
+
+/// The hosts that two patterns have in common.
+pub(super) fn intersection(one: &str, other: &str) -> Option<String> {
+    let includes = |pattern: &str, host: &str| {
+        pattern
+            .strip_prefix('*')
+            .is_some_and(|suffix| host.strip_prefix('*').unwrap_or(host).ends_with(suffix))
+    };
+    if one == other || includes(other, one) {
+        return Some(one.to_owned());
+    }
+    includes(one, other).then(|| other.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_of_route_and_listener_are_intersected() {
+        for (one, other, common) in [
+            ("a.example", "a.example", Some("a.example")),
+            ("a.example", "*.example", Some("a.example")),
+            ("*.example", "a.b.example", Some("a.b.example")),
+            ("*.b.example", "*.example", Some("*.b.example")),
+            ("a.example", "b.example", None),
+            ("example", "*.example", None),
+        ] {
+            assert_eq!(intersection(one, other).as_deref(), common, "{one} {other}");
+            assert_eq!(intersection(other, one).as_deref(), common, "{other} {one}");
+        }
+    }
+}
