@@ -59,7 +59,8 @@ pub(crate) enum SyncCommand {
     /// Keep rules in sync with the routes and ingresses of a Kubernetes cluster, and update their
     /// status
     Kubernetes {
-        /// The kubeconfig file [default: the service account of this pod, or ~/.kube/config]
+        /// The kubeconfig file, or several separated by colons [default: the service account of
+        /// this pod, or ~/.kube/config]
         #[arg(long, env = "KUBECONFIG", value_name = "FILE")]
         kubeconfig: Option<PathBuf>,
         /// The controller name in the GatewayClass and IngressClass objects to follow

@@ -4,15 +4,18 @@
 //! A connection for each request: they are few, and most of them last.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
-use http::{Method, Request, StatusCode};
+use http::{HeaderValue, Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde_json::Value;
+use tower::BoxError;
 
+use super::exec_plugin::{Credential, ExecPlugin};
 use crate::http_client::client::{HttpClient, Options};
 use crate::http_client::dialer::Dialer;
 
@@ -26,13 +29,15 @@ pub(super) struct Api {
     base: String,
 }
 
-/// A bearer token.
+/// Where the bearer token comes from.
 #[derive(Clone, Default)]
 pub(super) enum Token {
     #[default]
     None,
     Text(String),
     File(PathBuf),
+    /// A program prints it, or prints a client certificate instead.
+    Plugin(Arc<ExecPlugin>),
 }
 
 /// A request that was not answered, or refused.
@@ -64,25 +69,50 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Value, Refused> {
-        let request = self.request(method, path, body)?;
-        let response = self.client.fetch(request, MAX_DOCUMENT_BYTES).await.map_err(lost(path))?;
-        if !response.status().is_success() {
-            return Err(refusal(path, response.status(), response.body()));
-        }
-        serde_json::from_slice(response.body()).map_err(lost(path))
+        let body = self.send(method, path, body).await?;
+        let bytes = read(body, MAX_DOCUMENT_BYTES).await.map_err(lost(path))?;
+        serde_json::from_slice(&bytes).map_err(lost(path))
     }
 
     /// Follows documents as the server writes them, one on each line.
     pub(super) async fn lines(&self, path: &str) -> Result<Lines, Refused> {
-        let request = self.request(Method::GET, path, None)?;
-        let (head, body) = self.client.send(request).await.map_err(lost(path))?.into_parts();
-        if head.status.is_success() {
-            return Ok(Lines { body, read: BytesMut::new() });
+        Ok(Lines { body: self.send(Method::GET, path, None).await?, read: BytesMut::new() })
+    }
+
+    /// Returns the body of a successful response. After a 401, it tries a new credential of the
+    /// plugin.
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Incoming, Refused> {
+        let request = self.request(method, path, body)?;
+        let Token::Plugin(plugin) = &self.token else {
+            let token = self.token.read().map_err(lost(path))?;
+            return exchange(&self.client, request, token.as_deref(), path).await;
+        };
+        let first = plugin.credential(None).await.map_err(Refused::lost)?;
+        match self.send_as(&first, request.clone(), path).await {
+            Err(refused) if refused.status == Some(StatusCode::UNAUTHORIZED) => {
+                let second = plugin.credential(Some(&first)).await.map_err(Refused::lost)?;
+                self.send_as(&second, request, path).await
+            }
+            result => result,
         }
-        // The status is reported even if the body with the message cannot be read.
-        let text = tokio::time::timeout(TIMEOUT, Limited::new(body, MAX_ERROR_BYTES).collect());
-        let text = text.await.ok().and_then(Result::ok).unwrap_or_default();
-        Err(refusal(path, head.status, &text.to_bytes()))
+    }
+
+    async fn send_as(
+        &self,
+        credential: &Credential,
+        request: Request<Bytes>,
+        path: &str,
+    ) -> Result<Incoming, Refused> {
+        let with_certificate = credential.tls.clone().map(|tls| {
+            HttpClient::new(Dialer { tls: Some(tls), ..Dialer::default() }, Options::new(TIMEOUT))
+        });
+        let client = with_certificate.as_ref().unwrap_or(&self.client);
+        exchange(client, request, credential.token.as_deref(), path).await
     }
 
     fn request(
@@ -95,15 +125,35 @@ impl Api {
             .method(method)
             .uri(format!("{}{path}", self.base))
             .header(ACCEPT, "application/json");
-        if let Some(token) = self.token.read().map_err(lost(path))? {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
-        }
         if body.is_some() {
             request = request.header(CONTENT_TYPE, "application/merge-patch+json");
         }
         let bytes = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
         request.body(bytes).map_err(lost(path))
     }
+}
+
+async fn exchange(
+    client: &HttpClient,
+    mut request: Request<Bytes>,
+    token: Option<&str>,
+    path: &str,
+) -> Result<Incoming, Refused> {
+    if let Some(token) = token {
+        let value = HeaderValue::try_from(format!("Bearer {token}")).map_err(lost(path))?;
+        request.headers_mut().insert(AUTHORIZATION, value);
+    }
+    let (head, body) = client.send(request).await.map_err(lost(path))?.into_parts();
+    if head.status.is_success() {
+        return Ok(body);
+    }
+    // The status is reported even if the body with the message cannot be read.
+    Err(refusal(path, head.status, &read(body, MAX_ERROR_BYTES).await.unwrap_or_default()))
+}
+
+async fn read(body: Incoming, max_bytes: usize) -> Result<Bytes, BoxError> {
+    let collected = tokio::time::timeout(TIMEOUT, Limited::new(body, max_bytes).collect()).await;
+    Ok(collected??.to_bytes())
 }
 
 fn lost<E: std::fmt::Display>(path: &str) -> impl Fn(E) -> Refused {
@@ -120,7 +170,7 @@ fn refusal(path: &str, status: StatusCode, body: &[u8]) -> Refused {
 impl Token {
     fn read(&self) -> std::io::Result<Option<String>> {
         match self {
-            Token::None => Ok(None),
+            Token::None | Token::Plugin(_) => Ok(None),
             Token::Text(text) => Ok(Some(text.clone())),
             Token::File(path) => Ok(Some(std::fs::read_to_string(path)?.trim().to_owned())),
         }

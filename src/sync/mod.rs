@@ -9,3 +9,5 @@ pub(crate) mod kubernetes;
 pub(crate) mod prefix;
 
 mod api;
+mod api_tls;
+mod exec_plugin;

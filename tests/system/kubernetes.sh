@@ -39,6 +39,7 @@ openssl req -newkey rsa:2048 -nodes -keyout server.key -out server.csr -subj /CN
 openssl x509 -req -in server.csr -CA ca.crt -CAkey ca.key -CAcreateserial -out server.crt -days 2 \
     -extfile <(echo subjectAltName=IP:127.0.0.1) 2>/dev/null
 echo admin-token,admin,1,system:masters >tokens.csv
+echo sync-token,sync,2 >>tokens.csv
 cat >admin.conf <<CONFIG
 current-context: test
 contexts: [{ name: test, context: { cluster: test, user: test } }]
@@ -53,7 +54,7 @@ pids+=($!)
 start_api() {
     kube-apiserver --etcd-servers="http://127.0.0.1:$store" --bind-address=127.0.0.1 --advertise-address=127.0.0.1 \
         --secure-port="$api" --tls-cert-file=server.crt --tls-private-key-file=server.key --authorization-mode=RBAC \
-        --token-auth-file=tokens.csv --service-account-issuer=https://localhost --endpoint-reconciler-type=none \
+        --client-ca-file=ca.crt --token-auth-file=tokens.csv --service-account-issuer=https://localhost --endpoint-reconciler-type=none \
         --service-account-key-file=account.pub --service-account-signing-key-file=account.key \
         --service-cluster-ip-range=10.99.0.0/24 --disable-admission-plugins=ServiceAccount >>api.log 2>&1 &
     server=$!
@@ -128,8 +129,28 @@ export TRADEWIND_ORCHESTRATOR=http://127.0.0.1:$grpc
     >orchestrator.log 2>&1 &
 pids+=($!)
 until_ok 100 "an orchestrator" "$tradewind" rule list
-"$tradewind" sync kubernetes >sync.log 2>&1 &
-pids+=($!)
+# The account may not list namespaces at first. Its plugin prints a refused token, and then the file `credential`.
+kubectl create clusterrole sync --verb=list,watch \
+    --resource=gatewayclasses,gateways,httproutes,grpcroutes,referencegrants,ingresses,ingressclasses,endpointslices,services >/dev/null
+kubectl create clusterrole status --verb=patch --resource=gatewayclasses/status,gateways/status,httproutes/status >/dev/null
+kubectl create clusterrole identity --verb=get --resource=namespaces --resource-name=kube-system >/dev/null
+for role in sync status identity; do kubectl create clusterrolebinding "$role" --clusterrole="$role" --user=sync >/dev/null; done
+cat >plugin <<'PLUGIN'
+#!/bin/sh
+status='{"token": "revoked"}'
+if [ -e plugin.ran ]; then status=$(cat credential); fi
+touch plugin.ran
+printf '{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": %s}' "$status"
+PLUGIN
+chmod +x plugin
+echo '{"token": "sync-token"}' >credential
+echo 'users: [{ name: test, user: { exec: { apiVersion: client.authentication.k8s.io/v1, command: ./plugin } } }]' >user.conf
+start_sync() {
+    KUBECONFIG=user.conf:missing.conf:admin.conf "$tradewind" sync kubernetes "$@" >>sync.log 2>&1 &
+    sync=$!
+    pids+=("$sync")
+}
+start_sync
 rule() { "$tradewind" get kubernetes-shop.web.01 | grep -q -- "$1"; }
 condition() {
     kubectl get httproute -n shop web -o jsonpath="{.status.parents[0].conditions[?(@.type==\"$1\")].status}" | grep -q "$2"
@@ -146,7 +167,39 @@ start_api
 until_ok 900 "the API server again" kubectl get --raw /readyz
 objects new.example true | kubectl apply -f - >/dev/null
 until_ok 50 "changes arrive after a lost connection" rule new.example
-kubectl delete httproute -n shop web >/dev/null
 gone() { ! "$tradewind" get kubernetes-shop.web.01; }
+change() { kubectl patch -n shop "$1" "$2" --type=json -p "[{\"op\": \"add\", \"path\": \"$3\", \"value\": $4}]" >/dev/null; }
+
+change httproute web /spec/rules/- '{"matches": [{"path": {"value": "/slow"}}], "timeouts": {"request": "48h"}}'
+until_ok 50 "a route with an invalid rule is partially invalid" condition PartiallyInvalid True
+change gateway edge /spec/listeners/0/allowedRoutes '{"namespaces": {"from": "Selector", "selector": {"matchLabels": {"public": "yes"}}}}'
+until_ok 50 "a selector accepts no route while namespaces cannot be listed" gone
+until_ok 50 "the route is not accepted" condition Accepted False
+until_ok 10 "the log names the missing permission" grep -q "permission to list and watch namespaces" sync.log
+kubectl create clusterrole namespaces --verb=list,watch --resource=namespaces >/dev/null
+kubectl create clusterrolebinding namespaces --clusterrole=namespaces --user=sync >/dev/null
+kubectl label namespace shop public=yes >/dev/null
+until_ok 300 "a selected namespace gets its rule" rule new.example
+
+kubectl get gateway -n shop edge -o json | sed 's/"name": "edge"/"name": "internal"/' | kubectl create -f - >/dev/null
+until_ok 50 "a second Gateway is not served" grep -q "shop/internal is not served" sync.log
+objects third.example true | kubectl apply -f - >/dev/null
+until_ok 50 "the first Gateway is still served" rule third.example
+kill "$sync"
+wait "$sync" || true
+start_sync
+until_ok 100 "with two Gateways, a new sync asks for a choice" grep -q "with --gateway NAME" sync.log
+! wait "$sync" || fail "sync succeeds without a choice"
+rule third.example || fail "sync changes rules without a choice"
+
+openssl req -newkey rsa:2048 -nodes -keyout client.key -out client.csr -subj /CN=sync 2>/dev/null
+openssl x509 -req -in client.csr -CA ca.crt -CAkey ca.key -out client.crt -days 2 \
+    -extfile <(echo extendedKeyUsage=clientAuth) 2>/dev/null
+pem() { awk '{ printf "%s\\n", $0 }' "$1"; }
+printf '{"clientCertificateData": "%s", "clientKeyData": "%s"}' "$(pem client.crt)" "$(pem client.key)" >credential
+start_sync --gateway shop/edge
+objects fourth.example true | kubectl apply -f - >/dev/null
+until_ok 50 "a plugin's client certificate is accepted" rule fourth.example
+kubectl delete httproute -n shop web >/dev/null
 until_ok 10 "a deleted route has no rule" gone
 echo "passed"

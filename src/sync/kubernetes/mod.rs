@@ -1,8 +1,12 @@
 //! What an API server of Kubernetes has: routes, ingresses, and the ready endpoints of their
 //! services.
 
+mod acceptance;
 mod access;
+mod entrances;
+mod kubeconfig;
 mod status;
+mod status_writer;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -11,15 +15,18 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
-use self::status::patches;
+use self::entrances::Entrances;
+use self::status::{Outcome, patches};
+use self::status_writer::StatusWriter;
 use self::watch::{Change, RESOURCES, watch};
 use super::api::Api;
 use super::prefix::{NotWritten, Prefix, Source};
 use crate::console::failure::Failure;
 use crate::console::output::time;
 use crate::import::choices::Choices;
-use crate::import::kubernetes::{Cluster, translate};
+use crate::import::kubernetes::{Cluster, Gateways, translate};
 use crate::import::translation::Translation;
 use crate::model::moment::WallTime;
 
@@ -61,10 +68,13 @@ impl Kubernetes {
         now: &(dyn Fn() -> WallTime + Sync),
     ) -> Failure {
         let (sender, mut changes) = mpsc::channel(CHANGES);
-        let mut watches = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for resource in RESOURCES {
-            watches.spawn(watch(self.api.clone(), resource, sender.clone()));
+            tasks.spawn(watch(self.api.clone(), *resource, sender.clone()));
         }
+        let (statuses, newest_patches) = tokio::sync::watch::channel(Vec::new());
+        tasks.spawn(StatusWriter::new(self.api.clone()).run(newest_patches));
+        let mut entrances = Entrances::new(self.choices.clone());
         let controller = Some(self.controller.clone());
         let mut cluster = Cluster::for_controller(controller);
         let mut listed = BTreeSet::new();
@@ -72,36 +82,30 @@ impl Kubernetes {
         // Since when nodes are awaited.
         let mut pending = None;
         loop {
-            if let Ok(Some(first)) = tokio::time::timeout(next_comparison, changes.recv()).await {
-                first.apply(&mut cluster, &mut listed);
-                // What belongs together comes together.
-                for _ in 0..MAX_BATCH {
-                    match tokio::time::timeout(BATCH_WINDOW, changes.recv()).await {
-                        Ok(Some(next)) => next.apply(&mut cluster, &mut listed),
-                        _ => break,
-                    }
-                }
+            for change in next_batch(&mut changes, next_comparison).await {
+                change.apply(&mut cluster, &mut listed);
             }
             // Half of the objects would delete the rules of the others.
             if listed.len() < RESOURCES.len() {
                 continue;
             }
-            let at = now().0;
-            let is_late = pending.is_some_and(|since| at.saturating_sub(since) > PENDING_MS);
-            next_comparison = match self.write(&cluster, prefix, ids, (&time(at), is_late)).await {
-                Ok(true) => {
-                    pending = None;
-                    RESYNC_INTERVAL
-                }
-                Ok(false) => {
-                    pending.get_or_insert(at);
-                    POLL_INTERVAL
+            let outcome = outcome(&cluster, entrances.update(&cluster), ids);
+            next_comparison = match write_rules(prefix, &outcome).await {
+                Ok(is_in_force) => {
+                    let at = now().0;
+                    pending = if is_in_force { None } else { pending.or(Some(at)) };
+                    // Nodes usually have the rules in a moment, and no status reports so short a
+                    // delay.
+                    if pending.is_none_or(|since| at.saturating_sub(since) > PENDING_MS) {
+                        statuses.send_replace(patches(&cluster, &outcome, is_in_force, &time(at)));
+                    }
+                    if is_in_force { RESYNC_INTERVAL } else { POLL_INTERVAL }
                 }
                 Err(NotWritten::Refused(failure)) => return failure,
                 Err(NotWritten::Failed(failure)) => {
                     let why = failure.summary();
                     if why != logged {
-                        tracing::warn!(why, "rules or statuses cannot be written yet");
+                        tracing::warn!(why, "rules cannot be written yet");
                         logged = why;
                     }
                     RETRY_INTERVAL
@@ -109,34 +113,33 @@ impl Kubernetes {
             };
         }
     }
+}
 
-    /// Writes rules and statuses; false while nodes do not have the rules in force yet.
-    async fn write(
-        &self,
-        cluster: &Cluster,
-        prefix: &mut Prefix,
-        ids: &str,
-        (now, is_late): (&str, bool),
-    ) -> Result<bool, NotWritten> {
-        let mut all = Translation::new(self.choices.clone());
-        let states = translate(cluster, &mut all);
-        prefix.keep(&all.finish(ids)).await?;
-        let is_in_force = prefix.is_in_force().await.map_err(NotWritten::Failed)?;
-        // Mostly they have them in a moment: no status says otherwise for so short a time.
-        if !is_in_force && !is_late {
-            return Ok(false);
-        }
-        for patch in patches(cluster, &states, is_in_force, now) {
-            if let Err(refused) = self.api.patch(&patch.path, &patch.change).await {
-                // An object that was deleted meanwhile has no status.
-                if refused.status != Some(http::StatusCode::NOT_FOUND) {
-                    let what = "a status cannot be written";
-                    return Err(NotWritten::Failed(Failure::failed(what).evidence(refused.why)));
-                }
-            }
-        }
-        Ok(is_in_force)
+/// Waits up to `timeout` for a change, and returns it together with those that follow it closely.
+async fn next_batch(changes: &mut mpsc::Receiver<Change>, timeout: Duration) -> Vec<Change> {
+    let Ok(Some(first)) = tokio::time::timeout(timeout, changes.recv()).await else {
+        return Vec::new();
+    };
+    let mut batch = vec![first];
+    let deadline = Instant::now() + MAX_BATCH_DELAY;
+    while Instant::now() < deadline
+        && let Ok(Some(next)) = tokio::time::timeout(BATCH_WINDOW, changes.recv()).await
+    {
+        batch.push(next);
     }
+    batch
+}
+
+fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> Outcome {
+    let mut all = Translation::new(choices.clone());
+    let routes = translate(cluster, &mut all);
+    Outcome { gateways: Gateways::of(cluster, choices), routes, import: all.finish(ids) }
+}
+
+/// Writes the rules, and returns whether the nodes have them in force.
+async fn write_rules(prefix: &mut Prefix, outcome: &Outcome) -> Result<bool, NotWritten> {
+    prefix.keep(&outcome.import).await?;
+    prefix.is_in_force().await.map_err(NotWritten::Failed)
 }
 
 impl Change {
@@ -156,8 +159,8 @@ impl Change {
 const CHANGES: usize = 1_024;
 /// Changes of one `kubectl apply` come within this time of each other.
 const BATCH_WINDOW: Duration = Duration::from_millis(50);
-/// Changes that are awaited together, so that they cannot delay the rules for long.
-const MAX_BATCH: usize = 1_000;
+/// How long a change waits for further ones. A large cluster is never silent for `BATCH_WINDOW`.
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(250);
 /// How often the rules are compared without a change: somebody may have edited them.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// How soon nodes are asked again whether they have the rules in force.
@@ -170,3 +173,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[cfg(test)]
 #[path = "../tests/kubernetes.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "../tests/credentials.rs"]
+mod credential_tests;
+
+#[cfg(test)]
+#[path = "../tests/statuses.rs"]
+mod status_tests;

@@ -1,22 +1,41 @@
 //! The statuses that the Gateway API asks of a controller, as patches of those objects whose status
 //! differs.
+//!
+//! Invariant: a patch changes only entries of this controller, and only in the version of the
+//! object that it was computed from.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+use super::acceptance::{Acceptance, ClosedRules};
 use super::watch::status_path;
-use crate::import::kubernetes::{Cluster, Condition, Object, RouteState};
+use crate::import::kubernetes::{Cluster, Condition, Gateways, Object, Parent, RouteState, list};
+use crate::import::translation::Import;
 
 /// A change of a status.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Patch {
     pub(super) path: String,
+    /// Distinguishes the object from an earlier one with the same name.
+    pub(super) uid: String,
     pub(super) change: Value,
 }
+
+/// What became of the objects of a cluster.
+pub(super) struct Outcome {
+    pub(super) gateways: Gateways,
+    pub(super) routes: Vec<RouteState>,
+    pub(super) import: Import,
+}
+
+/// The number of routes for each Gateway and name of a listener.
+type AttachedRoutes<'a> = BTreeMap<(&'a str, &'a str), usize>;
 
 /// The patches after which every status is right.
 pub(super) fn patches(
     cluster: &Cluster,
-    states: &[RouteState],
+    outcome: &Outcome,
     is_in_force: bool,
     now: &str,
 ) -> Vec<Patch> {
@@ -24,20 +43,24 @@ pub(super) fn patches(
     let controller = cluster.controller.as_deref().unwrap_or_default();
     for class in cluster.of_kind("GatewayClass") {
         if class.spec()["controllerName"] == json!(controller) {
-            let accepted =
-                condition(class, &class.body["status"], ("Accepted", "True", "Accepted", ""), now);
-            add(class, json!({ "conditions": [accepted] }), &mut patches);
+            let held = &class.body["status"];
+            let accepted = condition(class, held, ("Accepted", "True", "Accepted", ""), now);
+            add(class, json!({ "conditions": merged(held, &[accepted]) }), &mut patches);
         }
     }
-    for gateway in cluster.of_kind("Gateway").filter(|gateway| cluster.has_gateway(gateway)) {
-        add(gateway, gateway_status(gateway, states, is_in_force, now), &mut patches);
+    let attached = attached_routes(&outcome.routes);
+    for gateway in cluster.of_kind("Gateway") {
+        if cluster.has_gateway(gateway) && outcome.gateways.serves(&gateway.full_name()) {
+            add(gateway, gateway_status(gateway, &attached, is_in_force, now), &mut patches);
+        }
     }
-    for state in states {
+    let closed = ClosedRules::of(&outcome.import);
+    for state in &outcome.routes {
         let (kind, namespace, name) = &state.route;
-        let mut routes = cluster.of_kind(kind);
-        let route = routes.find(|route| route.namespace() == namespace && route.name() == name);
-        if let Some(route) = route {
-            add(route, route_status(route, state, controller, now), &mut patches);
+        let Some(route) = cluster.get(kind, namespace, name) else { continue };
+        let parents = route_parents(route, state, &closed.acceptance(state), controller, now);
+        if parents != list(&route.body["status"]["parents"]) {
+            add(route, json!({ "parents": parents }), &mut patches);
         }
     }
     patches
@@ -49,43 +72,102 @@ fn add(object: &Object, status: Value, patches: &mut Vec<Patch>) {
     let is_same =
         status.as_object().is_some_and(|all| all.iter().all(|(key, value)| held[key] == *value));
     if !is_same {
-        patches.push(Patch { path: status_path(&object.key), change: json!({ "status": status }) });
+        let metadata = &object.body["metadata"];
+        let version = json!({ "resourceVersion": metadata["resourceVersion"] });
+        patches.push(Patch {
+            path: status_path(&object.key),
+            uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
+            change: json!({ "metadata": version, "status": status }),
+        });
     }
 }
 
-fn route_status(route: &Object, state: &RouteState, controller: &str, now: &str) -> Value {
-    let held = route.body["status"]["parents"].as_array().map_or(&[][..], Vec::as_slice);
-    let is_ours = |parent: &&Value| parent["controllerName"] == json!(controller);
-    let mut parents: Vec<Value> = held.iter().filter(|parent| !is_ours(parent)).cloned().collect();
-    for parent in &state.parents {
-        let known =
-            held.iter().filter(is_ours).find(|known| known["parentRef"] == parent.reference);
-        let known = known.unwrap_or(&Value::Null);
-        let one = |kind, condition: &Condition| {
-            let holds = if condition.holds { "True" } else { "False" };
-            self::condition(route, known, (kind, holds, condition.reason, &condition.message), now)
-        };
-        parents.push(json!({
+/// The new `status.parents`. Entries keep their places, or two controllers would reorder them
+/// forever.
+fn route_parents(
+    route: &Object,
+    state: &RouteState,
+    acceptance: &Acceptance,
+    controller: &str,
+    now: &str,
+) -> Vec<Value> {
+    let entry = |parent: &Parent, held: &Value| {
+        let conditions = route_conditions(parent, state, acceptance);
+        let conditions = conditions.iter().map(|(kind, one)| {
+            let holds = if one.holds { "True" } else { "False" };
+            condition(route, held, (kind, holds, one.reason, &one.message), now)
+        });
+        let mut conditions = merged(held, &conditions.collect::<Vec<_>>());
+        if !parent.accepted.holds || !matches!(acceptance, Acceptance::Partial(_)) {
+            conditions.retain(|one| one["type"] != "PartiallyInvalid");
+        }
+        json!({
             "parentRef": parent.reference,
             "controllerName": controller,
-            "conditions": [one("Accepted", &parent.accepted), one("ResolvedRefs", &state.references)],
-        }));
+            "conditions": conditions,
+        })
+    };
+    let mut missing: Vec<&Parent> = state.parents.iter().collect();
+    let mut entries = Vec::new();
+    for held in list(&route.body["status"]["parents"]) {
+        let reference = &held["parentRef"];
+        if held["controllerName"] != controller || state.unserved.contains(reference) {
+            entries.push(held.clone());
+        } else if let Some(index) = missing.iter().position(|one| one.reference == *reference) {
+            entries.push(entry(missing.remove(index), held));
+        }
     }
-    json!({ "parents": parents })
+    entries.extend(missing.into_iter().map(|parent| entry(parent, &Value::Null)));
+    entries
 }
 
-fn gateway_status(gateway: &Object, states: &[RouteState], is_in_force: bool, now: &str) -> Value {
+fn route_conditions(
+    parent: &Parent,
+    state: &RouteState,
+    acceptance: &Acceptance,
+) -> Vec<(&'static str, Condition)> {
+    let unsupported = |holds, message: &String| Condition {
+        holds,
+        reason: "UnsupportedValue",
+        message: message.clone(),
+    };
+    let mut accepted = parent.accepted.clone();
+    let mut partial = None;
+    match acceptance {
+        Acceptance::Nothing(message) if accepted.holds => accepted = unsupported(false, message),
+        Acceptance::Partial(message) if accepted.holds => {
+            partial = Some(("PartiallyInvalid", unsupported(true, message)));
+        }
+        _ => {}
+    }
+    let mut conditions = vec![("Accepted", accepted), ("ResolvedRefs", state.references.clone())];
+    conditions.extend(partial);
+    conditions
+}
+
+fn gateway_status(
+    gateway: &Object,
+    attached: &AttachedRoutes<'_>,
+    is_in_force: bool,
+    now: &str,
+) -> Value {
     let held = &gateway.body["status"];
-    let programmed = match is_in_force {
+    // A replica that sees the nodes a moment later must not take the condition back.
+    let was_programmed = list(&held["conditions"]).iter().any(|one| {
+        one["type"] == "Programmed"
+            && one["status"] == "True"
+            && one["observedGeneration"] == gateway.body["metadata"]["generation"]
+    });
+    let programmed = match is_in_force || was_programmed {
         true => ("Programmed", "True", "Programmed", ""),
         false => {
             ("Programmed", "False", "Pending", "not all connected nodes have the rules in force")
         }
     };
     let accepted = ("Accepted", "True", "Accepted", "");
-    let listeners = gateway.spec()["listeners"].as_array().map_or(&[][..], Vec::as_slice);
-    let listeners = listeners.iter().map(|listener| {
-        let all = held["listeners"].as_array().map_or(&[][..], Vec::as_slice);
+    let name = gateway.full_name();
+    let listeners = list(&gateway.spec()["listeners"]).iter().map(|listener| {
+        let all = list(&held["listeners"]);
         let known =
             all.iter().find(|known| known["name"] == listener["name"]).unwrap_or(&Value::Null);
         let is_http = matches!(listener["protocol"].as_str(), Some("HTTP" | "HTTPS"));
@@ -100,32 +182,45 @@ fn gateway_status(gateway: &Object, states: &[RouteState], is_in_force: bool, no
         };
         let kinds = ["HTTPRoute", "GRPCRoute"]
             .map(|kind| json!({ "group": "gateway.networking.k8s.io", "kind": kind }));
-        json!({
+        let routes = attached.get(&(name.as_str(), listener["name"].as_str().unwrap_or_default()));
+        let mut status = json!({
             "name": listener["name"],
             "supportedKinds": if is_http { json!(kinds) } else { json!([]) },
-            "attachedRoutes": attached(gateway, &listener["name"], states),
-            "conditions": conditions.map(|one| condition(gateway, known, one, now)),
-        })
+            "attachedRoutes": routes.copied().unwrap_or_default(),
+        });
+        let conditions = conditions.map(|one| condition(gateway, known, one, now));
+        status["conditions"] = merged(known, &conditions).into();
+        status
     });
     let listeners: Vec<Value> = listeners.collect();
     let conditions = [accepted, programmed].map(|one| condition(gateway, held, one, now));
-    json!({ "conditions": conditions, "listeners": listeners })
+    json!({ "conditions": merged(held, &conditions), "listeners": listeners })
 }
 
-/// The routes that a listener takes.
-fn attached(gateway: &Object, listener: &Value, states: &[RouteState]) -> usize {
-    let is_here = |state: &&RouteState| {
-        state.parents.iter().any(|parent| {
-            let reference = &parent.reference;
-            let namespace = reference["namespace"].as_str().unwrap_or(&state.route.1);
-            let section = &reference["sectionName"];
-            parent.accepted.holds
-                && namespace == gateway.namespace()
-                && reference["name"] == json!(gateway.name())
-                && (section.is_null() || section == listener)
-        })
-    };
-    states.iter().filter(is_here).count()
+fn attached_routes(routes: &[RouteState]) -> AttachedRoutes<'_> {
+    let mut counts = AttachedRoutes::new();
+    for route in routes {
+        let listeners = route.parents.iter().flat_map(|parent| {
+            parent.listeners.iter().map(|listener| (parent.gateway.as_str(), listener.as_str()))
+        });
+        for listener in listeners.collect::<BTreeSet<_>>() {
+            *counts.entry(listener).or_default() += 1;
+        }
+    }
+    counts
+}
+
+/// The conditions of a status, with ours in place of those of the same type. The controllers of
+/// policies add conditions of other types.
+fn merged(held: &Value, ours: &[Value]) -> Vec<Value> {
+    let mut conditions = list(&held["conditions"]).to_vec();
+    for condition in ours {
+        match conditions.iter_mut().find(|known| known["type"] == condition["type"]) {
+            Some(known) => known.clone_from(condition),
+            None => conditions.push(condition.clone()),
+        }
+    }
+    conditions
 }
 
 /// A condition; it keeps its time while its state is the same.
@@ -135,7 +230,7 @@ fn condition(
     (kind, holds, reason, message): (&str, &str, &str, &str),
     now: &str,
 ) -> Value {
-    let conditions = held["conditions"].as_array().map_or(&[][..], Vec::as_slice);
+    let conditions = list(&held["conditions"]);
     let known = conditions
         .iter()
         .find(|known| known["type"] == json!(kind) && known["status"] == json!(holds));

@@ -17,51 +17,61 @@ use crate::sync::docker::encoded;
 pub(super) struct Resource {
     pub(super) kind: &'static str,
     path: &'static str,
-    /// Of the Gateway API, which a cluster may not have.
-    is_optional: bool,
+    need: Need,
+}
+
+/// Whether `sync` can work without a kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Need {
+    Always,
+    /// A cluster may not have the Gateway API.
+    IfInstalled,
+    /// The roles of earlier releases do not allow it. Only namespace selectors depend on it.
+    ForSelectors,
+    /// A policy with which another controller protects a route. It may be neither installed nor
+    /// allowed.
+    ForPolicies,
+}
+
+impl Resource {
+    const fn new(kind: &'static str, path: &'static str, need: Need) -> Resource {
+        Resource { kind, path, need }
+    }
 }
 
 const GATEWAY: &str = "/apis/gateway.networking.k8s.io/v1";
 
 /// Everything that rules are made from.
-pub(super) const RESOURCES: [Resource; 9] = [
-    Resource {
-        kind: "GatewayClass",
-        path: "/apis/gateway.networking.k8s.io/v1/gatewayclasses",
-        is_optional: true,
-    },
-    Resource {
-        kind: "Gateway",
-        path: "/apis/gateway.networking.k8s.io/v1/gateways",
-        is_optional: true,
-    },
-    Resource {
-        kind: "HTTPRoute",
-        path: "/apis/gateway.networking.k8s.io/v1/httproutes",
-        is_optional: true,
-    },
-    Resource {
-        kind: "GRPCRoute",
-        path: "/apis/gateway.networking.k8s.io/v1/grpcroutes",
-        is_optional: true,
-    },
-    Resource {
-        kind: "ReferenceGrant",
-        path: "/apis/gateway.networking.k8s.io/v1beta1/referencegrants",
-        is_optional: true,
-    },
-    Resource { kind: "Ingress", path: "/apis/networking.k8s.io/v1/ingresses", is_optional: false },
-    Resource {
-        kind: "IngressClass",
-        path: "/apis/networking.k8s.io/v1/ingressclasses",
-        is_optional: false,
-    },
-    Resource { kind: "Service", path: "/api/v1/services", is_optional: false },
-    Resource {
-        kind: "EndpointSlice",
-        path: "/apis/discovery.k8s.io/v1/endpointslices",
-        is_optional: false,
-    },
+pub(super) const RESOURCES: &[Resource] = &[
+    Resource::new(
+        "GatewayClass",
+        "/apis/gateway.networking.k8s.io/v1/gatewayclasses",
+        Need::IfInstalled,
+    ),
+    Resource::new("Gateway", "/apis/gateway.networking.k8s.io/v1/gateways", Need::IfInstalled),
+    Resource::new("HTTPRoute", "/apis/gateway.networking.k8s.io/v1/httproutes", Need::IfInstalled),
+    Resource::new("GRPCRoute", "/apis/gateway.networking.k8s.io/v1/grpcroutes", Need::IfInstalled),
+    Resource::new(
+        "ReferenceGrant",
+        "/apis/gateway.networking.k8s.io/v1beta1/referencegrants",
+        Need::IfInstalled,
+    ),
+    Resource::new("Ingress", "/apis/networking.k8s.io/v1/ingresses", Need::Always),
+    Resource::new("IngressClass", "/apis/networking.k8s.io/v1/ingressclasses", Need::Always),
+    Resource::new("Service", "/api/v1/services", Need::Always),
+    Resource::new("EndpointSlice", "/apis/discovery.k8s.io/v1/endpointslices", Need::Always),
+    Resource::new("Namespace", "/api/v1/namespaces", Need::ForSelectors),
+    Resource::new(
+        "SecurityPolicy",
+        "/apis/gateway.envoyproxy.io/v1alpha1/securitypolicies",
+        Need::ForPolicies,
+    ),
+    Resource::new(
+        "EnvoyExtensionPolicy",
+        "/apis/gateway.envoyproxy.io/v1alpha1/envoyextensionpolicies",
+        Need::ForPolicies,
+    ),
+    Resource::new("AuthPolicy", "/apis/kuadrant.io/v1/authpolicies", Need::ForPolicies),
 ];
 
 /// The path of the status of an object of the Gateway API.
@@ -88,18 +98,41 @@ pub(super) enum Change {
 pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>) {
     let mut said = String::new();
     let mut version = None;
+    let mut is_listed = false;
     while !changes.is_closed() {
         let followed = match version.take() {
             None => list(&api, resource, &changes).await,
             Some(from) => follow(&api, resource, from, &changes).await,
         };
         match followed {
-            Ok(next) => version = Some(next),
+            Ok(next) => {
+                version = Some(next);
+                is_listed = true;
+            }
+            Err(refused)
+                if refused.status == Some(StatusCode::FORBIDDEN)
+                    && matches!(resource.need, Need::ForSelectors | Need::ForPolicies) =>
+            {
+                if let Some(missing) = missing_permission(&api, resource).await
+                    && missing != said
+                {
+                    tracing::warn!("{missing}");
+                    said = missing;
+                }
+                // Objects that were read stay valid: an API server also answers 403 while it
+                // starts.
+                if !is_listed {
+                    let _ = changes.send(Change::Listed(resource.kind, Vec::new())).await;
+                    is_listed = true;
+                }
+                tokio::time::sleep(FORBIDDEN_INTERVAL).await;
+            }
             Err(refused) if refused.status == Some(StatusCode::GONE) => {}
             Err(refused)
-                if refused.status == Some(StatusCode::NOT_FOUND) && resource.is_optional =>
+                if refused.status == Some(StatusCode::NOT_FOUND)
+                    && resource.need != Need::Always =>
             {
-                // Until somebody installs the Gateway API.
+                // Until somebody installs the kind.
                 if changes.send(Change::Listed(resource.kind, Vec::new())).await.is_err() {
                     return;
                 }
@@ -115,6 +148,22 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>)
             }
         }
     }
+}
+
+/// Says which permission the role lacks, and what follows. None if the cluster has no such kind.
+async fn missing_permission(api: &Api, resource: Resource) -> Option<String> {
+    let (group, plural) = resource.path.rsplit_once('/')?;
+    let mut effect = "listeners that select namespaces by their labels accept no routes";
+    if resource.need == Need::ForPolicies {
+        // The server checks permissions before it looks for the kind, but everybody may read a
+        // group.
+        api.get(group).await.ok()?;
+        effect = "routes are served even if such a policy protects them";
+    }
+    Some(format!(
+        "the account lacks the permission to list and watch {plural}, so {effect}: see \
+         docs/guides/kubernetes.md#permissions"
+    ))
 }
 
 /// Reads all objects, in pages; returns the version to watch from.
@@ -190,5 +239,7 @@ const PAGE: usize = 500;
 const WATCH_TIMEOUT: Duration = Duration::from_secs(290);
 /// The pause before a failed request is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a kind that the role does not allow is requested again.
+const FORBIDDEN_INTERVAL: Duration = Duration::from_secs(15);
 /// How often a missing kind is looked for.
 const MISSING_KIND_INTERVAL: Duration = Duration::from_secs(60);

@@ -17,20 +17,24 @@ use tokio::sync::mpsc;
 
 use super::status::{Patch, patches};
 use super::watch::{Change, RESOURCES, watch};
+use super::{MAX_BATCH_DELAY, next_batch, outcome};
 use crate::http_client::dialer::Dialer;
-use crate::import::kubernetes::{Cluster, Object, translate};
-use crate::import::translation::Translation;
+use crate::import::choices::Choices;
+use crate::import::kubernetes::{Cluster, Object};
 use crate::sync::api::{Api, Token};
 
 /// What the server answers, one after another, and what it was asked for.
 #[derive(Default)]
-struct Script {
+pub(super) struct Script {
     answers: VecDeque<(StatusCode, String)>,
-    asked: Vec<String>,
+    pub(super) asked: Vec<String>,
+    /// The `Authorization` header of each request.
+    pub(super) credentials: Vec<String>,
+    pub(super) url: String,
 }
 
-async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex<Script>>) {
-    let script = Arc::new(Mutex::new(Script { answers: answers.into(), asked: Vec::new() }));
+pub(super) async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex<Script>>) {
+    let script = Arc::new(Mutex::new(Script { answers: answers.into(), ..Script::default() }));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let shared = script.clone();
@@ -42,6 +46,10 @@ async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex<Script>>) 
                 let next = {
                     let mut script = shared.lock().unwrap();
                     script.asked.push(request.uri().to_string());
+                    let credential = request.headers().get("authorization");
+                    script
+                        .credentials
+                        .extend(credential.map(|one| one.to_str().unwrap().to_owned()));
                     script.answers.pop_front()
                 };
                 async move {
@@ -58,6 +66,7 @@ async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex<Script>>) 
         }
     });
     let base = format!("http://127.0.0.1:{port}");
+    script.lock().unwrap().url.clone_from(&base);
     (Api::new(Dialer::default(), base, Token::Text("secret".to_owned())), script)
 }
 
@@ -92,7 +101,7 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
         list(&["z"], 40, ""),
     ])
     .await;
-    let resource = RESOURCES.into_iter().find(|resource| resource.kind == "Service").unwrap();
+    let resource = *RESOURCES.iter().find(|resource| resource.kind == "Service").unwrap();
     let (sender, mut changes) = mpsc::channel(16);
     let task = tokio::spawn(watch(api, resource, sender));
     let mut seen = Vec::new();
@@ -112,6 +121,31 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
     assert!(asked[1].contains("continue=more"), "{asked:?}");
     assert!(asked[2].contains("resourceVersion=10") && asked[2].contains("watch=1"), "{asked:?}");
     assert!(asked[3].contains("resourceVersion=20"), "it goes on from the bookmark: {asked:?}");
+}
+
+#[tokio::test]
+async fn a_role_without_namespaces_does_not_stop_the_first_write() {
+    let (api, _) = serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned())]).await;
+    let resource = *RESOURCES.iter().find(|resource| resource.kind == "Namespace").unwrap();
+    let (sender, mut changes) = mpsc::channel(16);
+    let task = tokio::spawn(watch(api, resource, sender));
+    let change = changes.recv().await.unwrap();
+    task.abort();
+    assert!(matches!(&change, Change::Listed("Namespace", all) if all.is_empty()), "{change:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_is_never_silent_does_not_delay_a_change() {
+    let (sender, mut changes) = mpsc::channel(16);
+    tokio::spawn(async move {
+        while sender.send(Change::Listed("Service", Vec::new())).await.is_ok() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    });
+    let start = tokio::time::Instant::now();
+    let batch = next_batch(&mut changes, MAX_BATCH_DELAY).await;
+    assert!(batch.len() > 1, "changes that follow each other closely are applied together");
+    assert!(start.elapsed() < MAX_BATCH_DELAY * 2, "{:?}", start.elapsed());
 }
 
 fn cluster() -> Cluster {
@@ -156,11 +190,11 @@ fn cluster() -> Cluster {
 }
 
 fn patches_of(cluster: &Cluster, is_in_force: bool, now: &str) -> Vec<Patch> {
-    patches(cluster, &translate(cluster, &mut Translation::default()), is_in_force, now)
+    patches(cluster, &outcome(cluster, &Choices::default(), ""), is_in_force, now)
 }
 
 /// Status and reason of a condition.
-fn state(status: &Value, kind: &str) -> String {
+pub(super) fn state(status: &Value, kind: &str) -> String {
     let conditions = status["conditions"].as_array().unwrap();
     let one = conditions.iter().find(|one| one["type"] == json!(kind)).unwrap();
     format!("{} {}", one["status"].as_str().unwrap(), one["reason"].as_str().unwrap())

@@ -1,0 +1,115 @@
+//! Sends patches of statuses in a task of its own, so that they never delay rules.
+//!
+//! Invariant: a status that another process keeps undoing is written only twice in
+//! `REPEAT_INTERVAL`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use http::StatusCode;
+use serde_json::Value;
+use tokio::sync::watch::Receiver;
+use tokio::time::Instant;
+
+use super::status::Patch;
+use crate::sync::api::{Api, Refused};
+
+/// Writes statuses, and remembers the recent writes.
+pub(super) struct StatusWriter {
+    api: Api,
+    /// By the uid and the path of the object.
+    recent: BTreeMap<(String, String), Write>,
+}
+
+struct Write {
+    /// The `resourceVersion` that was patched.
+    version: Value,
+    /// The status without its times.
+    content: Value,
+    /// How often the same content was written in a row.
+    count: u32,
+    at: Instant,
+}
+
+impl StatusWriter {
+    pub(super) fn new(api: Api) -> StatusWriter {
+        StatusWriter { api, recent: BTreeMap::new() }
+    }
+
+    /// Sends the newest patches whenever there are some, until the sender is dropped.
+    pub(super) async fn run(mut self, mut newest: Receiver<Vec<Patch>>) {
+        let mut logged = String::new();
+        while newest.changed().await.is_ok() {
+            let patches = newest.borrow_and_update().clone();
+            if let Err(refused) = self.write(&patches).await {
+                if refused.why != logged {
+                    tracing::warn!(why = refused.why, "a status cannot be written yet");
+                    logged = refused.why;
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                newest.mark_changed();
+            }
+        }
+    }
+
+    /// Tries every patch, and returns the first failure.
+    pub(super) async fn write(&mut self, patches: &[Patch]) -> Result<(), Refused> {
+        self.recent.retain(|_, write| write.at.elapsed() < REPEAT_INTERVAL);
+        let mut result = Ok(());
+        for patch in patches {
+            match self.write_one(patch).await {
+                // The server is unreachable, so the other patches would fail too.
+                Err(refused) if refused.status.is_none() => return Err(refused),
+                written => result = result.and(written),
+            }
+        }
+        result
+    }
+
+    async fn write_one(&mut self, patch: &Patch) -> Result<(), Refused> {
+        let key = (patch.uid.clone(), patch.path.clone());
+        let version = patch.change["metadata"]["resourceVersion"].clone();
+        let content = without_times(&patch.change["status"]);
+        let last = self.recent.get(&key);
+        // The watch has not delivered the result of the last patch yet.
+        if last.is_some_and(|last| last.version == version) {
+            return Ok(());
+        }
+        let count = last.filter(|last| last.content == content).map_or(0, |last| last.count) + 1;
+        if count > MAX_REPEATS {
+            return Ok(());
+        }
+        match self.api.patch(&patch.path, &patch.change).await {
+            Ok(_) => {}
+            // The object was changed or deleted meanwhile. Its watch event leads to a new patch.
+            Err(Refused { status: Some(StatusCode::CONFLICT | StatusCode::NOT_FOUND), .. }) => {
+                return Ok(());
+            }
+            Err(refused) => return Err(refused),
+        }
+        if count == MAX_REPEATS {
+            let what = "another process has undone this status; if it is a sync for another fleet, \
+                        give each fleet its own --controller";
+            tracing::warn!(path = patch.path, "{what}");
+        }
+        self.recent.insert(key, Write { version, content, count, at: Instant::now() });
+        Ok(())
+    }
+}
+
+fn without_times(status: &Value) -> Value {
+    match status {
+        Value::Array(items) => items.iter().map(without_times).collect(),
+        Value::Object(entries) => {
+            let kept = entries.iter().filter(|(key, _)| *key != "lastTransitionTime");
+            Value::Object(kept.map(|(key, value)| (key.clone(), without_times(value))).collect())
+        }
+        other => other.clone(),
+    }
+}
+
+/// How often the same status is written to an object within `REPEAT_INTERVAL`.
+const MAX_REPEATS: u32 = 2;
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause before failed patches are repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);

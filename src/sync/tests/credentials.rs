@@ -1,0 +1,98 @@
+//! Lists of kubeconfig files, and `exec` plugins.
+
+use std::path::Path;
+
+use http::StatusCode;
+use serde_json::{Value, json};
+
+use super::kubeconfig;
+use super::tests::serve;
+use crate::sync::api::Api;
+
+fn answers(statuses: &[u16]) -> Vec<(StatusCode, String)> {
+    statuses.iter().map(|code| (StatusCode::from_u16(*code).unwrap(), "{}".to_owned())).collect()
+}
+
+fn config(url: &str, user: &Value) -> Value {
+    json!({
+        "current-context": "c",
+        "contexts": [{ "name": "c", "context": { "cluster": "c", "user": "u" } }],
+        "clusters": [{ "name": "c", "cluster": { "server": url } }],
+        "users": [{ "name": "u", "user": user }],
+    })
+}
+
+/// A client whose plugin is this shell script. `$RUNS` is a file with one line for each run.
+fn with_plugin(folder: &Path, url: &str, script: &str) -> Api {
+    let exec = json!({
+        "apiVersion": "client.authentication.k8s.io/v1",
+        "command": "sh",
+        "args": ["-c", format!("echo \"$KUBERNETES_EXEC_INFO\" >> \"$RUNS\"; {script}")],
+        "env": [{ "name": "RUNS", "value": folder.join("runs") }],
+        "provideClusterInfo": true,
+    });
+    let file = folder.join("config");
+    std::fs::write(&file, config(url, &json!({ "exec": exec })).to_string()).unwrap();
+    kubeconfig::api(&file).unwrap()
+}
+
+/// A script that prints the tokens `t1`, `t2` and so on.
+fn numbered_tokens(expires: &str) -> String {
+    let status = json!({ "token": "t%d", "expirationTimestamp": expires });
+    let version = "client.authentication.k8s.io/v1";
+    let credential = json!({ "apiVersion": version, "kind": "ExecCredential", "status": status });
+    format!("printf '{credential}' $(wc -l < \"$RUNS\")")
+}
+
+#[tokio::test]
+async fn the_first_file_of_a_list_that_has_an_entry_takes_precedence() {
+    let (_, script) = serve(answers(&[200])).await;
+    let url = script.lock().unwrap().url.clone();
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    std::fs::create_dir(path("user")).unwrap();
+    std::fs::write(path("user/token"), "first\n").unwrap();
+    let user = "current-context: ''\nusers: [{ name: u, user: { tokenFile: token } }]";
+    std::fs::write(path("user/config"), user).unwrap();
+    std::fs::write(path("empty"), "").unwrap();
+    std::fs::write(path("rest"), config(&url, &json!({ "token": "second" })).to_string()).unwrap();
+    let list = std::env::join_paths(["missing", "empty", "user/config", "rest"].map(path)).unwrap();
+    kubeconfig::api(Path::new(&list)).unwrap().get("/").await.unwrap();
+    assert_eq!(script.lock().unwrap().credentials, ["Bearer first"]);
+    assert!(kubeconfig::api(&path("missing")).is_err());
+}
+
+#[tokio::test]
+async fn the_token_of_a_plugin_is_used_until_it_expires_or_is_refused() {
+    let cases: [(&str, &[u16], &[&str]); 3] = [
+        ("2999-01-01T00:00:00Z", &[200, 200], &["t1", "t1"]),
+        ("2001-01-01T02:00:00+02:00", &[200, 200], &["t1", "t2"]),
+        ("", &[401, 200, 200], &["t1", "t2", "t2"]),
+    ];
+    for (expires, statuses, tokens) in cases {
+        let (_, script) = serve(answers(statuses)).await;
+        let url = script.lock().unwrap().url.clone();
+        let folder = tempfile::tempdir().unwrap();
+        let api = with_plugin(folder.path(), &url, &numbered_tokens(expires));
+        api.get("/").await.unwrap();
+        api.get("/").await.unwrap();
+        let expected: Vec<String> = tokens.iter().map(|one| format!("Bearer {one}")).collect();
+        assert_eq!(script.lock().unwrap().credentials, expected, "{expires}");
+        let runs = std::fs::read_to_string(folder.path().join("runs")).unwrap();
+        let request: Value = serde_json::from_str(runs.lines().next().unwrap()).unwrap();
+        assert_eq!(request["spec"]["cluster"]["server"], url);
+        assert_eq!(request["spec"]["interactive"], false);
+    }
+}
+
+#[tokio::test]
+async fn a_failing_plugin_is_reported_without_its_output() {
+    for (plugin, reason) in [("echo secret; exit 3", "failed"), ("echo secret", "ExecCredential")] {
+        let (_, script) = serve(answers(&[200])).await;
+        let url = script.lock().unwrap().url.clone();
+        let folder = tempfile::tempdir().unwrap();
+        let why = with_plugin(folder.path(), &url, plugin).get("/").await.unwrap_err().why;
+        assert!(why.contains(reason) && !why.contains("secret"), "{why}");
+        assert!(script.lock().unwrap().asked.is_empty());
+    }
+}
