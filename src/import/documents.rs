@@ -130,6 +130,7 @@ impl Documents {
         let (containers, instances) = services::read(&projects, host)?;
         traefik.containers.extend(containers);
         traefik.instances.extend(instances);
+        kubernetes::add_traefik_objects(&cluster, &mut traefik.configuration, &mut translation);
         let unread_files = traefik.translate(host, &mut translation);
         kubernetes::translate(&cluster, &mut translation);
         Ok(Translated { translation, unread_files })

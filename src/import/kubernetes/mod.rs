@@ -4,7 +4,6 @@
 //! The same for manifests and for what an API server has; only the latter knows endpoints and
 //! refuses references that are not allowed.
 
-mod annotations;
 mod backends;
 mod gateways;
 mod grpc_route;
@@ -14,17 +13,22 @@ mod ingress;
 mod known_fields;
 mod listener_settings;
 mod listeners;
+mod nginx;
 mod objects;
+mod other_controllers;
 mod policies;
 mod precedence;
 mod route_filters;
 mod routes;
+mod secrets;
 mod selectors;
+mod traefik_objects;
 
 pub(crate) use gateways::Gateways;
 pub(crate) use listeners::{Condition, Parent};
 pub(crate) use objects::{Cluster, Key, Object, list};
 pub(crate) use routes::RouteState;
+pub(crate) use traefik_objects::add_traefik_objects;
 
 use super::translation::Translation;
 

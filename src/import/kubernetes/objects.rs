@@ -37,7 +37,7 @@ pub(crate) struct Cluster {
 }
 
 /// Kinds that are read.
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 12] = [
     "Namespace",
     "HTTPRoute",
     "GRPCRoute",
@@ -45,10 +45,16 @@ const KINDS: [&str; 10] = [
     "GatewayClass",
     "Ingress",
     "IngressClass",
+    "ConfigMap",
+    "Secret",
     "Service",
     "EndpointSlice",
     "ReferenceGrant",
 ];
+
+/// The kinds of Traefik's API groups that are read.
+pub(super) const TRAEFIK_KINDS: [&str; 5] =
+    ["IngressRoute", "Middleware", "TraefikService", "TLSOption", "ServersTransport"];
 
 /// Groups of further kinds that say something to a proxy.
 const GROUPS: [&str; 9] = [
@@ -146,7 +152,9 @@ impl Cluster {
         let group = object.group();
         // Istio has a kind with the same name.
         let is_other_gateway = object.key.0 == "Gateway" && group != GATEWAY_GROUP;
-        if KINDS.contains(&&*object.key.0) && !is_other_gateway {
+        if KINDS.contains(&&*object.key.0) && !is_other_gateway
+            || is_traefik_object(group, &object.key.0)
+        {
             if self.objects.contains_key(&object.key) {
                 let what = "there is another object of this kind and name, which takes precedence";
                 return all.note(&object.source(), Note::new(what, "remove one of them"));
@@ -245,6 +253,15 @@ impl Cluster {
         let class = self.unscoped("GatewayClass", class);
         class.is_some_and(|class| class.spec()["controllerName"] == json!(controller))
     }
+}
+
+fn is_traefik_object(group: &str, kind: &str) -> bool {
+    matches!(group, "traefik.io" | "traefik.containo.us") && TRAEFIK_KINDS.contains(&kind)
+}
+
+/// The annotations of an object.
+pub(super) fn annotations(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
+    object.body["metadata"]["annotations"].as_object().into_iter().flatten()
 }
 
 /// The entries of a list; none where there is none.

@@ -4,5 +4,7 @@ mod compose;
 mod conformance;
 mod files;
 mod gateway;
+mod ingress;
+mod ingress_traefik;
 mod order;
 mod traefik;

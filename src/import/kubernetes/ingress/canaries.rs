@@ -1,0 +1,78 @@
+//! Canaries. In ingress-nginx a canary is only a second backend of its main Ingress, so its
+//! requests get the protection and all other settings of that Ingress.
+
+use serde_json::{Value, json};
+
+use super::paths::is_protection;
+use super::routes::{Ingress, backends};
+use super::spec::Entry;
+use crate::import::draft::Draft;
+use crate::import::kubernetes::nginx::Canary;
+use crate::import::kubernetes::objects::Cluster;
+use crate::import::missing::Note;
+
+/// The drafts of a path that has a canary. `draft` is that of the main Ingress, without targets.
+pub(super) fn split(
+    mut draft: Draft,
+    (main, main_entry): (&Ingress<'_>, &Entry),
+    (ingress, entry): (&Ingress<'_>, &Entry),
+    canary: &Canary,
+    cluster: &Cluster,
+) -> Vec<Draft> {
+    let scheme = main.annotations.scheme;
+    let of_main = || backends(main.object, main_entry, scheme, cluster);
+    let of_canary = || backends(ingress.object, entry, scheme, cluster);
+    let mut drafts = Vec::new();
+    let count = canary.conditions.len();
+    for (index, condition) in canary.conditions.iter().enumerate() {
+        let mut own = with_condition(&draft, &condition.header, count - index);
+        own.name = if index == 0 { entry.name.clone() } else { format!("{}.{index}", entry.name) };
+        own.source = ingress.source(entry);
+        if condition.selects_canary {
+            add_own_protection(&mut own, ingress, entry);
+            of_canary().write(&mut own);
+        } else {
+            of_main().write(&mut own);
+        }
+        drafts.push(own);
+    }
+    let mut shared = of_main();
+    let own_notes = ingress.annotations.template.notes.iter().chain(&entry.notes);
+    let obstacle = own_notes.filter(|note| note.closes).find(|note| !draft.notes.contains(note));
+    if let Some(note) = obstacle {
+        let what = format!("the canary {} gets no requests: {}", ingress.object.name(), note.what);
+        draft.note(Note::new(what, note.instead.as_str()));
+    } else if canary.weight > 0 {
+        shared.join(of_canary(), canary.weight.min(canary.total), canary.total);
+    }
+    shared.write(&mut draft);
+    drafts.push(draft);
+    drafts
+}
+
+/// A copy for the requests with this header, which ranks just above the original.
+fn with_condition(draft: &Draft, header: &Value, rank: usize) -> Draft {
+    let mut own = draft.clone();
+    for alternative in &mut own.alternatives {
+        alternative.insert("headerText".to_owned(), json!([header]));
+    }
+    if let Some(order) = &mut own.order {
+        order.priority.push(i64::try_from(rank).unwrap_or(i64::MAX));
+    }
+    own
+}
+
+/// A rule that leads only to the canary also keeps what the canary's own annotations restrict.
+fn add_own_protection(draft: &mut Draft, ingress: &Ingress<'_>, entry: &Entry) {
+    let template = &ingress.annotations.template;
+    for note in template.notes.iter().chain(&entry.notes).filter(|note| note.closes) {
+        draft.note(note.clone());
+    }
+    for filter in template.filters.0.iter().filter(|filter| is_protection(filter)) {
+        if !draft.filters.0.contains(filter) {
+            for (key, settings) in filter.iter().filter(|(key, _)| *key != "when") {
+                draft.filters.add(key, settings.clone());
+            }
+        }
+    }
+}

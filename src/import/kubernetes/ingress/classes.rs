@@ -1,0 +1,174 @@
+//! Ingress classes: which of them this fleet serves, and which of them belong to Traefik.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::import::choices::{Choices, Entrance, MissingChoice};
+use crate::import::kubernetes::objects::{Cluster, Object, annotations};
+use crate::import::missing::Note;
+use crate::import::translation::Translation;
+
+/// Traefik serves an IngressRoute without a class like one of this class.
+const TRAEFIK_CLASS: &str = "traefik";
+
+/// The classes of the input. The empty name stands for objects whose class is not known.
+pub(crate) struct Classes<'a> {
+    /// The IngressClass objects; of an API server only those of this controller.
+    declared: BTreeMap<&'a str, &'a Object>,
+    default: &'a str,
+    /// The declared classes, and in manifests also those that objects name.
+    names: BTreeSet<&'a str>,
+    of_traefik: BTreeSet<&'a str>,
+    chosen: Vec<String>,
+    is_live: bool,
+}
+
+/// What becomes of an object because of its class.
+pub(crate) enum Admission {
+    Served,
+    /// It may be private. Its routes are closed with this note, and have the lowest priority.
+    Doubtful(Note),
+    LeftOut,
+}
+
+impl Cluster {
+    /// The ingress class that is served without `--ingress-class`, because it is the only one.
+    pub(crate) fn sole_ingress_class(&self) -> Option<String> {
+        let mut names = Classes::read(self, &Choices::default()).names.into_iter();
+        match (names.next(), names.next()) {
+            (Some(name), None) => Some(name.to_owned()),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> Classes<'a> {
+    pub(crate) fn read(cluster: &'a Cluster, choices: &Choices) -> Classes<'a> {
+        let is_ours = |class: &&Object| {
+            cluster.controller.as_ref().is_none_or(|name| class.spec()["controller"] == **name)
+        };
+        let declared = cluster.of_kind("IngressClass").filter(is_ours);
+        let declared: BTreeMap<&str, &Object> = declared.map(|one| (one.name(), one)).collect();
+        let mut defaults = declared.iter().filter(|(_, class)| {
+            let annotations = &class.body["metadata"]["annotations"];
+            let flag = &annotations["ingressclass.kubernetes.io/is-default-class"];
+            *flag == "true" || *flag == true
+        });
+        let default = match (defaults.next(), defaults.next()) {
+            (Some((name, _)), None) => *name,
+            (Some((name, _)), Some(_)) if cluster.is_live() => *name,
+            _ => "",
+        };
+        let mut classes = Classes {
+            names: declared.keys().copied().collect(),
+            declared,
+            default,
+            of_traefik: BTreeSet::new(),
+            chosen: choices.ingress_classes.clone(),
+            is_live: cluster.is_live(),
+        };
+        if !classes.is_live {
+            let used: BTreeSet<&str> = routed(cluster).map(|one| classes.of(one)).collect();
+            classes.names.extend(used.iter().copied().filter(|name| !name.is_empty()));
+            classes.of_traefik = classes.find_those_of_traefik(used, cluster);
+        }
+        classes
+    }
+
+    /// The class of an Ingress or IngressRoute.
+    pub(crate) fn of(&self, object: &'a Object) -> &'a str {
+        let annotation = &object.body["metadata"]["annotations"]["kubernetes.io/ingress.class"];
+        let named = object.spec()["ingressClassName"].as_str().or(annotation.as_str());
+        named.unwrap_or(if object.key.0 == "IngressRoute" { TRAEFIK_CLASS } else { self.default })
+    }
+
+    /// The IngressClass object of a class, if the input has it.
+    pub(crate) fn object(&self, class: &str) -> Option<&'a Object> {
+        self.declared.get(class).copied()
+    }
+
+    /// Whether an Ingress is translated as routers of Traefik.
+    pub(crate) fn is_for_traefik(&self, ingress: &'a Object) -> bool {
+        self.of_traefik.contains(self.of(ingress))
+            && matches!(self.admit(ingress), Admission::Served)
+    }
+
+    pub(crate) fn admit(&self, object: &'a Object) -> Admission {
+        let class = self.of(object);
+        if self.is_live && !self.declared.contains_key(class) {
+            return Admission::LeftOut;
+        }
+        if self.chosen.is_empty() {
+            return self.missing_choice().map_or(Admission::Served, |choice| {
+                Admission::Doubtful(Note::closing(choice.to_string(), choice.next_step()))
+            });
+        }
+        let is_chosen = |class: &str| self.chosen.iter().any(|chosen| chosen == class);
+        if is_chosen(class) || class.is_empty() && self.names.iter().all(|name| is_chosen(name)) {
+            return Admission::Served;
+        }
+        if class.is_empty() {
+            let what = "ingressClassName: it is missing, and the default class may be private";
+            let instead = "set the field, or import the IngressClass objects too";
+            return Admission::Doubtful(Note::closing(what, instead));
+        }
+        Admission::LeftOut
+    }
+
+    /// Reports a missing choice, the objects that are left out, and flags that name no class.
+    pub(crate) fn report(&self, cluster: &'a Cluster, all: &mut Translation) {
+        let mut is_needed = false;
+        for object in routed(cluster) {
+            let class = self.of(object);
+            match self.admit(object) {
+                Admission::Doubtful(_) => is_needed = self.chosen.is_empty(),
+                Admission::LeftOut if self.names.contains(class) => {
+                    let what = format!("it is left out, because it has the ingress class {class}");
+                    let instead = format!("add --ingress-class {class} if this fleet serves it");
+                    all.note(&object.source(), Note::advice(what, instead));
+                }
+                Admission::LeftOut | Admission::Served => {}
+            }
+        }
+        if is_needed {
+            all.missing_choices.extend(self.missing_choice());
+        }
+        for name in self.chosen.iter().filter(|name| !self.names.contains(name.as_str())) {
+            let note = Note::new("there is no ingress class of this name", "check its spelling");
+            all.note(&format!("--ingress-class {name}"), note);
+        }
+    }
+
+    fn missing_choice(&self) -> Option<MissingChoice> {
+        (self.names.len() > 1).then(|| MissingChoice {
+            kind: Entrance::IngressClass,
+            names: self.names.iter().map(|name| (*name).to_owned()).collect(),
+        })
+    }
+
+    /// The controller of a class decides, then its name, then the annotations of its objects.
+    fn find_those_of_traefik(
+        &self,
+        mut used: BTreeSet<&'a str>,
+        cluster: &'a Cluster,
+    ) -> BTreeSet<&'a str> {
+        let annotated = |prefix: &str| -> BTreeSet<&'a str> {
+            let has_prefix =
+                |one: &&Object| annotations(one).any(|(key, _)| key.starts_with(prefix));
+            cluster.of_kind("Ingress").filter(has_prefix).map(|one| self.of(one)).collect()
+        };
+        let for_traefik = annotated("traefik.ingress.kubernetes.io/");
+        let for_nginx = annotated("nginx.ingress.kubernetes.io/");
+        used.retain(|class| {
+            let controller = self.object(class).and_then(|one| one.spec()["controller"].as_str());
+            let name = controller.unwrap_or(class);
+            let is_guessed = for_traefik.contains(class) && !for_nginx.contains(class);
+            !name.contains("nginx") && (name.contains("traefik") || is_guessed)
+        });
+        used
+    }
+}
+
+/// The objects that have a class.
+fn routed(cluster: &Cluster) -> impl Iterator<Item = &Object> {
+    cluster.of_kind("Ingress").chain(cluster.of_kind("IngressRoute"))
+}

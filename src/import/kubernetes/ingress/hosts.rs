@@ -1,0 +1,137 @@
+//! What the Ingresses of one host share. ingress-nginx merges them into one `server` block, so some
+//! annotations of one Ingress apply to the paths of all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::paths::uses_expressions;
+use super::routes::Ingress;
+use super::spec::{Entry, PathKind};
+use crate::import::draft::Draft;
+use crate::import::kubernetes::objects::{Object, list};
+use crate::import::missing::Note;
+
+/// The hosts of the served Ingresses, without canaries. The empty name stands for every host.
+pub(super) struct Hosts<'a>(BTreeMap<&'a str, Host<'a>>);
+
+/// One host.
+#[derive(Default)]
+pub(super) struct Host<'a> {
+    pub(super) aliases: BTreeSet<&'a str>,
+    /// About settings that protect all its paths.
+    pub(super) notes: BTreeSet<&'a Note>,
+    /// nginx then reads all its paths as regular expressions.
+    pub(super) has_expressions: bool,
+    /// Whether all its paths redirect to HTTPS, so that a site can do it.
+    pub(super) has_redirect_site: bool,
+    has_certificate: bool,
+    paths: Vec<(&'a Ingress<'a>, &'a Entry)>,
+}
+
+impl<'a> Hosts<'a> {
+    pub(super) fn gather(ingresses: impl Iterator<Item = &'a Ingress<'a>>) -> Hosts<'a> {
+        let mut hosts: BTreeMap<&str, Host<'a>> = BTreeMap::new();
+        for ingress in ingresses {
+            let annotations = &ingress.annotations;
+            let certified = certified_hosts(ingress.object);
+            for entry in &ingress.entries {
+                for name in &entry.hosts {
+                    let host = hosts.entry(name.as_str()).or_default();
+                    host.notes.extend(&annotations.host_notes);
+                    host.has_expressions |= uses_expressions(entry, annotations);
+                    host.paths.push((ingress, entry));
+                    if !name.is_empty() {
+                        host.aliases.extend(annotations.aliases.iter().map(String::as_str));
+                        host.has_certificate |= is_covered(name, &certified);
+                    }
+                }
+            }
+        }
+        // An alias is ignored if an Ingress has that host itself.
+        let names: BTreeSet<&str> = hosts.keys().copied().collect();
+        for (name, host) in &mut hosts {
+            host.aliases.retain(|alias| !names.contains(alias));
+            host.has_redirect_site = !name.is_empty()
+                && host.paths.iter().all(|(ingress, _)| host.redirects_to_https(ingress));
+        }
+        Hosts(hosts)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Host<'a>> {
+        self.0.get(name)
+    }
+
+    /// The Ingress and the entry that pass requests for this path on without rewriting it.
+    pub(super) fn find(&self, host: &str, path: &str) -> Option<(&'a Ingress<'a>, &'a Entry)> {
+        let matching = self.get(host)?.paths.iter().filter(|(_, entry)| {
+            let rest = path.strip_prefix(entry.path.trim_end_matches('/'));
+            rest.is_some_and(|rest| {
+                rest.is_empty() || rest.starts_with('/') && entry.kind != PathKind::Exact
+            })
+        });
+        let (ingress, entry) = *matching.max_by_key(|(_, entry)| entry.path.len())?;
+        // The root belongs to the application, which could approve every request.
+        let is_usable = entry.path != "/" && !uses_expressions(entry, &ingress.annotations);
+        is_usable.then_some((ingress, entry))
+    }
+
+    /// A site for each host that is served only over HTTPS.
+    pub(super) fn redirect_sites(&self) -> Vec<Draft> {
+        let redirected = self.0.iter().filter(|(_, host)| host.has_redirect_site);
+        let names = redirected.flat_map(|(name, host)| host.aliases.iter().chain([name]));
+        let site = |name: &&str| {
+            let mut draft = Draft {
+                name: format!("{name}-https"),
+                source: format!("ssl-redirect for {name}"),
+                hosts: vec![(*name).to_owned()],
+                ..Draft::default()
+            };
+            draft.set("site", json!({}));
+            add_https_redirect(&mut draft);
+            draft
+        };
+        names.collect::<BTreeSet<_>>().into_iter().map(site).collect()
+    }
+}
+
+impl Host<'_> {
+    /// ingress-nginx redirects the paths of a host with a certificate, unless their Ingress opts
+    /// out.
+    pub(super) fn redirects_to_https(&self, ingress: &Ingress<'_>) -> bool {
+        let annotations = &ingress.annotations;
+        annotations.force_ssl_redirect || annotations.ssl_redirect && self.has_certificate
+    }
+}
+
+pub(super) fn add_https_redirect(draft: &mut Draft) {
+    let redirect = json!({ "scheme": "https", "status": 308 });
+    draft.filters.add_when("redirect", redirect, json!([{ "scheme": "http" }]));
+}
+
+/// How specific a host is: an exact name ranks above the longest wildcard, and that above no host.
+pub(super) fn specificity(host: &str) -> usize {
+    if host.is_empty() || host.starts_with('*') { host.len() } else { usize::MAX }
+}
+
+/// The names in `spec.tls`. An entry without hosts applies to all hosts, and gives the empty name.
+fn certified_hosts(ingress: &Object) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for tls in list(&ingress.spec()["tls"]) {
+        let hosts = list(&tls["hosts"]);
+        names.extend(hosts.iter().filter_map(Value::as_str).map(str::to_ascii_lowercase));
+        if hosts.is_empty() {
+            names.insert(String::new());
+        }
+    }
+    names
+}
+
+/// The wildcard of a certificate stands for exactly one label.
+fn is_covered(host: &str, certified: &BTreeSet<String>) -> bool {
+    certified.contains("")
+        || certified.contains(host)
+        || host
+            .split_once('.')
+            .is_some_and(|(_, parent)| certified.contains(&format!("*.{parent}")))
+}

@@ -1,0 +1,11 @@
+//! Ingress objects: a rule for each path, matched in the order of ingress-nginx.
+
+pub(super) mod classes;
+pub(super) mod spec;
+
+mod canaries;
+mod hosts;
+mod paths;
+mod routes;
+
+pub(super) use routes::translate;

@@ -1,0 +1,134 @@
+//! The path of an Ingress as conditions of a rule, with the rewrite that belongs to it.
+
+use serde_json::{Map, Value, json};
+
+use super::spec::{Entry, PathKind};
+use crate::import::draft::Draft;
+use crate::import::expression::{literal, literal_start, template, whole, with_named_groups};
+use crate::import::kubernetes::nginx::Annotations;
+use crate::import::missing::Note;
+
+/// Characters that show that a path is meant as a regular expression.
+const OPERATORS: [char; 10] = ['(', '[', '{', '*', '+', '?', '|', '^', '$', '\\'];
+
+/// nginx has the variables `$1` to `$9`.
+const MAX_GROUPS: usize = 9;
+
+/// Whether this path makes nginx read all paths of its host as regular expressions.
+pub(super) fn uses_expressions(entry: &Entry, annotations: &Annotations) -> bool {
+    annotations.use_regex || rewrite_target(entry, annotations).is_some()
+}
+
+/// Sets the alternatives and the rewrite of a draft that already has its protection.
+pub(super) fn apply(
+    entry: &Entry,
+    annotations: &Annotations,
+    host_has_expressions: bool,
+    draft: &mut Draft,
+) {
+    let target = rewrite_target(entry, annotations);
+    let is_expression = annotations.use_regex
+        || target.is_some_and(|target| target.contains('$'))
+        || host_has_expressions && entry.path.contains(OPERATORS);
+    let mut groups = 0;
+    let conditions = if is_expression && entry.path != "/" {
+        let named = with_named_groups(entry.path.trim_start_matches('^'));
+        groups = named.matches("(?<part").count();
+        vec![expression(&named, draft)]
+    } else {
+        plain(entry, annotations, host_has_expressions, draft)
+    };
+    let alternative = |condition| Map::from_iter([("path".to_owned(), condition)]);
+    draft.alternatives = conditions.into_iter().map(alternative).collect();
+    if let Some(target) = target {
+        rewrite(target, groups, draft);
+    }
+}
+
+/// Whether a draft refuses some clients.
+pub(super) fn is_protected(draft: &Draft) -> bool {
+    draft.notes.iter().any(|note| note.closes) || draft.filters.0.iter().any(is_protection)
+}
+
+/// Whether a filter refuses some clients.
+pub(super) fn is_protection(filter: &Map<String, Value>) -> bool {
+    ["access", "basicAuth", "forwardAuth"].iter().any(|key| filter.contains_key(*key))
+}
+
+/// ingress-nginx does not rewrite if the target equals the path.
+fn rewrite_target<'a>(entry: &Entry, annotations: &'a Annotations) -> Option<&'a str> {
+    annotations.rewrite_target.as_deref().filter(|target| *target != entry.path)
+}
+
+/// nginx compares from the beginning of the path, ignores case, and accepts whatever follows.
+fn expression(named: &str, draft: &mut Draft) -> Value {
+    if regex_syntax::ast::parse::Parser::new().parse(named).is_ok() {
+        return json!({ "regex": whole(&format!("(?i)^{named}")) });
+    }
+    let what = "path: rules do not support this expression, for example its look-around";
+    draft.note(Note::closing(what, "write the path with `not`: docs/reference/rules.md#match"));
+    json!({ "regex": format!("(?i){}.*", literal(&literal_start(named).0)) })
+}
+
+/// A path that is no expression matches as the Ingress API defines. A protected path also takes the
+/// further requests that nginx gives to it, so that no public rule gets them.
+fn plain(
+    entry: &Entry,
+    annotations: &Annotations,
+    host_has_expressions: bool,
+    draft: &mut Draft,
+) -> Vec<Value> {
+    let is_specific = entry.kind == PathKind::ImplementationSpecific;
+    let mut path = entry.path.as_str();
+    // The load balancers of clouds write `/api/*` for a prefix.
+    if is_specific && !annotations.is_for_nginx {
+        path = path.strip_suffix('*').unwrap_or(path);
+        if path.contains(OPERATORS) {
+            let what = "path: the meaning of this pattern depends on the controller";
+            draft.note(Note::closing(what, "write it as path.regex"));
+            let start = path.split(OPERATORS).next().unwrap_or_default();
+            return vec![json!({ "regex": format!("{}.*", literal(start)) })];
+        }
+    }
+    let key = if entry.kind == PathKind::Exact { "exact" } else { "prefix" };
+    let mut conditions = vec![json!({ key: path })];
+    if path != "/" && is_protected(draft) {
+        if host_has_expressions {
+            conditions.push(json!({ "regex": format!("(?i){}.*", literal(path)) }));
+        } else if is_specific && !path.ends_with('/') {
+            conditions.push(json!({ "regex": format!("{}.*", literal(path)) }));
+        }
+    }
+    conditions
+}
+
+/// Adds `rewrite-target`, which replaces the whole path. nginx redirects if it is a URL.
+fn rewrite(target: &str, groups: usize, draft: &mut Draft) {
+    let url = target.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"));
+    let (host, path) = match url {
+        Some((_, rest)) => rest.split_at(rest.find(['/', '$']).unwrap_or(rest.len())),
+        None => ("", target),
+    };
+    let Some(mut pattern) = template(path) else {
+        let what = format!("rewrite-target {target}: variables of nginx are not translated");
+        let instead = "write it as rewrite.pathTemplate: docs/reference/filters.md#templates";
+        return draft.note(Note::closing(what, instead));
+    };
+    // A group that the path does not have is empty.
+    for missing in groups + 1..=MAX_GROUPS {
+        pattern = pattern.replace(&format!("{{part{missing}}}"), "");
+    }
+    let mut settings = match pattern.as_str() {
+        "" => json!({ "path": "/" }),
+        fixed if !fixed.contains(['{', '}', '?']) => json!({ "path": fixed }),
+        _ => json!({ "pathTemplate": pattern }),
+    };
+    match url {
+        Some((scheme, _)) => {
+            settings["scheme"] = json!(scheme);
+            settings["host"] = json!(host);
+            draft.set("redirect", settings);
+        }
+        None => draft.filters.add("rewrite", settings),
+    }
+}

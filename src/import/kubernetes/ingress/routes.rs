@@ -1,0 +1,340 @@
+//! Combines the paths, annotations, hosts and canaries of all Ingresses into drafts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, json};
+
+use super::classes::{Admission, Classes};
+use super::hosts::{Hosts, add_https_redirect, specificity};
+use super::spec::{Entry, PathKind, entries};
+use super::{canaries, paths};
+use crate::import::draft::Draft;
+use crate::import::kubernetes::backends::{Backends, Reference};
+use crate::import::kubernetes::nginx::{Annotations, ConfigMaps};
+use crate::import::kubernetes::objects::{Cluster, Object, list};
+use crate::import::kubernetes::other_controllers::protection_of_service;
+use crate::import::missing::Note;
+use crate::import::order::Order;
+use crate::import::translation::Translation;
+
+const PROXY: &str = "ingress";
+
+/// An Ingress that has been read.
+pub(super) struct Ingress<'a> {
+    pub(super) object: &'a Object,
+    pub(super) entries: Vec<Entry>,
+    pub(super) annotations: Annotations,
+    /// The digits of its creation time. Manifests without one rank as the newest.
+    created: i64,
+    /// Its position by namespace and name.
+    position: usize,
+}
+
+/// The host, path and path type by which a canary finds its main Ingress.
+type Place<'a> = (&'a str, &'a str, PathKind);
+
+/// What the drafts of one Ingress need to know of the others.
+struct Context<'a> {
+    cluster: &'a Cluster,
+    hosts: Hosts<'a>,
+    canaries: BTreeMap<Place<'a>, (&'a Ingress<'a>, &'a Entry)>,
+}
+
+/// Adds the rules of all Ingresses, except those that become routers of Traefik.
+pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
+    let classes = Classes::read(cluster, &all.choices);
+    classes.report(cluster, all);
+    let mut config_maps = ConfigMaps::find(cluster);
+    let mut served = Vec::new();
+    for (position, object) in cluster.of_kind("Ingress").enumerate() {
+        let doubt = match classes.admit(object) {
+            Admission::Served if !classes.is_for_traefik(object) => None,
+            Admission::Doubtful(note) => Some(note),
+            Admission::Served | Admission::LeftOut => continue,
+        };
+        let class = classes.of(object);
+        let global = config_maps.of_class(class, classes.object(class), all);
+        let annotations = Annotations::read(object, class, global, cluster);
+        let ingress = Ingress::new(object, annotations, position, cluster);
+        match doubt {
+            None => served.push(ingress),
+            Some(note) => {
+                let closed = |entry| ingress.closed(entry, &note);
+                all.drafts.extend(ingress.entries.iter().map(closed));
+            }
+        }
+    }
+    let (canaries, mains): (Vec<&Ingress<'_>>, Vec<&Ingress<'_>>) =
+        served.iter().partition(|ingress| ingress.annotations.canary.is_some());
+    let hosts = Hosts::gather(mains.iter().copied());
+    let mut context = Context { cluster, hosts, canaries: BTreeMap::new() };
+    let main_entries = mains.iter().flat_map(|ingress| &ingress.entries);
+    let taken: BTreeSet<Place<'_>> = main_entries.flat_map(places).collect();
+    for canary in canaries {
+        context.add_canary(canary, &taken, all);
+    }
+    for ingress in mains {
+        all.drafts.extend(context.redirect_rules(ingress));
+        for entry in &ingress.entries {
+            all.drafts.extend(context.drafts(ingress, entry));
+        }
+    }
+    all.drafts.extend(context.hosts.redirect_sites());
+}
+
+/// The targets of a path.
+pub(super) fn backends(
+    ingress: &Object,
+    entry: &Entry,
+    scheme: &str,
+    cluster: &Cluster,
+) -> Backends {
+    let mut backends = Backends::new();
+    if let Some(service) = &entry.service {
+        let (name, port) = (service.name.as_str(), &service.port);
+        let namespace = ingress.namespace();
+        backends.add(&Reference { namespace, name, port, weight: 1, scheme }, cluster);
+    }
+    backends
+}
+
+impl<'a> Ingress<'a> {
+    fn new(
+        object: &'a Object,
+        annotations: Annotations,
+        position: usize,
+        cluster: &Cluster,
+    ) -> Ingress<'a> {
+        let mut entries = entries(object);
+        let rules = list(&object.spec()["rules"]);
+        for entry in &mut entries {
+            // ingress-nginx limits the default backend to the hosts of the rules, if there are any.
+            if entry.kind == PathKind::DefaultBackend && !rules.is_empty() && !cluster.is_live() {
+                let hosts = rules.iter().map(|rule| rule["host"].as_str().unwrap_or_default());
+                let hosts: BTreeSet<String> = hosts.map(str::to_ascii_lowercase).collect();
+                entry.hosts = hosts.into_iter().collect();
+            }
+            if let Some(backend) = &entry.service
+                && !annotations.is_for_nginx
+                && !cluster.is_live()
+                && let Some(service) = cluster.get("Service", object.namespace(), &backend.name)
+            {
+                entry.notes.extend(protection_of_service(service));
+            }
+        }
+        let time = object.body["metadata"]["creationTimestamp"].as_str().unwrap_or_default();
+        let digits: String = time.chars().filter(char::is_ascii_digit).collect();
+        let created = digits.parse().unwrap_or(i64::MAX);
+        Ingress { object, entries, annotations, created, position }
+    }
+
+    pub(super) fn source(&self, entry: &Entry) -> String {
+        format!("{}, path {}", self.object.source(), entry.path)
+    }
+
+    /// A draft that refuses the requests for a path, unless any other rule takes them.
+    fn closed(&self, entry: &Entry, note: &Note) -> Draft {
+        let mut draft = Draft {
+            name: entry.name.clone(),
+            source: self.source(entry),
+            notes: vec![note.clone()],
+            order: Some(Order { proxy: PROXY, priority: vec![i64::MIN] }),
+            ..Draft::default()
+        };
+        if entry.hosts.iter().all(|host| !host.is_empty()) {
+            draft.hosts.clone_from(&entry.hosts);
+        }
+        let has_expressions = paths::uses_expressions(entry, &self.annotations);
+        paths::apply(entry, &self.annotations, has_expressions, &mut draft);
+        draft.data.clear();
+        draft.set("respond", json!({ "status": 403 }));
+        draft
+    }
+
+    /// nginx selects the most specific host. Unless that has expressions, an exact path comes
+    /// first. Then come the longest path, the last one in alphabetical order, and the oldest
+    /// Ingress. If the ages are not known, a protected path wins.
+    fn order(&self, entry: &Entry, host: &str, has_expressions: bool, draft: &Draft) -> Order {
+        let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        let path = if entry.kind == PathKind::DefaultBackend { "" } else { entry.path.as_str() };
+        let is_exact = entry.kind == PathKind::Exact;
+        let mut priority = vec![
+            number(specificity(host)),
+            i64::from(is_exact && !has_expressions),
+            number(path.len()),
+        ];
+        priority.extend(path.bytes().map(i64::from));
+        priority.extend([
+            i64::from(is_exact),
+            -self.created,
+            i64::from(paths::is_protected(draft)),
+            -number(self.position),
+        ]);
+        Order { proxy: PROXY, priority }
+    }
+}
+
+impl<'a> Context<'a> {
+    /// Registers the paths of a canary, and closes those that have no main Ingress.
+    fn add_canary(
+        &mut self,
+        canary: &'a Ingress<'a>,
+        taken: &BTreeSet<Place<'a>>,
+        all: &mut Translation,
+    ) {
+        for entry in &canary.entries {
+            let mut alone = Entry { hosts: Vec::new(), ..entry.clone() };
+            for place in places(entry) {
+                if !taken.contains(&place) {
+                    alone.hosts.push(place.0.to_owned());
+                    continue;
+                }
+                let (first, _) = self.canaries.entry(place).or_insert((canary, entry));
+                if first.position != canary.position {
+                    let what = "canary: this path has another canary, which takes precedence";
+                    all.note(&canary.source(entry), Note::new(what, "remove one of them"));
+                }
+            }
+            if !alone.hosts.is_empty() {
+                let what = "canary: its main Ingress, whose protection it inherits, is missing";
+                all.drafts
+                    .push(canary.closed(&alone, &Note::closing(what, "import both together")));
+            }
+        }
+    }
+
+    /// The drafts of one path. Its hosts share a draft unless they are treated differently.
+    fn drafts(&self, ingress: &'a Ingress<'a>, entry: &'a Entry) -> Vec<Draft> {
+        let mut groups: Vec<(Draft, Option<(&Ingress<'_>, &Entry)>)> = Vec::new();
+        for place in places(entry) {
+            let canary = self.canaries.get(&place).copied();
+            let canary_name = canary.map(|(_, entry)| &entry.name);
+            let aliases = self.hosts.get(place.0).into_iter().flat_map(|host| &host.aliases);
+            for name in [place.0].into_iter().chain(aliases.copied()) {
+                let draft = self.draft(ingress, entry, place.0, name);
+                let same = groups.iter_mut().find(|(known, other)| {
+                    known.order == draft.order
+                        && known.alternatives == draft.alternatives
+                        && known.filters == draft.filters
+                        && known.notes == draft.notes
+                        && other.map(|(_, entry)| &entry.name) == canary_name
+                });
+                match same {
+                    Some((known, _)) => known.hosts.extend(draft.hosts),
+                    None => groups.push((draft, canary)),
+                }
+            }
+        }
+        let mut drafts = Vec::new();
+        for (index, (mut draft, canary)) in groups.into_iter().enumerate() {
+            draft.hosts.sort();
+            draft.hosts.dedup();
+            if index > 0 {
+                draft.name = format!("{}.{}", draft.name, index + 1);
+            }
+            let settings = canary.and_then(|(canary, _)| canary.annotations.canary.as_ref());
+            if draft.data.contains_key("redirect") {
+                drafts.push(draft);
+            } else if let (Some(canary), Some(settings)) = (canary, settings) {
+                drafts.extend(canaries::split(
+                    draft,
+                    (ingress, entry),
+                    canary,
+                    settings,
+                    self.cluster,
+                ));
+            } else {
+                let scheme = ingress.annotations.scheme;
+                backends(ingress.object, entry, scheme, self.cluster).write(&mut draft);
+                drafts.push(draft);
+            }
+        }
+        drafts
+    }
+
+    /// The draft of a path, without targets. `name` is the host itself or one of its aliases.
+    fn draft(&self, ingress: &Ingress<'_>, entry: &Entry, host: &str, name: &str) -> Draft {
+        let annotations = &ingress.annotations;
+        let mut draft = annotations.template.clone();
+        draft.name.clone_from(&entry.name);
+        draft.source = ingress.source(entry);
+        if !name.is_empty() {
+            draft.hosts.push(name.to_owned());
+        }
+        let shared = self.hosts.get(host);
+        let host_notes = shared.into_iter().flat_map(|host| &host.notes).copied();
+        for note in entry.notes.iter().chain(host_notes) {
+            draft.note(note.clone());
+        }
+        if shared.is_some_and(|host| !host.has_redirect_site && host.redirects_to_https(ingress)) {
+            add_https_redirect(&mut draft);
+        }
+        if let Some(auth) = &annotations.external_auth {
+            auth.apply(host, &|host, path| self.service_url(host, path), &mut draft);
+        }
+        let has_expressions = shared.is_some_and(|host| host.has_expressions);
+        paths::apply(entry, annotations, has_expressions, &mut draft);
+        if entry.service.is_none() && !draft.data.contains_key("redirect") {
+            let what = "backend: it is not a Service";
+            draft.note(Note::new(what, "write a rule with the address of that resource"));
+        }
+        draft.order = Some(ingress.order(entry, name, has_expressions, &draft));
+        draft
+    }
+
+    /// The URL of the Service to which an Ingress sends requests for this host and path.
+    fn service_url(&self, host: &str, path: &str) -> Option<String> {
+        let (ingress, entry) = self.hosts.find(host, path)?;
+        let service = entry.service.as_ref()?;
+        let namespace = ingress.object.namespace();
+        let port = service.port.as_u64().or_else(|| {
+            let ports =
+                list(&self.cluster.get("Service", namespace, &service.name)?.spec()["ports"]);
+            ports.iter().find(|port| port["name"] == service.port)?["port"].as_u64()
+        })?;
+        let scheme = ingress.annotations.scheme;
+        Some(format!("{scheme}://{}.{namespace}.svc.cluster.local:{port}", service.name))
+    }
+
+    /// The rules for `app-root` and `from-to-www-redirect`.
+    fn redirect_rules(&self, ingress: &Ingress<'_>) -> Vec<Draft> {
+        let annotations = &ingress.annotations;
+        let id = ingress.object.id();
+        let hosts = ingress.entries.iter().flat_map(|entry| &entry.hosts);
+        let hosts: BTreeSet<&String> = hosts.filter(|host| !host.is_empty()).collect();
+        let mut rules = Vec::new();
+        if let Some(root) = &annotations.app_root {
+            let mut draft = Draft {
+                name: format!("{id}.app-root"),
+                source: format!("{}, app-root", ingress.object.source()),
+                hosts: hosts.iter().copied().chain(&annotations.aliases).cloned().collect(),
+                alternatives: vec![Map::from_iter([("path".to_owned(), json!({ "exact": "/" }))])],
+                ..Draft::default()
+            };
+            draft.hosts.sort();
+            draft.hosts.dedup();
+            draft.set("redirect", json!({ "path": root }));
+            rules.push(draft);
+        }
+        for host in hosts.iter().filter(|host| annotations.www_redirect && !host.starts_with('*')) {
+            let other =
+                host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned);
+            if self.hosts.get(&other).is_some() {
+                continue;
+            }
+            let mut draft = Draft {
+                name: format!("{id}.{other}"),
+                source: format!("{}, from-to-www-redirect", ingress.object.source()),
+                hosts: vec![other],
+                ..Draft::default()
+            };
+            draft.set("redirect", json!({ "host": host, "status": 308 }));
+            rules.push(draft);
+        }
+        rules
+    }
+}
+
+fn places(entry: &Entry) -> impl Iterator<Item = Place<'_>> {
+    entry.hosts.iter().map(|host| (host.as_str(), entry.path.as_str(), entry.kind))
+}

@@ -1,0 +1,126 @@
+//! Annotations that decide who may send requests: networks, passwords, CORS and rate limits.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::settings::Settings;
+use crate::filters::kinds::passwords::read_line;
+use crate::import::draft::Draft;
+use crate::import::kubernetes::objects::{Cluster, Object};
+use crate::import::kubernetes::secrets;
+use crate::import::missing::{Missing, Note};
+use crate::schema::quantity::show_duration;
+
+/// The largest rate and burst of a rule.
+const MAX_RATE: u64 = 1_000_000;
+
+/// The allow list and the deny list.
+pub(super) fn networks(settings: &mut Settings, draft: &mut Draft) {
+    // The newer name takes precedence over the older one.
+    if settings.values.contains_key("allowlist-source-range") {
+        settings.text("whitelist-source-range");
+    }
+    let mut access = json!({});
+    for (name, key) in [
+        ("allowlist-source-range", "allow"),
+        ("whitelist-source-range", "allow"),
+        ("denylist-source-range", "deny"),
+    ] {
+        let is_given = settings.values.contains_key(name);
+        let networks = settings.texts(name);
+        if !networks.is_empty() {
+            access[key] = json!([{ "clientAddress": networks }]);
+        } else if is_given {
+            settings.reject(name, "without networks");
+        }
+    }
+    let has_networks = access != json!({});
+    if has_networks {
+        draft.filters.add("access", access);
+    }
+    if settings.text("satisfy").is_some_and(|value| value == "any") && has_networks {
+        let what = "satisfy any: clients now need both an allowed address and authentication";
+        let instead = "remove the filter access, and give the authentication a `when` condition";
+        draft.note(Note::new(what, instead));
+    }
+}
+
+/// Basic authentication, if the input has the Secret.
+pub(super) fn passwords(
+    settings: &mut Settings,
+    ingress: &Object,
+    cluster: &Cluster,
+    draft: &mut Draft,
+) {
+    let Some(kind) = settings.text("auth-type") else { return };
+    let secret = settings.text("auth-secret").unwrap_or_default();
+    match kind.as_str() {
+        "basic" => {}
+        "digest" => return draft.note(Missing::Digest.note("auth-type")),
+        _ => return settings.reject("auth-type", &kind),
+    }
+    let (namespace, name) = secret.split_once('/').unwrap_or((ingress.namespace(), &secret));
+    let mut data = secrets::data(cluster, namespace, name);
+    let users = match settings.text("auth-secret-type").as_deref() {
+        Some("auth-map") => {
+            data.iter().map(|(user, hash)| format!("{user}:{}", hash.trim())).collect()
+        }
+        _ => secrets::lines(&data.remove("auth").unwrap_or_default()),
+    };
+    if users.is_empty() {
+        return draft.note(Missing::Secret.note("auth-type"));
+    }
+    if let Some(flaw) = users.iter().find_map(|line| read_line(line).err()) {
+        let instead = "make a line for the filter basicAuth with: tradewind password NAME";
+        return draft.note(Note::closing(format!("auth-secret: {}", flaw.detail), instead));
+    }
+    let mut filter = json!({ "users": users });
+    if let Some(realm) = settings.text("auth-realm") {
+        filter["realm"] = json!(realm);
+    }
+    draft.filters.add("basicAuth", filter);
+}
+
+pub(super) fn cors(settings: &mut Settings, draft: &mut Draft) {
+    let is_on = settings.flag("enable-cors") == Some(true);
+    let origins = settings.texts("cors-allow-origin");
+    let is_any = origins.is_empty() || origins.iter().any(|origin| origin == "*");
+    let credentials = settings.flag("cors-allow-credentials").unwrap_or(true);
+    let seconds = settings.number("cors-max-age").unwrap_or(1_728_000).min(86_400);
+    let mut cors = json!({ "maxAge": show_duration(Duration::from_secs(seconds)) });
+    for (key, field) in [
+        ("cors-allow-methods", "methods"),
+        ("cors-allow-headers", "headers"),
+        ("cors-expose-headers", "exposedHeaders"),
+    ] {
+        let names = settings.texts(key);
+        if !names.is_empty() && !names.iter().any(|name| name == "*") {
+            cors[field] = json!(names);
+        }
+    }
+    cors["origins"] = if is_any { json!(["*"]) } else { json!(origins) };
+    if credentials && !is_any {
+        cors["credentials"] = json!(true);
+    }
+    if is_on {
+        draft.filters.add("cors", cors);
+    }
+}
+
+/// `limit-rps` and `limit-rpm`. By default, a burst may be five times as large.
+pub(super) fn rate_limits(settings: &mut Settings, draft: &mut Draft) {
+    let factor = settings.number("limit-burst-multiplier").unwrap_or(5);
+    let exempt = [settings.texts("limit-whitelist"), settings.texts("limit-allowlist")].concat();
+    for (name, unit) in [("limit-rps", "s"), ("limit-rpm", "min")] {
+        let Some(count) = settings.number(name).filter(|count| *count > 0) else { continue };
+        let burst = count.saturating_mul(factor).clamp(1, MAX_RATE);
+        let limit = json!({ "rate": format!("{}/{unit}", count.min(MAX_RATE)), "burst": burst });
+        if exempt.is_empty() {
+            draft.filters.add("rateLimit", limit);
+        } else {
+            let others = json!([{ "not": [{ "clientAddress": exempt }] }]);
+            draft.filters.add_when("rateLimit", limit, others);
+        }
+    }
+}

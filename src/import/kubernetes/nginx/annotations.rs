@@ -1,0 +1,92 @@
+//! Reads all annotations of one Ingress, with the defaults of the ConfigMap.
+
+use super::canary::Canary;
+use super::config_map::Global;
+use super::external_auth::ExternalAuth;
+use super::settings::Settings;
+use super::{access, proxying, redirects, untranslated};
+use crate::import::draft::Draft;
+use crate::import::kubernetes::objects::{Cluster, Object, annotations};
+use crate::import::kubernetes::other_controllers::{Effect, effect};
+use crate::import::missing::Note;
+
+const PREFIX: &str = "nginx.ingress.kubernetes.io/";
+
+/// What the annotations of an Ingress say.
+pub(crate) struct Annotations {
+    /// The draft that all paths begin with: everything that depends on neither path nor host.
+    pub(crate) template: Draft,
+    /// About settings that protect all paths of its hosts, including those of other Ingresses.
+    pub(crate) host_notes: Vec<Note>,
+    pub(crate) external_auth: Option<ExternalAuth>,
+    pub(crate) canary: Option<Canary>,
+    pub(crate) rewrite_target: Option<String>,
+    pub(crate) use_regex: bool,
+    pub(crate) ssl_redirect: bool,
+    pub(crate) force_ssl_redirect: bool,
+    /// The scheme of its targets.
+    pub(crate) scheme: &'static str,
+    pub(crate) aliases: Vec<String>,
+    pub(crate) app_root: Option<String>,
+    pub(crate) www_redirect: bool,
+    /// Whether its class or its annotations show that it is written for ingress-nginx.
+    pub(crate) is_for_nginx: bool,
+}
+
+impl Annotations {
+    pub(crate) fn read(
+        ingress: &Object,
+        class: &str,
+        global: &Global,
+        cluster: &Cluster,
+    ) -> Annotations {
+        let mut template = Draft::default();
+        let mut settings = Settings::default();
+        let mut requires_https = false;
+        for (key, value) in annotations(ingress) {
+            if let Some(name) = key.strip_prefix(PREFIX) {
+                settings.insert(name, value);
+                continue;
+            }
+            match effect(key, value) {
+                Effect::Nothing => {}
+                Effect::RequiresHttps => requires_https = true,
+                Effect::Untranslated(note) => template.note(note),
+            }
+        }
+        let written = &ingress.body["metadata"]["annotations"];
+        if !written.is_null() && !written.is_object() {
+            template.note(Note::unknown("metadata.annotations"));
+        }
+        let is_for_nginx = class.contains("nginx") || !settings.values.is_empty();
+        let canary = Canary::read(&mut settings);
+        if canary.is_none() {
+            global.apply(&mut settings, &mut template);
+        }
+        access::networks(&mut settings, &mut template);
+        access::passwords(&mut settings, ingress, cluster, &mut template);
+        access::cors(&mut settings, &mut template);
+        access::rate_limits(&mut settings, &mut template);
+        proxying::limits_and_timeouts(&mut settings, &mut template);
+        proxying::balance(&mut settings, &mut template);
+        proxying::headers(&mut settings, &mut template);
+        redirects::fixed(&mut settings, &mut template);
+        let mut read = Annotations {
+            host_notes: untranslated::of_host(&mut settings, ingress),
+            external_auth: ExternalAuth::read(&mut settings, &mut template),
+            canary,
+            rewrite_target: settings.text("rewrite-target"),
+            use_regex: settings.flag("use-regex") == Some(true),
+            ssl_redirect: settings.flag("ssl-redirect") != Some(false),
+            force_ssl_redirect: settings.flag("force-ssl-redirect") == Some(true) || requires_https,
+            scheme: proxying::scheme(&mut settings, &mut template),
+            aliases: redirects::aliases(&mut settings, &mut template),
+            app_root: settings.text("app-root"),
+            www_redirect: settings.flag("from-to-www-redirect") == Some(true),
+            is_for_nginx,
+            template,
+        };
+        untranslated::rest(settings, &mut read.template);
+        read
+    }
+}

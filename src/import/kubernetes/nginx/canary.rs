@@ -1,0 +1,55 @@
+//! The annotations that say which requests a canary gets.
+
+use serde_json::{Value, json};
+
+use super::settings::Settings;
+use crate::import::expression::literal;
+
+/// The first condition that a request meets decides. The other requests are shared by weight.
+pub(crate) struct Canary {
+    pub(crate) conditions: Vec<Condition>,
+    pub(crate) weight: u64,
+    pub(crate) total: u64,
+}
+
+/// A header that sends a request to the canary or to the main Ingress.
+pub(crate) struct Condition {
+    /// An entry of `headerText`.
+    pub(crate) header: Value,
+    pub(crate) selects_canary: bool,
+}
+
+impl Canary {
+    /// None if the Ingress is not a canary.
+    pub(super) fn read(settings: &mut Settings) -> Option<Canary> {
+        let is_on = settings.flag("canary") == Some(true);
+        let weight = settings.number("canary-weight").unwrap_or(0);
+        let total = settings.number("canary-weight-total").unwrap_or(100).max(100);
+        let value = settings.text("canary-by-header-value");
+        let pattern = settings.text("canary-by-header-pattern");
+        let mut conditions = Vec::new();
+        let mut add =
+            |header, selects_canary| conditions.push(Condition { header, selects_canary });
+        if let Some(name) = settings.text("canary-by-header") {
+            match (value, pattern) {
+                (Some(value), _) => add(json!({ "name": name, "exact": value }), true),
+                (None, Some(pattern)) => add(json!({ "name": name, "regex": pattern }), true),
+                (None, None) => {
+                    add(json!({ "name": name, "exact": "always" }), true);
+                    add(json!({ "name": name, "exact": "never" }), false);
+                }
+            }
+        }
+        if let Some(name) = settings.text("canary-by-cookie") {
+            for (value, selects_canary) in [("always", true), ("never", false)] {
+                let regex = format!("(^|; *){}={value}(;|$)", literal(&name));
+                add(json!({ "name": "cookie", "regex": regex }), selects_canary);
+            }
+        }
+        // Without a weight, the remaining requests go to the main Ingress anyway.
+        if weight == 0 {
+            conditions.pop_if(|last| !last.selects_canary);
+        }
+        is_on.then_some(Canary { conditions, weight, total })
+    }
+}

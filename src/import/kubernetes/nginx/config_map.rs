@@ -1,0 +1,212 @@
+//! The ConfigMap of ingress-nginx: defaults for annotations, and protection of all Ingresses.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::settings::{Settings, is_listed, is_off};
+use super::untranslated::no_such_setting;
+use crate::import::draft::Draft;
+use crate::import::kubernetes::objects::{Cluster, Object};
+use crate::import::missing::{Missing, Note};
+use crate::import::translation::Translation;
+
+/// Keys that only this ConfigMap has. They identify it whatever its name is.
+const DISTINCTIVE: &str = "whitelist-source-range allowlist-source-range denylist-source-range \
+    global-auth-url block-cidrs block-user-agents block-referers force-ssl-redirect \
+    allow-snippet-annotations enable-modsecurity server-snippet location-snippet http-snippet";
+
+/// Keys that are the default of the annotation with the same name.
+const DEFAULTS: &str = "whitelist-source-range allowlist-source-range denylist-source-range \
+    ssl-redirect force-ssl-redirect proxy-body-size proxy-connect-timeout proxy-read-timeout \
+    proxy-send-timeout proxy-next-upstream proxy-next-upstream-tries custom-http-errors \
+    enable-modsecurity limit-rate proxy-cookie-domain proxy-cookie-path proxy-redirect-from \
+    proxy-redirect-to upstream-hash-by use-port-in-redirects app-root";
+
+const SNIPPETS: &str = "main-snippet http-snippet server-snippet location-snippet";
+
+/// Keys that correspond to flags of nodes.
+const OF_NODES: &str = "use-forwarded-headers use-proxy-protocol enable-real-ip proxy-real-ip-cidr \
+    forwarded-for-header forwarded-for-proxy-protocol-header compute-full-forwarded-for";
+
+/// Keys that change requests or responses, but protect nothing.
+const NOT_PROTECTING: &str = "add-headers hide-headers proxy-set-headers hsts hsts-* use-gzip \
+    enable-brotli no-auth-locations no-tls-redirect-locations http-redirect-code stream-snippet \
+    proxy-add-original-uri-header use-geoip2 retry-non-idempotent";
+
+/// Keys that tune nginx, its logs and its telemetry, or that only refine another key.
+const HARMLESS: &str = "allow-backend-server-header allow-cross-namespace-resources \
+    allow-snippet-annotations annotations-risk-level annotation-value-word-blocklist access-log-* \
+    http-access-log-path stream-access-log-path enable-access-log-for-default-backend error-log-* \
+    enable-auth-access-log disable-access-log disable-http-access-log disable-stream-access-log \
+    skip-access-log-urls log-format-* enable-syslog syslog-* client-header-* client-body-* \
+    large-client-header-buffers disable-ipv6 disable-ipv6-dns enable-underscores-in-headers \
+    ignore-invalid-headers enable-ocsp http2-* use-http2 keep-alive keep-alive-requests \
+    enable-multi-accept max-worker-* worker-* map-hash-bucket-size server-name-hash-* \
+    proxy-headers-hash-* variables-hash-* nginx-status-* reuse-port server-tokens ssl-ciphers \
+    ssl-ecdh-curve ssl-dh-param ssl-protocols ssl-early-data ssl-session-* ssl-buffer-size \
+    ssl-reject-handshake proxy-protocol-header-timeout enable-aio-write use-geoip \
+    geoip2-autoreload-in-minutes brotli-* gzip-* enable-serial-reloads load-balance \
+    upstream-keepalive-* limit-conn-zone-variable limit-conn-status-code limit-req-status-code \
+    limit-rate-after global-rate-limit-* proxy-stream-* generate-request-id jaeger-* zipkin-* \
+    datadog-* enable-opentracing opentracing-* enable-opentelemetry opentelemetry-* otlp-* otel-* \
+    proxy-buffering proxy-buffers-number proxy-buffer-size proxy-busy-buffers-size \
+    proxy-max-temp-file-size proxy-request-buffering proxy-http-version \
+    proxy-next-upstream-timeout lua-shared-dicts global-allowed-response-headers \
+    proxy-ssl-location-only default-type service-upstream debug-connections \
+    strict-validate-path-type grpc-buffer-size-kb relative-redirects modsecurity-snippet \
+    enable-owasp-modsecurity-crs";
+
+/// The ConfigMaps of ingress-nginx in the input, and what they say for each class.
+pub(crate) struct ConfigMaps<'a> {
+    objects: Vec<&'a Object>,
+    by_class: BTreeMap<String, Global>,
+}
+
+/// What a controller applies to each of its Ingresses.
+#[derive(Default)]
+pub(crate) struct Global {
+    /// By the names of their annotations.
+    defaults: BTreeMap<String, String>,
+    /// The `global-auth-…` keys, by the names of their annotations.
+    auth: BTreeMap<String, String>,
+    /// Alternatives for requests that are refused.
+    blocked: Vec<Value>,
+    closing_notes: Vec<Note>,
+}
+
+impl<'a> ConfigMaps<'a> {
+    pub(crate) fn find(cluster: &'a Cluster) -> ConfigMaps<'a> {
+        let objects = cluster.of_kind("ConfigMap").filter(|one| is_of_controller(one)).collect();
+        ConfigMaps { objects, by_class: BTreeMap::new() }
+    }
+
+    /// The settings for a class. `class` is its IngressClass, if the input has that.
+    pub(crate) fn of_class(
+        &mut self,
+        name: &str,
+        class: Option<&Object>,
+        all: &mut Translation,
+    ) -> &Global {
+        let objects = &self.objects;
+        self.by_class.entry(name.to_owned()).or_insert_with(|| {
+            let controller = class.and_then(|class| class.spec()["controller"].as_str());
+            // Helm gives a class and its ConfigMap the same instance label.
+            let instance = class.and_then(|class| label(class, "instance"));
+            let mut own = objects.clone();
+            own.retain(|one| instance.is_some() && label(one, "instance") == instance);
+            if own.is_empty() && controller.is_none_or(|name| name.contains("nginx")) {
+                own.clone_from(objects);
+            }
+            match own[..] {
+                [] => Global::default(),
+                [first, ..] if own.iter().all(|one| one.body["data"] == first.body["data"]) => {
+                    Global::read(first, all)
+                }
+                _ => {
+                    let what = "there are several ConfigMaps of ingress-nginx, and any may apply";
+                    let instead = "import only that of this class, or the IngressClass objects too";
+                    Global {
+                        closing_notes: vec![Note::closing(what, instead)],
+                        ..Global::default()
+                    }
+                }
+            }
+        })
+    }
+}
+
+impl Global {
+    fn read(object: &Object, all: &mut Translation) -> Global {
+        let mut settings = Settings::default();
+        for (key, value) in object.body["data"].as_object().into_iter().flatten() {
+            settings.insert(key, value);
+        }
+        let mut global = Global { blocked: blocked(&mut settings), ..Global::default() };
+        global.closing_notes = settings.invalid;
+        let source = object.source();
+        for (key, value) in settings.values {
+            let place = format!("{key} of the ConfigMap {}", object.name());
+            if is_listed(&key, DEFAULTS) {
+                global.defaults.insert(key, value);
+            } else if let Some(name) = key.strip_prefix("global-auth-") {
+                global.auth.insert(format!("auth-{name}"), value);
+            } else if is_listed(&key, SNIPPETS) {
+                global.closing_notes.push(Missing::Snippet.note(&place));
+            } else if key == "bind-address" {
+                let what = format!("{place}: the controller may listen only on a private address");
+                let instead =
+                    "remove the key if nodes may serve these routes at all their addresses";
+                global.closing_notes.push(Note::closing(what, instead));
+            } else if is_listed(&key, OF_NODES) {
+                if !is_off(&value) {
+                    let what =
+                        format!("{key}: flags of nodes say how the client's address is found");
+                    all.note(&source, Note::advice(what, "docs/guides/behind-a-load-balancer.md"));
+                }
+            } else if is_listed(&key, NOT_PROTECTING) {
+                if !is_off(&value) {
+                    all.note(&source, no_such_setting(&key));
+                }
+            } else if !is_listed(&key, HARMLESS) {
+                global.closing_notes.push(Note::unknown(&place));
+            }
+        }
+        global
+    }
+
+    /// Adds the defaults to the annotations of an Ingress, and the rest to its draft.
+    pub(super) fn apply(&self, settings: &mut Settings, draft: &mut Draft) {
+        let has_allow_list = settings.values.contains_key("whitelist-source-range");
+        for (name, value) in &self.defaults {
+            if !(has_allow_list && name == "allowlist-source-range") {
+                settings.values.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+        }
+        let is_enabled = settings.flag("enable-global-auth") != Some(false);
+        if is_enabled && !settings.values.contains_key("auth-url") {
+            settings.values.extend(self.auth.clone());
+        }
+        if !self.blocked.is_empty() {
+            draft.filters.add("access", json!({ "deny": self.blocked }));
+        }
+        for note in &self.closing_notes {
+            draft.note(note.clone());
+        }
+    }
+}
+
+/// The `block-…` keys. A header value that begins with `~` is an expression.
+fn blocked(settings: &mut Settings) -> Vec<Value> {
+    let mut alternatives = Vec::new();
+    let networks = settings.texts("block-cidrs");
+    if !networks.is_empty() {
+        alternatives.push(json!({ "clientAddress": networks }));
+    }
+    for (key, name) in [("block-user-agents", "user-agent"), ("block-referers", "referer")] {
+        for value in settings.texts(key) {
+            let value = value.trim_matches('"');
+            let condition = match (value.strip_prefix("~*"), value.strip_prefix('~')) {
+                (Some(regex), _) => json!({ "name": name, "regex": regex, "ignoreCase": true }),
+                (None, Some(regex)) => json!({ "name": name, "regex": regex }),
+                (None, None) => json!({ "name": name, "exact": value, "ignoreCase": true }),
+            };
+            alternatives.push(json!({ "headerText": [condition] }));
+        }
+    }
+    alternatives
+}
+
+fn is_of_controller(config_map: &Object) -> bool {
+    let name = config_map.name();
+    let mut keys = config_map.body["data"].as_object().into_iter().flat_map(|data| data.keys());
+    let is_nginx = name.contains("nginx") || label(config_map, "name") == Some("ingress-nginx");
+    is_nginx && name.ends_with("-controller")
+        || is_listed(name, "nginx-load-balancer-conf nginx-load-balancer-microk8s-conf")
+        || name == "nginx-configuration" && config_map.namespace().contains("ingress")
+        || keys.any(|key| is_listed(key, DISTINCTIVE))
+}
+
+fn label<'a>(object: &'a Object, name: &str) -> Option<&'a str> {
+    object.body["metadata"]["labels"][format!("app.kubernetes.io/{name}")].as_str()
+}

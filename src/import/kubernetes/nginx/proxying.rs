@@ -1,0 +1,140 @@
+//! Annotations that say how requests are passed to targets.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::settings::Settings;
+use crate::import::draft::Draft;
+use crate::import::filters::HeaderEdit;
+use crate::import::missing::{Missing, Note};
+use crate::schema::quantity::show_duration;
+
+/// The scheme of the targets, from `backend-protocol`.
+pub(super) fn scheme(settings: &mut Settings, draft: &mut Draft) -> &'static str {
+    let protocol = settings.text("backend-protocol").unwrap_or_default().to_ascii_uppercase();
+    let has_secret = settings.text("proxy-ssl-secret").is_some();
+    let is_verified = settings.text("proxy-ssl-verify").is_some_and(|value| value == "on");
+    match protocol.as_str() {
+        "" | "HTTP" => "http",
+        "GRPC" => "h2c",
+        "HTTPS" | "GRPCS" => {
+            if has_secret {
+                let what = "proxy-ssl-secret: nodes use neither its CA nor its client certificate";
+                draft.note(Note::new(what, "start nodes with --target-ca, and set serverName"));
+            }
+            if !(has_secret && is_verified) {
+                let what = format!(
+                    "backend-protocol {protocol}: nodes verify the target's certificate, \
+                     which ingress-nginx did not"
+                );
+                let instead = "start nodes with --target-ca and set serverName, or use http://";
+                draft.note(Note::new(what, instead));
+            }
+            "https"
+        }
+        "AUTO_HTTP" => {
+            let what = "backend-protocol AUTO_HTTP: targets are always reached over plain HTTP";
+            draft.note(Note::new(what, "write https:// into the targets if they need it"));
+            "http"
+        }
+        _ => {
+            let what = format!("backend-protocol {protocol}: targets have to speak HTTP");
+            draft.note(Note::closing(what, "put a web server in front of the application"));
+            "http"
+        }
+    }
+}
+
+/// `upstream-vhost` and `x-forwarded-prefix`.
+pub(super) fn headers(settings: &mut Settings, draft: &mut Draft) {
+    match settings.text("upstream-vhost").as_deref() {
+        None | Some("$host" | "$http_host" | "$best_http_host") => {}
+        Some(host) if host.contains('$') => settings.reject("upstream-vhost", host),
+        Some(host) => draft.filters.add("rewrite", json!({ "host": host })),
+    }
+    match settings.text("x-forwarded-prefix") {
+        Some(prefix) if prefix.contains('$') => {
+            let what = "x-forwarded-prefix: variables of nginx are not translated";
+            draft.note(Note::new(what, "set the header with a template in requestHeaders"));
+        }
+        Some(prefix) => {
+            draft.filters.header("requestHeaders", HeaderEdit::Set, "x-forwarded-prefix", &prefix);
+        }
+        None => {}
+    }
+}
+
+/// The size of bodies, timeouts and retries.
+pub(super) fn limits_and_timeouts(settings: &mut Settings, draft: &mut Draft) {
+    if let Some((number @ 1.., unit)) = settings.parsed("proxy-body-size", size) {
+        draft.set_in("limits", "maxRequestBody", json!(format!("{number}{unit}")));
+    }
+    if let Some(time) = settings.parsed("proxy-connect-timeout", duration) {
+        draft.set_in("timeouts", "connect", json!(time));
+    }
+    let read = settings.parsed("proxy-read-timeout", duration);
+    if let Some(time) = read.or(settings.parsed("proxy-send-timeout", duration)) {
+        draft.set_in("timeouts", "request", json!(time));
+        draft.set_in("timeouts", "idle", json!(time));
+    }
+    let tries = settings.number("proxy-next-upstream-tries").filter(|tries| *tries > 0);
+    let failures = settings.text("proxy-next-upstream").unwrap_or_default();
+    let statuses = failures.split_whitespace().filter_map(|word| word.strip_prefix("http_"));
+    let statuses: Vec<&str> = statuses.filter(|status| status.parse::<u16>().is_ok()).collect();
+    if let Some(tries) = tries {
+        draft.set_in("retry", "attempts", json!(tries.min(10)));
+    }
+    if failures.split_whitespace().any(|word| word == "off") {
+        draft.set_in("retry", "attempts", json!(1));
+    } else if !statuses.is_empty() {
+        let on: Vec<&str> = ["connect_failure"].into_iter().chain(statuses).collect();
+        draft.set_in("retry", "on", json!(on));
+    }
+}
+
+/// `affinity` and `upstream-hash-by`.
+pub(super) fn balance(settings: &mut Settings, draft: &mut Draft) {
+    let by_cookie = settings.text("affinity").is_some();
+    let key = settings.text("upstream-hash-by");
+    let hash = match key.as_deref() {
+        _ if by_cookie => {
+            draft.note(Missing::StickyCookie.note("affinity"));
+            json!({ "clientIp": true })
+        }
+        None => return,
+        Some("$remote_addr" | "$binary_remote_addr") => json!({ "clientIp": true }),
+        Some(variable) => {
+            let name = |prefix| variable.strip_prefix(prefix).filter(|name| !name.contains('$'));
+            if let Some(header) = name("$http_") {
+                json!({ "header": header.replace('_', "-") })
+            } else if let Some(cookie) = name("$cookie_") {
+                json!({ "cookie": cookie })
+            } else {
+                let what =
+                    format!("upstream-hash-by {variable}: rules hash by address, header or cookie");
+                return draft.note(Note::new(what, "balance.hash"));
+            }
+        }
+    };
+    draft.set("balance", json!({ "policy": "hash", "hash": hash }));
+}
+
+/// A size of nginx as a number and a unit of rules.
+fn size(text: &str) -> Option<(u64, &'static str)> {
+    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let unit = match &*unit.to_ascii_lowercase() {
+        "" => "B",
+        "k" => "KiB",
+        "m" => "MiB",
+        "g" => "GiB",
+        _ => return None,
+    };
+    Some((number.parse().ok()?, unit))
+}
+
+/// A number of seconds, limited to the 24 hours that rules allow.
+fn duration(text: &str) -> Option<String> {
+    let seconds: u64 = text.trim_end_matches('s').parse().ok()?;
+    Some(show_duration(Duration::from_secs(seconds.min(86_400))))
+}

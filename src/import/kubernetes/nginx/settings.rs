@@ -1,0 +1,77 @@
+//! Annotations or keys of the ConfigMap, which are taken out one by one.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::import::fields::text_of;
+use crate::import::missing::Note;
+
+/// The settings that have not been taken yet, and closing notes about invalid values.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Settings {
+    pub(super) values: BTreeMap<String, String>,
+    pub(super) invalid: Vec<Note>,
+}
+
+impl Settings {
+    /// Adds a setting. An empty value is the same as none.
+    pub(super) fn insert(&mut self, name: &str, value: &Value) {
+        match text_of(value) {
+            Some(text) if text.trim().is_empty() => {}
+            Some(text) => drop(self.values.insert(name.to_owned(), text.trim().to_owned())),
+            None if value.is_null() => {}
+            None => self.reject(name, &value.to_string()),
+        }
+    }
+
+    pub(super) fn text(&mut self, name: &str) -> Option<String> {
+        self.values.remove(name)
+    }
+
+    /// A list that is written with commas.
+    pub(super) fn texts(&mut self, name: &str) -> Vec<String> {
+        let text = self.text(name).unwrap_or_default();
+        text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// A flag in one of the spellings of Go's `strconv.ParseBool`.
+    pub(super) fn flag(&mut self, name: &str) -> Option<bool> {
+        self.parsed(name, |text| match &*text.to_ascii_lowercase() {
+            "true" | "t" | "1" => Some(true),
+            "false" | "f" | "0" => Some(false),
+            _ => None,
+        })
+    }
+
+    pub(super) fn number(&mut self, name: &str) -> Option<u64> {
+        self.parsed(name, |text| text.parse().ok())
+    }
+
+    /// Takes a value, and rejects it if `parse` returns none.
+    pub(super) fn parsed<T>(&mut self, name: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
+        let text = self.text(name)?;
+        let parsed = parse(&text);
+        if parsed.is_none() {
+            self.reject(name, &text);
+        }
+        parsed
+    }
+
+    pub(super) fn reject(&mut self, name: &str, value: &str) {
+        let what = format!("{name}: the value {value} is not understood");
+        self.invalid.push(Note::closing(what, "correct the value, or remove the setting"));
+    }
+}
+
+/// Whether a list of names, separated by spaces, has this name. A `*` at the end of an entry stands
+/// for any text.
+pub(super) fn is_listed(name: &str, list: &str) -> bool {
+    list.split_whitespace()
+        .any(|entry| entry.strip_suffix('*').map_or(entry == name, |start| name.starts_with(start)))
+}
+
+/// Whether a value switches its feature off.
+pub(super) fn is_off(value: &str) -> bool {
+    ["false", "off", "0"].iter().any(|off| value.eq_ignore_ascii_case(off))
+}

@@ -1,0 +1,103 @@
+//! The documented annotations that become no part of a rule, and what follows for the route.
+
+use super::settings::{Settings, is_listed, is_off};
+use crate::import::draft::Draft;
+use crate::import::kubernetes::objects::Object;
+use crate::import::missing::{Missing, Note};
+
+/// Annotations that apply to the whole `server` block of a host.
+const OF_HOST: [(&str, Missing); 3] = [
+    ("auth-tls-secret", Missing::ClientCertificate),
+    ("server-snippet", Missing::Snippet),
+    ("ssl-passthrough", Missing::Tcp),
+];
+
+/// Annotations that need a feature that rules lack.
+const MISSING: [(&str, Missing); 10] = [
+    ("limit-connections", Missing::ClientShare),
+    ("global-rate-limit", Missing::ClientShare),
+    ("custom-http-errors", Missing::ErrorService),
+    ("default-backend", Missing::ErrorService),
+    ("mirror-target", Missing::Mirror),
+    ("configuration-snippet", Missing::Snippet),
+    ("stream-snippet", Missing::Tcp),
+    ("enable-modsecurity", Missing::Plugin),
+    ("modsecurity-snippet", Missing::Plugin),
+    ("enable-owasp-core-rules", Missing::Plugin),
+];
+
+/// Annotations of a protection that ingress-nginx applies only together with a further annotation.
+const INCOMPLETE: &str = "auth-secret auth-tls-verify-client auth-tls-match-cn";
+
+/// Annotations that change requests or responses, but protect nothing.
+const NOT_PROTECTING: &str = "custom-headers proxy-cookie-domain proxy-cookie-path \
+    proxy-redirect-from proxy-redirect-to limit-rate ssl-ciphers use-port-in-redirects \
+    proxy-ssl-name enable-opentelemetry enable-opentracing";
+
+/// Annotations that tune nginx, or that only refine another annotation.
+const HARMLESS: &str = "auth-realm auth-secret-type auth-signin auth-signin-redirect-param \
+    auth-response-headers auth-method auth-cache-key auth-cache-duration auth-proxy-set-headers \
+    auth-request-redirect auth-always-set-cookie auth-snippet auth-keepalive \
+    auth-keepalive-requests auth-keepalive-share-vars auth-keepalive-timeout auth-tls-verify-depth \
+    auth-tls-pass-certificate-to-upstream auth-tls-error-page enable-global-auth \
+    affinity-mode affinity-canary-behavior session-cookie-* upstream-hash-by-subset \
+    upstream-hash-by-subset-size limit-rate-after global-rate-limit-* modsecurity-transaction-id \
+    proxy-buffering proxy-buffers-number proxy-buffer-size proxy-busy-buffers-size \
+    proxy-max-temp-file-size proxy-request-buffering proxy-http-version \
+    proxy-next-upstream-timeout client-body-buffer-size connection-proxy-header service-upstream \
+    websocket-services enable-access-log enable-rewrite-log preserve-trailing-slash \
+    relative-redirects http2-push-preload proxy-ssl-server-name proxy-ssl-ciphers \
+    proxy-ssl-protocols proxy-ssl-verify-depth ssl-prefer-server-ciphers mirror-request-body \
+    mirror-host load-balance disable-proxy-intercept-errors fastcgi-index fastcgi-params-configmap \
+    opentelemetry-operation-name opentelemetry-trust-incoming-span opentracing-trust-incoming-span";
+
+/// Closing notes for all paths of the Ingress's hosts.
+pub(super) fn of_host(settings: &mut Settings, ingress: &Object) -> Vec<Note> {
+    if settings.values.get("auth-tls-verify-client").is_some_and(|value| is_off(value)) {
+        settings.text("auth-tls-secret");
+        settings.text("auth-tls-match-cn");
+    }
+    if settings.values.contains_key("auth-tls-secret") {
+        settings.text("auth-tls-verify-client");
+        settings.text("auth-tls-match-cn");
+    }
+    let mut notes = Vec::new();
+    for (name, missing) in OF_HOST {
+        if settings.text(name).is_some_and(|value| !is_off(&value)) {
+            let place = format!("{name} of the Ingress {}/{}", ingress.namespace(), ingress.name());
+            // With TLS passthrough, the target may be the one that checks client certificates.
+            notes.push(Note { closes: true, ..missing.note(&place) });
+        }
+    }
+    notes
+}
+
+/// Adds notes for everything that has not been taken.
+pub(super) fn rest(settings: Settings, draft: &mut Draft) {
+    for (name, value) in &settings.values {
+        let missing = MISSING.iter().find(|(known, _)| known == name);
+        let is_known =
+            missing.is_some() || is_listed(name, NOT_PROTECTING) || is_listed(name, INCOMPLETE);
+        if is_listed(name, HARMLESS) || is_known && is_off(value) {
+            continue;
+        }
+        draft.note(match missing {
+            Some((_, missing)) => missing.note(name),
+            None if is_listed(name, NOT_PROTECTING) => no_such_setting(name),
+            None if is_listed(name, INCOMPLETE) => Note::closing(
+                format!("{name}: it asks for authentication, but has no effect by itself"),
+                "add auth-type or auth-tls-secret, or remove the annotation",
+            ),
+            None => Note::unknown(name),
+        });
+    }
+    for note in settings.invalid {
+        draft.note(note);
+    }
+}
+
+/// The note for a setting that protects nothing.
+pub(super) fn no_such_setting(name: &str) -> Note {
+    let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
+    Note::new(format!("{name}: rules have no such setting"), instead)
+}

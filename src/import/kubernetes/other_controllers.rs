@@ -1,0 +1,104 @@
+//! Annotations of controllers whose settings are not translated. They close a route only if they
+//! protect it. Annotations of tools that handle no requests, such as Helm, are ignored.
+
+use serde_json::Value;
+
+use super::objects::{Object, annotations};
+use crate::import::fields::text_of;
+use crate::import::missing::Note;
+
+/// Parts of the prefixes that controllers use for their annotations.
+const CONTROLLERS: &str = "ingress nginx.org nginx.com haproxy konghq.com projectcontour.io \
+    contour.heptio.com networking.gke.io apisix.apache.org zalando.org getambassador.io \
+    f5.com route.openshift.io ngrok.com higress.io kubernetes.azure.com tailscale.com traefik";
+
+/// Parts of the names of annotations that restrict access, or refer to something that can.
+const PROTECTING: &str = "auth allow white deny black block waf firewall secur protect shield \
+    snippet plugin polic middleware filter predicate cidr source-range prefix-list private \
+    client-ca client-cert client-crt verify-client mtls jwt oidc oauth acl condition actions. \
+    config override passthrough methods headers. snis access-control satisfy csrf \
+    internal frontend-ip regional-static-ip routes tls.options rule-set";
+
+/// Parts of names that contain a word of `PROTECTING`, but restrict nothing.
+const NOT_PROTECTING: &str = "cors ssl-policy retry-policy lb-policy websocket-routes \
+    frontendconfig secure-backends ssl-negotiation";
+
+/// Names that record a controller's state or select certificates and addresses.
+const WITHOUT_EFFECT: &str = "ingress.class ingress.global-static-ip-name backends \
+    forwarding-rule https-forwarding-rule target-proxy https-target-proxy url-map ssl-cert \
+    static-ip managed-certificates pre-shared-cert certificate-arn target-type tags \
+    load-balancer-name group.name subnets";
+
+/// Names that keep a route from being served over plain HTTP.
+const HTTPS_ONLY: &str = "ssl-redirect force-ssl-redirect redirect-to-https force-https \
+    http-to-https router.tls";
+
+/// What an annotation does to a route.
+pub(crate) enum Effect {
+    Nothing,
+    RequiresHttps,
+    /// It is not translated. The note closes the route if the annotation protects it.
+    Untranslated(Note),
+}
+
+/// Classifies an annotation of an Ingress.
+pub(crate) fn effect(key: &str, value: &Value) -> Effect {
+    let lower = key.to_ascii_lowercase();
+    let (prefix, name) = lower.split_once('/').unwrap_or(("", lower.as_str()));
+    let text = text_of(value).unwrap_or_else(|| value.to_string()).to_ascii_lowercase();
+    let is_listed = |list: &str| list.split_whitespace().any(|word| word == name);
+    let is_controller = contains_any(prefix, CONTROLLERS)
+        || prefix == "kubernetes.io" && name.starts_with("ingress.");
+    if !is_controller || is_listed(WITHOUT_EFFECT) || value.is_null() || text.is_empty() {
+        return Effect::Nothing;
+    }
+    let values: Vec<&str> = text.split(',').map(str::trim).collect();
+    let protects = match name {
+        "ingress.allow-http" if text == "false" => return Effect::RequiresHttps,
+        "ingress.allow-http" => return Effect::Nothing,
+        "router.entrypoints" if values.contains(&"web") => return Effect::Nothing,
+        "router.entrypoints" if values.contains(&"websecure") => return Effect::RequiresHttps,
+        "router.entrypoints" => true,
+        "protocols" if !values.contains(&"http") => return Effect::RequiresHttps,
+        "listen-ports" if !text.contains("\"http\"") => return Effect::RequiresHttps,
+        "scheme" if text == "internet-facing" => return Effect::Nothing,
+        "scheme" => true,
+        // Pomerium refuses every request that no annotation allows.
+        _ if prefix.ends_with("pomerium.io") => true,
+        _ if text == "false" && contains_any(name, "public external") => true,
+        _ if text == "false" => return Effect::Nothing,
+        _ if is_listed(HTTPS_ONLY) => return Effect::RequiresHttps,
+        "auth-type" if text == "none" => return Effect::Nothing,
+        "inbound-cidrs" if values.contains(&"0.0.0.0/0") => return Effect::Nothing,
+        "actions.ssl-redirect" => return Effect::RequiresHttps,
+        _ => contains_any(name, PROTECTING) && !contains_any(name, NOT_PROTECTING),
+    };
+    let instead = "write what it does as filters: docs/guides/migrating.md#terms-of-other-proxies";
+    Effect::Untranslated(if protects {
+        let what = format!("{key}: this annotation is not translated, and protects the route");
+        Note::closing(what, format!("{instead}; or remove the annotation"))
+    } else {
+        Note::new(format!("{key}: this annotation is not translated"), instead)
+    })
+}
+
+/// Closing notes for the annotations with which some controllers protect a Service.
+pub(crate) fn protection_of_service(service: &Object) -> Vec<Note> {
+    let notes = annotations(service).filter_map(|(key, value)| {
+        if key.ends_with("cloud.google.com/backend-config") {
+            let what = format!("{key} of its Service: a BackendConfig can require authentication");
+            return Some(Note::closing(what, "write that as filters, or remove the annotation"));
+        }
+        match effect(key, value) {
+            Effect::Untranslated(note) if note.closes && !key.starts_with("nginx.ingress.") => {
+                Some(note)
+            }
+            _ => None,
+        }
+    });
+    notes.collect()
+}
+
+fn contains_any(text: &str, words: &str) -> bool {
+    words.split_whitespace().any(|word| text.contains(word))
+}

@@ -1,0 +1,134 @@
+//! An Ingress that Traefik serves: a router for each host and path.
+
+use serde_json::{Value, json};
+
+use super::dynamic::LOWEST_PRIORITY;
+use super::services::Services;
+use crate::import::expression::literal;
+use crate::import::fields::text_of;
+use crate::import::kubernetes::ingress::spec::{Entry, PathKind, entries};
+use crate::import::kubernetes::objects::{Object, annotations};
+use crate::import::kubernetes::other_controllers::{Effect, effect};
+use crate::import::missing::Note;
+use crate::import::translation::Translation;
+
+const PREFIX: &str = "traefik.ingress.kubernetes.io/";
+
+/// What the annotations say about all routers of an Ingress.
+struct Shared {
+    router: Value,
+    path_matcher: String,
+    /// The settings that are not translated and may protect the routers.
+    unknown: Vec<String>,
+}
+
+pub(super) fn add_routers(ingress: &Object, services: &mut Services<'_>, all: &mut Translation) {
+    let shared = read_annotations(ingress, all);
+    for entry in entries(ingress) {
+        let mut unknown = shared.unknown.clone();
+        let fields = entry.notes.iter().filter_map(|note| note.what.split(':').next());
+        unknown.extend(fields.map(|field| format!("the field {field}")));
+        let target = target(&entry, services, &mut unknown);
+        let service = services.add(&entry.name, &target);
+        for (index, host) in entry.hosts.iter().enumerate() {
+            let mut router = shared.router.clone();
+            router["rule"] = json!(rule(host, &entry, &shared.path_matcher));
+            router["service"] = json!(service);
+            if entry.kind == PathKind::DefaultBackend {
+                router["priority"] = json!(LOWEST_PRIORITY);
+            }
+            let suffix = if index == 0 { String::new() } else { format!(".{}", index + 1) };
+            services.dynamic.add_router(&format!("{}{suffix}", entry.name), router, &unknown);
+        }
+    }
+}
+
+fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
+    let mut router = json!({});
+    let mut path_matcher = "PathPrefix".to_owned();
+    let mut unknown = Vec::new();
+    for (key, value) in annotations(ingress) {
+        let Some(name) = key.strip_prefix(PREFIX) else {
+            match effect(key, value) {
+                Effect::Untranslated(note) if note.closes => unknown.push(key.clone()),
+                Effect::Untranslated(note) => all.note(&ingress.source(), note),
+                Effect::RequiresHttps => {
+                    let what = format!("{key}: it is ignored, as it was by Traefik");
+                    all.note(&ingress.source(), Note::advice(what, "add a redirect to HTTPS"));
+                }
+                Effect::Nothing => {}
+            }
+            continue;
+        };
+        let Some(text) = text_of(value) else {
+            unknown.push(key.clone());
+            continue;
+        };
+        match (name.to_ascii_lowercase().as_str(), text.as_str()) {
+            (_, "") | ("router.tls", "false") => {}
+            ("router.entrypoints", _) => router["entryPoints"] = names(&text),
+            ("router.middlewares", _) => router["middlewares"] = names(&text),
+            ("router.priority", _) => router["priority"] = json!(text),
+            ("router.rulesyntax", _) => router["ruleSyntax"] = json!(text),
+            ("router.pathmatcher", "Path" | "PathPrefix" | "PathRegexp") => {
+                path_matcher.clone_from(&text);
+            }
+            ("router.tls.certresolver", _) => router["tls"]["certResolver"] = json!(text),
+            ("router.tls.options", _) => router["tls"]["options"] = json!(text),
+            (name, text)
+                if name.starts_with("router.tls.domains")
+                    || (name, text) == ("router.tls", "true") =>
+            {
+                if router["tls"].is_null() {
+                    router["tls"] = json!({});
+                }
+            }
+            // Traefik reads the annotations for services only from a Service.
+            (name, _)
+                if name.starts_with("router.observability.") || name.starts_with("service.") => {}
+            _ => unknown.push(key.clone()),
+        }
+    }
+    Shared { router, path_matcher, unknown }
+}
+
+/// The backend as a reference of an IngressRoute, with the annotations of its Service.
+fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> Value {
+    let Some(service) = &entry.service else { return json!({}) };
+    let mut target = json!({ "name": service.name, "port": service.port });
+    let object = services.cluster.get("Service", services.namespace, &service.name);
+    for (key, value) in object.into_iter().flat_map(annotations) {
+        let Some(name) = key.strip_prefix(PREFIX) else { continue };
+        match name.to_ascii_lowercase().as_str() {
+            "service.serversscheme" => target["scheme"] = value.clone(),
+            "service.serverstransport" => target["serversTransport"] = value.clone(),
+            "service.passhostheader" => target["passHostHeader"] = value.clone(),
+            "service.nativelb" | "service.nodeportlb" => {}
+            name if name.starts_with("service.sticky.") => {
+                target["sticky"] = json!({ "cookie": {} })
+            }
+            // Traefik reads the annotations for routers only from an Ingress.
+            name if name.starts_with("router.") => {}
+            _ => unknown.push(key.clone()),
+        }
+    }
+    target
+}
+
+fn rule(host: &str, entry: &Entry, path_matcher: &str) -> String {
+    let matcher = match entry.kind {
+        PathKind::Exact => "Path",
+        PathKind::Prefix | PathKind::DefaultBackend => "PathPrefix",
+        PathKind::ImplementationSpecific => path_matcher,
+    };
+    let path = format!("{matcher}(`{}`)", entry.path);
+    match host.strip_prefix('*') {
+        Some(parent) => format!("HostRegexp(`^[a-zA-Z0-9-]+{}$`) && {path}", literal(parent)),
+        None if host.is_empty() => path,
+        None => format!("Host(`{host}`) && {path}"),
+    }
+}
+
+fn names(text: &str) -> Value {
+    text.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()
+}
