@@ -50,6 +50,7 @@ SERVED = "served equally"
 REFUSED = "refused by both"
 REDIRECTED = "redirected by Traefik and not served"
 UNROUTED = "not routed by Traefik and not served"
+OTHER_SPELLING = "refused as another spelling of a protected path"
 NOTED = "different with a note"
 PUBLISHED = "PUBLISHED"
 DIFFERENT = "DIFFERENT WITHOUT A NOTE"
@@ -142,6 +143,9 @@ def judge(comparison: Comparison, configuration: Configuration, imported: Import
     if traefik.reached:
         if node == traefik:
             return SERVED
+        # A node applies the protection of /admin to /Admin too, because many applications ignore case.
+        if comparison.request.path != comparison.request.path.lower() and node.status in (401, 403):
+            return OTHER_SPELLING
         router, _path = traefik.reached[0]
         is_noted = imported.notes(router) or is_closed_by_other_router(comparison, configuration, imported)
         return NOTED if is_noted else DIFFERENT
@@ -235,7 +239,7 @@ def main(binary, count=DEFAULT_COUNT, seed=None):
     print(f"{count} configurations from seed {seed}", flush=True)
     with tempfile.TemporaryDirectory() as root:
         totals, failed = run(pathlib.Path(binary).resolve(), pathlib.Path(root), range(seed, seed + count))
-    for verdict in [SERVED, REFUSED, REDIRECTED, UNROUTED, NOTED, PUBLISHED, DIFFERENT]:
+    for verdict in [SERVED, REFUSED, REDIRECTED, UNROUTED, OTHER_SPELLING, NOTED, PUBLISHED, DIFFERENT]:
         print(f"{totals[verdict]:7} {verdict}")
     problems = vacuity_problems(totals) if count >= MIN_COUNT_FOR_SHARES else []
     if failed:
