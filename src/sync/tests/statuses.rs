@@ -95,6 +95,13 @@ fn syncs_for_different_gateways_of_one_controller_keep_each_other_s_entries() {
 #[test]
 fn a_route_is_accepted_only_while_one_of_its_rules_works() {
     let mut cluster = cluster();
+    // Timeouts are only checked in a rule with targets.
+    let slice = json!({
+        "metadata": { "labels": { "kubernetes.io/service-name": "web" } },
+        "ports": [{ "port": 8080 }],
+        "endpoints": [{ "addresses": ["127.0.0.2"] }],
+    });
+    put(&mut cluster, "EndpointSlice", "web", slice);
     let mut web = route(&["public"]);
     let good = web["spec"]["rules"][0].clone();
     let mut bad = good.clone();
