@@ -106,7 +106,7 @@ fn a_route_is_accepted_only_while_one_of_its_rules_works() {
     let good = web["spec"]["rules"][0].clone();
     let mut bad = good.clone();
     bad["matches"] = json!([{ "path": { "value": "/slow" } }]);
-    bad["timeouts"] = json!({ "request": "48h" });
+    bad["timeouts"] = json!({ "request": "soon" });
     for (rules, accepted, is_partial) in [
         (json!([bad]), "False UnsupportedValue", false),
         (json!([good, bad]), "True Accepted", true),
