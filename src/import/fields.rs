@@ -1,7 +1,7 @@
 //! A mapping of which every key is either used or reported.
 //!
-//! Files, labels and flags write the same settings in different forms: names in any case, lists as
-//! text with commas, numbers in quotes. This reads all of them.
+//! Files, labels and flags write the same settings in different forms: names in any case, and numbers
+//! and flags in quotes. This reads all of them.
 
 use std::collections::BTreeMap;
 
@@ -35,40 +35,6 @@ impl Fields {
         self.text(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
-    /// The same where the setting has another meaning if it is not given.
-    pub(super) fn optional_flag(&mut self, name: &str) -> Option<bool> {
-        self.text(name).map(|text| text.eq_ignore_ascii_case("true"))
-    }
-
-    pub(super) fn number(&mut self, name: &str) -> Option<u64> {
-        self.text(name)?.trim().parse().ok()
-    }
-
-    pub(super) fn list(&mut self, name: &str) -> Vec<Value> {
-        match self.take(name) {
-            Some(Value::Array(items)) => items,
-            // Labels number their entries: `servers[0].url`, or have just one.
-            Some(Value::Object(entries)) => {
-                match entries.keys().all(|key| key.parse::<u32>().is_ok()) {
-                    true => entries.into_iter().map(|(_, value)| value).collect(),
-                    false => vec![Value::Object(entries)],
-                }
-            }
-            Some(value) => vec![value],
-            None => Vec::new(),
-        }
-    }
-
-    /// A list of texts, also where it is written with commas.
-    pub(super) fn texts(&mut self, name: &str) -> Vec<String> {
-        let items = self.list(name);
-        let texts = items.iter().filter_map(text_of);
-        let parts = texts.flat_map(|text| {
-            text.split(',').map(|part| part.trim().to_owned()).collect::<Vec<_>>()
-        });
-        parts.filter(|part| !part.is_empty()).collect()
-    }
-
     /// A mapping; also an empty one that is only switched on.
     pub(super) fn section(&mut self, name: &str) -> Option<Fields> {
         let value = self.take(name)?;
@@ -82,12 +48,6 @@ impl Fields {
             Some(Value::Object(entries)) => entries.into_iter().collect(),
             _ => BTreeMap::new(),
         }
-    }
-
-    /// Names and texts of a mapping, such as headers.
-    pub(super) fn pairs(&mut self, name: &str) -> Vec<(String, String)> {
-        let entries = self.entries(name).into_iter();
-        entries.map(|(name, value)| (name, text_of(&value).unwrap_or_default())).collect()
     }
 
     /// Takes keys that say nothing here.
@@ -117,10 +77,6 @@ impl Fields {
         };
         self.0.into_iter().filter(|(_, value)| !is_off(value)).collect()
     }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
 }
 
 /// A scalar as text.
@@ -142,13 +98,12 @@ mod tests {
     #[test]
     fn settings_are_the_same_in_files_and_labels() {
         let forms = [
-            json!({ "middlewares": ["a", "b"], "priority": 7, "tls": {}, "off": false }),
-            json!({ "Middlewares": "a, b", "PRIORITY": "7", "tls": "true", "off": "false" }),
+            json!({ "priority": 7, "tls": {}, "off": false }),
+            json!({ "PRIORITY": "7", "tls": "true", "off": "false" }),
         ];
         for form in forms {
             let mut fields = Fields::of(form);
-            assert_eq!(fields.texts("middlewares"), ["a", "b"]);
-            assert_eq!(fields.number("priority"), Some(7));
+            assert_eq!(fields.text("priority").as_deref(), Some("7"));
             assert!(fields.section("tls").is_some());
             assert!(fields.rest().is_empty());
         }

@@ -153,13 +153,11 @@ fn a_sync_chooses_only_among_the_classes_of_its_controller() {
     let mut objects = vec![class("outer", "us"), class("theirs", "them")];
     objects.extend([of_class("shop", "outer"), of_class("other", "theirs")]);
     let sole = cluster(Some("us"), &objects);
-    assert_eq!(sole.sole_ingress_class().as_deref(), Some("outer"));
     let all = choose(&sole, &[]);
     assert_eq!((all.drafts.len(), all.missing_choices.len(), all.notes.len()), (1, 0, 0));
 
     objects.extend([class("inner", "us"), of_class("logs", "inner")]);
     let two = cluster(Some("us"), &objects);
-    assert_eq!(two.sole_ingress_class(), None);
     assert_eq!(choose(&two, &[]).missing_choices.len(), 1);
     assert_eq!(choose(&two, &["outer"]).drafts.len(), 1);
 }

@@ -30,17 +30,6 @@ pub(crate) enum Admission {
     LeftOut,
 }
 
-impl Cluster {
-    /// The ingress class that is served without `--ingress-class`, because it is the only one.
-    pub(crate) fn sole_ingress_class(&self) -> Option<String> {
-        let mut names = Classes::read(self, &Choices::default()).names.into_iter();
-        match (names.next(), names.next()) {
-            (Some(name), None) => Some(name.to_owned()),
-            _ => None,
-        }
-    }
-}
-
 impl<'a> Classes<'a> {
     pub(crate) fn read(cluster: &'a Cluster, choices: &Choices) -> Classes<'a> {
         let is_ours = |class: &&Object| {
