@@ -151,7 +151,7 @@ start_sync() {
     pids+=("$sync")
 }
 start_sync
-rule() { "$tradewind" get kubernetes-shop.web.01 | grep -q -- "$1"; }
+rule() { "$tradewind" get kubernetes-shop.web.01 | grep -- "$1" >/dev/null; }
 condition() {
     kubectl get httproute -n shop web -o jsonpath="{.status.parents[0].conditions[?(@.type==\"$1\")].status}" | grep -q "$2"
 }
