@@ -166,7 +166,7 @@ fn the_provider_settings_decide_which_containers_are_served() {
     let open = [("app.example", "http://app:80")];
     let closed = [("app.example", "closed")];
     let zone = "--providers.docker.constraints=Label(`traefik.zone`,`a`) && !LabelRegex(`x`,`^y`)";
-    let cases: [(&str, &[&str], &[(&str, &str)]); 12] = [
+    let cases: [(&str, &[&str], &[_]); 12] = [
         ("--providers.docker", &[APP], &open),
         ("--providers.docker.exposedByDefault=false", &[APP], &[]),
         ("--providers.docker.exposedByDefault=0", &[APP, "traefik.enable=true"], &open),

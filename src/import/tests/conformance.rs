@@ -24,7 +24,10 @@ fn answer(table: &Table<String>, request: &str) -> String {
         .map(|(name, value)| (name.to_ascii_lowercase(), value))
         .collect();
     let host = authority.split(':').next().unwrap();
-    let input = MatchInput { scheme: "http", host, method, path, query, ..MatchInput::default() };
+    let all = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+    let all: http::HeaderMap = all.collect();
+    let input =
+        MatchInput { scheme: "http", host, method, path, query, client: None, headers: Some(&all) };
     let header =
         |name: &str| headers.iter().find(|(known, _)| known == name).map(|(_, value)| *value);
     table.find(&input, &header).map_or("404".to_owned(), |found| found.route.payload.clone())
