@@ -53,7 +53,12 @@ impl Translation {
 
     /// Gives each rule its id, and checks it. Ids begin with `prefix`.
     pub(crate) fn finish(mut self, prefix: &str) -> Import {
-        let routes: BTreeSet<String> = self.drafts.iter().map(|it| it.source.clone()).collect();
+        // A site is no route, but it counts as one if it changes or closes the routes of its hosts.
+        let routes = self
+            .drafts
+            .iter()
+            .filter(|it| !it.is_site() || it.notes.iter().any(|note| !note.is_advice));
+        let routes: BTreeSet<String> = routes.map(|it| it.source.clone()).collect();
         let shadowed = order::apply(&mut self.drafts);
         self.note_shadowed(shadowed);
         shared_sites::gather(&mut self.drafts);
