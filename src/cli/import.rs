@@ -15,7 +15,7 @@ use crate::console::output::{self, Format};
 use crate::import::documents::Documents;
 use crate::import::host::Host;
 use crate::import::translation::Import;
-use crate::sync::disk::{Disk, configuration_files};
+use crate::sync::disk::{Disk, files_below};
 use crate::wire::file_text;
 use crate::wire::rules::lines::problems_of_file;
 use crate::wire::rules::other_proxies::OtherProxy;
@@ -43,10 +43,13 @@ pub(crate) struct ImportArguments {
 pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
     let mut documents = Documents::new(arguments.kubernetes.added_to(arguments.traefik.choices()));
     let mut wrong = Vec::new();
-    for file in files(&arguments.files)? {
+    for InputFile { path: file, is_nested } in files(&arguments.files)? {
         let (name, text) = read(&file)?;
         let variable = |name: &str| Disk.variable(name);
         if let Err(problems) = documents.read(&name, &text, &variable) {
+            if is_nested && documents.skip(&name, &text) {
+                continue;
+            }
             match OtherProxy::of(&text) {
                 Some(proxy) if proxy.translation().is_some() => {
                     return Err(of_other_proxy(&name, proxy));
@@ -95,17 +98,27 @@ pub(super) fn report(import: &Import) {
     }
 }
 
-/// The files that are named, and those in directories that are named.
-fn files(named: &[String]) -> Result<Vec<String>, Failure> {
+/// A file to import.
+struct InputFile {
+    path: String,
+    /// It was found in a subdirectory, where files of other programs are common.
+    is_nested: bool,
+}
+
+/// The files that are named, and those below directories that are named.
+fn files(named: &[String]) -> Result<Vec<InputFile>, Failure> {
     let mut files = Vec::new();
     for name in named {
         if name == "-" || !Path::new(name).is_dir() {
-            files.push(name.clone());
+            files.push(InputFile { path: name.clone(), is_nested: false });
             continue;
         }
         let unreadable = |error| Failure::failed(format!("{name} cannot be read: {error}"));
-        let inside = configuration_files(Path::new(name)).map_err(unreadable)?;
-        files.extend(inside.iter().map(|path| path.display().to_string()));
+        let inside = files_below(Path::new(name)).map_err(unreadable)?;
+        files.extend(inside.iter().map(|path| InputFile {
+            path: path.display().to_string(),
+            is_nested: path.parent() != Some(Path::new(name)),
+        }));
     }
     Ok(files)
 }

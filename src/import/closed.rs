@@ -9,9 +9,11 @@ use super::alternative::{Alternative, Path};
 use super::draft::Draft;
 use super::filters::Filters;
 use super::missing::Note;
+use crate::schema::problems::Problems;
 use crate::wire::rules::document::ParsedRule;
 
-/// A refusing rule for a draft. None if it has hosts and none of them is valid, so no request is its own.
+/// The rule for a draft that gives no valid one. None if it has hosts and none of them is valid, so that
+/// no request is its own.
 pub(super) fn refusing_rule(draft: &Draft, id: &str) -> Option<ParsedRule> {
     let mut closed = Draft { filters: Filters::default(), ..draft.clone() };
     closed.data.retain(|key, _| key == "site");
@@ -19,27 +21,34 @@ pub(super) fn refusing_rule(draft: &Draft, id: &str) -> Option<ParsedRule> {
     if let Ok(rule) = closed.check(id) {
         return Some(rule);
     }
-    let is_valid = |hosts: &[String], alternatives: &[Alternative]| {
-        let (hosts, alternatives) = (hosts.to_vec(), alternatives.to_vec());
-        Draft { hosts, alternatives, notes: vec![Note::closing("", "")], ..Draft::default() }
-            .check(id)
-            .is_ok()
-    };
-    closed.hosts.retain(|host| is_valid(std::slice::from_ref(host), &[]));
+    closed.hosts.retain(|host| check_match(std::slice::from_ref(host), &[]).is_ok());
     if closed.hosts.is_empty() && !draft.hosts.is_empty() {
         return None;
     }
+    widen(&mut closed.alternatives);
+    closed.check(id).ok().or_else(|| Draft { alternatives: Vec::new(), ..closed }.check(id).ok())
+}
+
+/// Checks hosts and alternatives as the `match` of a rule.
+pub(super) fn check_match(hosts: &[String], alternatives: &[Alternative]) -> Result<(), Problems> {
+    let mut draft =
+        Draft { hosts: hosts.to_vec(), alternatives: alternatives.to_vec(), ..Draft::default() };
+    draft.set("respond", json!({}));
+    draft.check("match").map(drop)
+}
+
+/// Removes the conditions that are not valid, and keeps the start of an invalid path.
+pub(super) fn widen(alternatives: &mut [Alternative]) {
     let is_valid = |key: &str, value: &Value| {
-        is_valid(&[], &[Alternative::from_iter([(key.to_owned(), value.clone())])])
+        check_match(&[], &[Alternative::from_iter([(key.to_owned(), value.clone())])]).is_ok()
     };
-    for alternative in &mut closed.alternatives {
+    for alternative in alternatives {
         let start = Path::of(alternative).start();
         alternative.retain(|key, value| is_valid(key, value));
-        // The whole segments with which an invalid path begins.
+        // Only whole segments, because a prefix matches those.
         let prefix = json!({ "prefix": &start[..start.rfind('/').unwrap_or(0)] });
         if !alternative.contains_key("path") && is_valid("path", &prefix) {
             alternative.insert("path".to_owned(), prefix);
         }
     }
-    closed.check(id).ok().or_else(|| Draft { alternatives: Vec::new(), ..closed }.check(id).ok())
 }

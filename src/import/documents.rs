@@ -12,7 +12,7 @@ use super::docker::containers::Container;
 use super::docker::instance::Instance;
 use super::docker::setup::Setup;
 use super::fields::Fields;
-use super::host::{Host, Variables};
+use super::host::{Host, Variables, is_blank};
 use super::kubernetes::{self, Cluster};
 use super::missing::Note;
 use super::template;
@@ -49,6 +49,10 @@ impl Documents {
         text: &str,
         variables: Variables<'_>,
     ) -> Result<(), Problems> {
+        // A file with only comments is a common placeholder.
+        if is_blank(text) {
+            return Ok(());
+        }
         let text =
             if looks_dynamic(text) { rendered(text, variables)? } else { with_tags_in_keys(text) };
         let documents = if name.to_ascii_lowercase().ends_with(".toml") {
@@ -59,13 +63,29 @@ impl Documents {
         };
         let mut is_known = false;
         for document in documents {
-            is_known |= document == Tree::Null || self.add(Value::from(document), name);
+            let document = Value::from(document);
+            if let Some(detail) = misplaced_key(&document) {
+                let hint = "correct the spelling or the indentation";
+                return Err(Problems::whole(ProblemCode::Unsupported, detail).hint(hint.to_owned()));
+            }
+            is_known |= document.is_null() || self.add(document, name);
         }
         if is_known {
             return Ok(());
         }
         let detail = "neither a dynamic file of Traefik, a Compose file, nor objects of Kubernetes";
         Err(Problems::whole(ProblemCode::Unsupported, detail))
+    }
+
+    /// Leaves out a text that `read` has refused, with a note. Returns false for what seems to be a
+    /// dynamic file of Traefik, because its routers may protect others.
+    pub(crate) fn skip(&mut self, name: &str, text: &str) -> bool {
+        if looks_dynamic(text) {
+            return false;
+        }
+        let what = "it is skipped, because it cannot be read as the configuration of a proxy";
+        self.translation.note(name, Note::new(what, "name the file to see the reason"));
+        true
     }
 
     /// Adds the containers of a daemon, and how those that run Traefik were started.
@@ -89,6 +109,7 @@ impl Documents {
             return is_known;
         }
         if document["kind"].is_string() && document["apiVersion"].is_string() {
+            self.note_installation(&document, name);
             self.cluster.add(document, name, &mut self.translation);
             return true;
         }
@@ -123,9 +144,28 @@ impl Documents {
         true
     }
 
+    /// Notes an object that installs a proxy, because the settings in it are not read.
+    fn note_installation(&mut self, object: &Value, file: &str) {
+        let kind = object["kind"].as_str().unwrap_or_default();
+        let is_chart = ["HelmChart", "HelmChartConfig", "HelmRelease"].contains(&kind);
+        match object["metadata"]["name"].as_str() {
+            Some("traefik") if is_chart || ["Deployment", "DaemonSet"].contains(&kind) => {
+                self.traefik.installations.push(format!("{kind} traefik of {file}"));
+            }
+            Some("ingress-nginx") if is_chart => {
+                let what = format!(
+                    "{kind} ingress-nginx: its values are not read, and may protect routes"
+                );
+                self.translation.note(file, Note::new(what, "import the controller's ConfigMap"));
+            }
+            _ => {}
+        }
+    }
+
     /// Translates everything that was read. Fails if a Compose file refers to an unreadable file.
     pub(crate) fn translate_on(self, host: &dyn Host) -> Result<Translated, Problems> {
-        let Documents { mut traefik, cluster, compose_files, mut translation } = self;
+        let Documents { mut traefik, mut cluster, compose_files, mut translation } = self;
+        cluster.has_traefik = !traefik.static_files.is_empty() || !traefik.installations.is_empty();
         let projects = projects::resolve(compose_files, host, &mut translation)?;
         let (containers, instances) = services::read(&projects, host)?;
         traefik.containers.extend(containers);
@@ -141,6 +181,28 @@ impl Documents {
     pub(crate) fn translate(self) -> Translation {
         self.translate_on(&super::host::MemoryHost::default()).unwrap().translation
     }
+}
+
+/// A mistake in the outline of a dynamic file. The routers that it hides cannot be closed, because their
+/// hosts are not known, so the whole file is refused.
+fn misplaced_key(document: &Value) -> Option<String> {
+    const SECTIONS: [&str; 4] = ["routers", "middlewares", "services", "serversTransports"];
+    let has_http = document.as_object()?.keys().any(|key| key.eq_ignore_ascii_case("http"));
+    if !has_http {
+        return None;
+    }
+    let mut root = Fields::of(document.clone());
+    if let Some(key) = SECTIONS.iter().find(|key| root.take(key).is_some()) {
+        return Some(format!("{key} has to be inside of http"));
+    }
+    let mut http = root.section("http")?;
+    for (name, router) in http.entries("routers") {
+        if Fields::of(router).take("rule").is_none() {
+            return Some(format!("the router {name} has no rule"));
+        }
+    }
+    http.ignore(&SECTIONS);
+    http.rest().first().map(|(key, _)| format!("http.{key} is not known"))
 }
 
 /// Whether a text, which templates may have made invalid, has a section of a dynamic file.

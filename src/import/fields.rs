@@ -69,13 +69,9 @@ impl Fields {
         self.0.into_iter().filter(|(_, value)| has_effect(value)).collect()
     }
 
-    /// Everything that is not switched off, also where it has no settings: `compress: {}`.
-    pub(super) fn switched_on(self) -> Vec<(String, Value)> {
-        let is_off = |value: &Value| match value {
-            Value::String(text) => text.eq_ignore_ascii_case("false"),
-            value => matches!(value, Value::Null | Value::Bool(false)),
-        };
-        self.0.into_iter().filter(|(_, value)| !is_off(value)).collect()
+    /// The keys that are left, whatever their values are.
+    pub(super) fn into_keys(self) -> impl Iterator<Item = String> {
+        self.0.into_iter().map(|(key, _)| key)
     }
 }
 

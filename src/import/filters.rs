@@ -43,7 +43,13 @@ impl Filters {
         };
         let settings = &mut self.0[index][key];
         match settings[list].as_array_mut() {
-            Some(entries) => entries.push(entry),
+            Some(entries) => {
+                // A rule may set or remove a header only once.
+                entries.retain(|known| {
+                    edit == HeaderEdit::Add || *known != entry && known["name"] != name
+                });
+                entries.push(entry);
+            }
             None => settings[list] = json!([entry]),
         }
     }

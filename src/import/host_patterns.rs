@@ -6,10 +6,10 @@ use super::expression::literal;
 /// Stands for a rule without hosts.
 pub(super) const ANY_HOST: &str = "";
 
-/// The patterns of a draft.
+/// The patterns of a draft. An empty host, as an unset variable leaves it, matches nothing.
 pub(super) fn of(draft: &Draft) -> impl Iterator<Item = &str> {
     let any = draft.hosts.is_empty().then_some(ANY_HOST);
-    draft.hosts.iter().map(String::as_str).chain(any)
+    draft.hosts.iter().map(String::as_str).filter(|host| !host.is_empty()).chain(any)
 }
 
 /// All patterns that match every host of this one, from itself to `ANY_HOST`.

@@ -59,6 +59,15 @@ impl Translation {
             .iter()
             .filter(|it| !it.is_site() || it.notes.iter().any(|note| !note.is_advice));
         let routes: BTreeSet<String> = routes.map(|it| it.source.clone()).collect();
+        // Conditions are copied into the `not` of other rules, which must not become invalid by that.
+        for draft in
+            self.drafts.iter_mut().filter(|it| it.order.is_some() && !it.alternatives.is_empty())
+        {
+            if let Err(problems) = closed::check_match(&[], &draft.alternatives) {
+                draft.note(invalid(&problems));
+                closed::widen(&mut draft.alternatives);
+            }
+        }
         let shadowed = order::apply(&mut self.drafts);
         self.note_shadowed(shadowed);
         shared_sites::gather(&mut self.drafts);
@@ -79,7 +88,13 @@ impl Translation {
             let Draft { source, notes, .. } = draft;
             match rule {
                 Some(rule) => rules.push(Imported { rule, source, notes }),
-                None => self.notes.extend(notes.into_iter().map(|note| (source.clone(), note))),
+                None => {
+                    let what = "it has no rule at all, because none of its hosts is valid";
+                    let why =
+                        Note::advice(what, "replace variables such as ${DOMAIN} by their values");
+                    self.notes
+                        .extend(notes.into_iter().chain([why]).map(|note| (source.clone(), note)));
+                }
             }
         }
         let mut import = Import {

@@ -34,7 +34,7 @@ impl Host for Disk {
 }
 
 /// The YAML, TOML and JSON files directly in a directory, sorted.
-pub(crate) fn configuration_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+fn configuration_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
@@ -51,7 +51,7 @@ pub(crate) fn configuration_files(directory: &Path) -> io::Result<Vec<PathBuf>> 
 
 /// The same with subdirectories, which Traefik's file provider reads too. Links to directories are
 /// not followed.
-pub(super) fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = configuration_files(directory)?;
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;

@@ -146,8 +146,8 @@ impl DockerProvider {
 
 fn unknown(provider: &str, mut settings: Fields) -> Vec<Note> {
     settings.ignore(&HARMLESS_SETTINGS);
-    let keys = settings.switched_on().into_iter();
-    keys.map(|(key, _)| Note::unknown(&format!("providers.{provider}.{key}"))).collect()
+    // An unknown key counts even if it is switched off, because it may be a misspelt `exposedByDefault`.
+    settings.into_keys().map(|key| Note::unknown(&format!("providers.{provider}.{key}"))).collect()
 }
 
 /// A boolean as Go parses it.

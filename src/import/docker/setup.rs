@@ -45,6 +45,8 @@ pub(in crate::import) struct Setup {
     /// The dynamic files that were added to `configuration`.
     pub(in crate::import) dynamic_files: Vec<PathBuf>,
     pub(in crate::import) instances: Vec<Instance>,
+    /// Kubernetes objects that hold a static configuration in a form that is not read.
+    pub(in crate::import) installations: Vec<String>,
     pub(in crate::import) containers: Vec<Container>,
     providers: Vec<DockerProvider>,
     has_other_providers: bool,
@@ -61,6 +63,12 @@ impl Setup {
         host: &dyn Host,
         all: &mut Translation,
     ) -> Vec<Note> {
+        if let (Some(object), []) = (self.installations.first(), &self.static_files[..]) {
+            let what = format!("{object}: its settings are not read, and may protect the route");
+            let instead =
+                "write its entry points into a static file of Traefik, and import that too";
+            self.notes.push(Note::closing(what, instead));
+        }
         let mut file_reader = None;
         for instance in std::mem::take(&mut self.instances) {
             match instance.static_file(host) {

@@ -86,9 +86,13 @@ impl Backends {
             Some("https") => "https",
             _ => scheme,
         };
+        // The name of a headless Service resolves to its pods, which listen on `targetPort`.
+        let is_headless = service.is_some_and(|one| one.spec()["clusterIP"] == json!("None"));
+        let of_pods = own.filter(|_| is_headless).and_then(|own| own["targetPort"].as_u64());
+        let reached_at = of_pods.unwrap_or(number);
         let addresses = match cluster.is_live() {
             true => endpoints(namespace, name, own, cluster),
-            false => vec![format!("{name}.{namespace}.svc.cluster.local:{number}")],
+            false => vec![format!("{name}.{namespace}.svc.cluster.local:{reached_at}")],
         };
         let url = |address: &String| json!({ "url": format!("{scheme}://{address}") });
         let group = format!("{name}-{number}");

@@ -72,6 +72,13 @@ pub(super) fn add_text_conditions(
         if !is_usable || !condition["name"].is_string() || !condition["value"].is_string() {
             let what = format!("matches: the condition on {name} cannot be translated");
             found.notes.push(Note::closing(what, "correct the condition"));
+            // Requests without the header or parameter belong to other routes in any case.
+            if !name.is_empty() {
+                let entries =
+                    found.alternative.entry(other.to_owned()).or_insert_with(|| json!([]));
+                let entry = json!({ "name": key, "present": true });
+                entries.as_array_mut().into_iter().for_each(|list| list.push(entry.clone()));
+            }
             continue;
         }
         let alternative = &mut found.alternative;

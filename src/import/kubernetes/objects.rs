@@ -34,6 +34,8 @@ pub(crate) struct Cluster {
     /// The controller whose gateways count. None for manifests: there everything counts, and
     /// services are reached at their names.
     pub(crate) controller: Option<String>,
+    /// Whether the input has the settings of a Traefik, which then serves Ingresses without a class.
+    pub(crate) has_traefik: bool,
 }
 
 /// Kinds that are read.

@@ -8,3 +8,4 @@ mod ingress;
 mod ingress_traefik;
 mod order;
 mod traefik;
+mod unusual_inputs;

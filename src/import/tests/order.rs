@@ -186,3 +186,13 @@ fn advice_leaves_a_route_whole_and_other_notes_do_not() {
     let all = [advice, with("b", Note::new("mirror", "none")), with("c", Note::unknown("x"))];
     assert_eq!(finish(&all).summary.to_string(), "3 routes: 1 whole, 1 changed, 1 closed");
 }
+
+#[test]
+fn an_invalid_route_takes_nothing_from_routes_with_other_hosts_or_paths() {
+    let look_ahead = json!({ "path": { "regex": "/admin/(?!public).*" } });
+    for invalid in [draft("bad", 1, &[""], &[]), draft("bad", 1, &[], &[look_ahead])] {
+        let import = finish(&[invalid, draft("site", 0, &["a.test"], &[])]);
+        assert_eq!(import.summary, Summary { whole: 1, closed: 1, ..Summary::default() });
+        assert_eq!(taken_by(&table(import), "GET http://a.test/shop").as_deref(), Some("site"));
+    }
+}

@@ -270,13 +270,14 @@ fn path_condition(matcher: &str, path: &str) -> Result<Value, String> {
     })
 }
 
-/// `{name:[a-z]+}` and `{name}` of the older syntax as groups of an expression.
+/// Whether a text has `{name}` or `{name:[a-z]+}`, as rules of Traefik 2 do.
+pub(super) fn has_placeholders(text: &str) -> bool {
+    text.split('{').skip(1).any(|part| part.starts_with(|c: char| c.is_ascii_alphabetic()))
+}
+
+/// The placeholders of the older syntax as groups of an expression.
 fn braces_to_expression(text: &str, any: &str) -> String {
-    let is_older = text.split('{').skip(1).any(|part| {
-        let name = part.split([':', '}']).next().unwrap_or_default();
-        !name.is_empty() && name.starts_with(|c: char| c.is_ascii_alphabetic())
-    });
-    if !is_older {
+    if !has_placeholders(text) {
         return text.to_owned();
     }
     let (mut expression, mut rest) = ("^".to_owned(), text);

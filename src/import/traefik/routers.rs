@@ -135,7 +135,16 @@ impl Router {
             notes,
         };
         router.entry_points.iter_mut().for_each(|name| name.make_ascii_lowercase());
-        settings.ignore(&["ruleSyntax", "observability"]);
+        let is_older = settings.text("ruleSyntax").is_some_and(|syntax| syntax == "v2");
+        if !is_older && !rule.contains("${") && super::conditions::has_placeholders(&rule) {
+            let what =
+                "placeholders such as {name}: they match as in Traefik 2, but not in Traefik 3";
+            router.notes.push(Note::new(
+                what,
+                "if you run Traefik 3, check that this route should be served",
+            ));
+        }
+        settings.ignore(&["observability"]);
         router.notes.extend(settings.unknown("router"));
         router
     }

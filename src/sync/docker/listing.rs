@@ -23,6 +23,13 @@ pub(super) struct Listing<'a> {
     addressing: &'a Addressing,
 }
 
+/// A container that runs or ran Traefik.
+pub(super) struct ListedTraefik<'a> {
+    pub(super) id: &'a str,
+    pub(super) container: Container,
+    pub(super) is_running: bool,
+}
+
 impl<'a> Listing<'a> {
     pub(super) fn new(listed: &'a Value, addressing: &'a Addressing) -> Listing<'a> {
         let entries = listed.as_array().map_or(&[][..], Vec::as_slice);
@@ -37,9 +44,14 @@ impl<'a> Listing<'a> {
     }
 
     /// Traefik's containers with their ids, whether they run or not. The newest is the last.
-    pub(super) fn traefiks(&self) -> Vec<(&'a str, Container)> {
+    pub(super) fn traefiks(&self) -> Vec<ListedTraefik<'a>> {
         let entries = self.entries.iter().rev().filter(|entry| runs_traefik(entry));
-        entries.map(|entry| (text(&entry["Id"]), self.container(entry))).collect()
+        let listed = |entry: &'a Value| ListedTraefik {
+            id: text(&entry["Id"]),
+            container: self.container(entry),
+            is_running: entry["State"] == "running",
+        };
+        entries.map(listed).collect()
     }
 
     fn container(&self, entry: &Value) -> Container {

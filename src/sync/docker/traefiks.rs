@@ -36,9 +36,16 @@ struct Traefik {
 
 impl Traefiks {
     pub(super) async fn update(&mut self, listing: &Listing<'_>, api: &Api) -> Result<(), Refused> {
-        let listed = listing.traefiks().into_iter();
-        let listed: BTreeMap<String, (&str, Container)> =
-            listed.map(|(id, container)| (container.service_name(), (id, container))).collect();
+        let mut listed = listing.traefiks();
+        // A stopped container is the Traefik that `sync` replaces only if there is no other one.
+        if !self.0.is_empty() || listed.iter().any(|one| one.is_running) {
+            listed
+                .retain(|one| one.is_running || self.0.contains_key(&one.container.service_name()));
+        }
+        let listed: BTreeMap<String, (&str, Container)> = listed
+            .into_iter()
+            .map(|one| (one.container.service_name(), (one.id, one.container)))
+            .collect();
         for (name, known) in &mut self.0 {
             if !listed.contains_key(name) && !known.is_removed {
                 tracing::warn!(

@@ -81,6 +81,7 @@ impl Kubernetes {
         let (mut next_comparison, mut logged) = (RESYNC_INTERVAL, String::new());
         // Since when nodes are awaited.
         let mut pending = None;
+        let mut has_started = false;
         loop {
             for change in next_batch(&mut changes, next_comparison).await {
                 change.apply(&mut cluster, &mut listed);
@@ -88,6 +89,11 @@ impl Kubernetes {
             // Half of the objects would delete the rules of the others.
             if listed.len() < RESOURCES.len() {
                 continue;
+            }
+            if !std::mem::replace(&mut has_started, true)
+                && let Err(failure) = entrances.resolve(&cluster)
+            {
+                return failure;
             }
             let outcome = outcome(&cluster, entrances.update(&cluster), ids);
             next_comparison = match write_rules(prefix, &outcome).await {

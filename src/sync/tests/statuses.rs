@@ -156,6 +156,19 @@ fn a_running_sync_stays_with_its_sole_gateway() {
 }
 
 #[test]
+fn a_sync_does_not_start_with_a_misspelt_entrance_and_keeps_the_namespace_of_its_gateway() {
+    let cluster = cluster();
+    let gateway = |name: &str| Choices { gateways: vec![name.to_owned()], ..Choices::default() };
+    let class = Choices { ingress_classes: vec!["absent".to_owned()], ..Choices::default() };
+    for choices in [gateway("pubic"), class] {
+        assert!(Entrances::new(choices).resolve(&cluster).is_err());
+    }
+    let mut entrances = Entrances::new(gateway("public"));
+    assert!(entrances.resolve(&cluster).is_ok());
+    assert_eq!(entrances.update(&cluster).gateways, ["default/public"]);
+}
+
+#[test]
 fn terminating_endpoints_are_used_only_if_no_other_is_ready() {
     let mut cluster = cluster();
     put(&mut cluster, "HTTPRoute", "web", route(&["public"]));

@@ -147,10 +147,16 @@ impl<'a> Classes<'a> {
         };
         let for_traefik = annotated("traefik.ingress.kubernetes.io/");
         let for_nginx = annotated("nginx.ingress.kubernetes.io/");
+        let name_of = |class: &'a str| {
+            self.object(class).and_then(|one| one.spec()["controller"].as_str()).unwrap_or(class)
+        };
+        let is_used = |part: &str| used.iter().any(|class| name_of(class).contains(part));
+        // Traefik serves the Ingresses without a class, and its entry points may protect them.
+        let is_only_controller = (cluster.has_traefik || is_used("traefik")) && !is_used("nginx");
         used.retain(|class| {
-            let controller = self.object(class).and_then(|one| one.spec()["controller"].as_str());
-            let name = controller.unwrap_or(class);
-            let is_guessed = for_traefik.contains(class) && !for_nginx.contains(class);
+            let name = name_of(class);
+            let is_likely = for_traefik.contains(class) || class.is_empty() && is_only_controller;
+            let is_guessed = is_likely && !for_nginx.contains(class);
             !name.contains("nginx") && (name.contains("traefik") || is_guessed)
         });
         used

@@ -42,7 +42,7 @@ const HARMLESS: &str = "auth-realm auth-secret-type auth-signin auth-signin-redi
     auth-tls-pass-certificate-to-upstream auth-tls-error-page enable-global-auth \
     affinity-mode affinity-canary-behavior session-cookie-* upstream-hash-by-subset \
     upstream-hash-by-subset-size limit-rate-after global-rate-limit-* modsecurity-transaction-id \
-    proxy-buffering proxy-buffers-number proxy-buffer-size proxy-busy-buffers-size \
+    proxy-buffering proxy-buffers* proxy-buffer-size proxy-busy-buffers-size \
     proxy-max-temp-file-size proxy-request-buffering proxy-http-version \
     proxy-next-upstream-timeout client-body-buffer-size connection-proxy-header service-upstream \
     websocket-services enable-access-log enable-rewrite-log preserve-trailing-slash \
