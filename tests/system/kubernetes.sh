@@ -170,7 +170,7 @@ until_ok 50 "changes arrive after a lost connection" rule new.example
 gone() { ! "$tradewind" get kubernetes-shop.web.01; }
 change() { kubectl patch -n shop "$1" "$2" --type=json -p "[{\"op\": \"add\", \"path\": \"$3\", \"value\": $4}]" >/dev/null; }
 
-change httproute web /spec/rules/- '{"matches": [{"path": {"value": "/slow"}}], "timeouts": {"request": "soon"}}'
+change httproute web /spec/rules/- '{"matches": [{"path": {"value": "/slow"}}], "timeouts": {"request": "48h"}, "backendRefs": [{"name": "web", "port": 80}]}'
 until_ok 50 "a route with an invalid rule is partially invalid" condition PartiallyInvalid True
 change gateway edge /spec/listeners/0/allowedRoutes '{"namespaces": {"from": "Selector", "selector": {"matchLabels": {"public": "yes"}}}}'
 until_ok 50 "a selector accepts no route while namespaces cannot be listed" gone

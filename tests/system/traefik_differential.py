@@ -143,8 +143,9 @@ def judge(comparison: Comparison, configuration: Configuration, imported: Import
     if traefik.reached:
         if node == traefik:
             return SERVED
-        # A node applies the protection of /admin to /Admin too, because many applications ignore case.
-        if comparison.request.path != comparison.request.path.lower() and node.status in (401, 403):
+        # A node applies the protection of /admin to /Admin and /admin/, which many applications treat alike.
+        path = comparison.request.path
+        if path != (path.lower().rstrip("/") or "/") and node.status in (401, 403):
             return OTHER_SPELLING
         router, _path = traefik.reached[0]
         is_noted = imported.notes(router) or is_closed_by_other_router(comparison, configuration, imported)
