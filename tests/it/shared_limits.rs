@@ -73,7 +73,7 @@ fn a_restarted_node_and_a_new_node_know_what_a_client_has_used() {
     eventually(PATIENCE, "the new node has copied the levels of its neighbour", || {
         let levels = http(fleet.nodes[1].peer, "GET", "/v1/usage", None)?.body;
         // Without a bucket, the response is shorter than a bucket's id.
-        (levels.len() > 16 && status(second, "node") == Some(200)).then_some(())
+        (levels.chars().count() > 16 && status(second, "node") == Some(200)).then_some(())
     });
     assert_eq!(status(second, "fleet"), Some(429));
 }
