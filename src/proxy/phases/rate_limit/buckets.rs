@@ -116,28 +116,32 @@ impl Shard {
         is_shared: bool,
         now: Moment,
     ) -> &mut Bucket {
-        if self.buckets.len() >= SHARD_BUCKETS && !self.buckets.contains_key(&id) {
-            self.make_room(now);
+        self.make_room_for(id, now);
+        &mut self.buckets.entry(id).or_insert_with(|| Entry::new(limit, is_shared, now)).bucket
+    }
+
+    /// The bucket of a shared limit, listed for the next report, and whether it was not listed before.
+    pub(super) fn use_shared(
+        &mut self,
+        id: BucketId,
+        limit: RateLimit,
+        now: Moment,
+    ) -> (&mut Bucket, bool) {
+        self.make_room_for(id, now);
+        let entry = self.buckets.entry(id).or_insert_with(|| Entry::new(limit, true, now));
+        let is_first_use = !std::mem::replace(&mut entry.is_listed, true);
+        if is_first_use {
+            self.used.push(id);
         }
-        let create = || {
-            let bucket = if is_shared { Bucket::shared(limit, now) } else { Bucket::new(now) };
-            Entry { bucket, limit, is_listed: false }
-        };
-        &mut self.buckets.entry(id).or_insert_with(create).bucket
+        (&mut entry.bucket, is_first_use)
     }
 
-    /// Lists a bucket for the next report; returns whether it was not listed before.
-    pub(super) fn list_for_report(&mut self, id: BucketId) -> bool {
-        let Some(entry) = self.buckets.get_mut(&id).filter(|entry| !entry.is_listed) else {
-            return false;
-        };
-        entry.is_listed = true;
-        self.used.push(id);
-        true
-    }
-
-    /// Forgets the full buckets, which say nothing, and then the fullest ones until a quarter is free.
-    fn make_room(&mut self, now: Moment) {
+    /// If there is no room for this bucket, forgets the full ones, which say nothing, and then the fullest
+    /// ones until a quarter is free.
+    fn make_room_for(&mut self, id: BucketId, now: Moment) {
+        if self.buckets.len() < SHARD_BUCKETS || self.buckets.contains_key(&id) {
+            return;
+        }
         self.buckets.retain(|_, entry| !entry.bucket.remaining(now).is_zero());
         let mut excess = self.buckets.len().saturating_sub(SHARD_BUCKETS * 3 / 4);
         if excess == 0 {
@@ -154,6 +158,11 @@ impl Shard {
 }
 
 impl Entry {
+    fn new(limit: RateLimit, is_shared: bool, now: Moment) -> Entry {
+        let bucket = if is_shared { Bucket::shared(limit, now) } else { Bucket::new(now) };
+        Entry { bucket, limit, is_listed: false }
+    }
+
     fn used_part(&self, now: Moment) -> f64 {
         self.limit.used_part(self.bucket.remaining(now))
     }

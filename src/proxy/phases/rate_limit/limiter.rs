@@ -152,13 +152,15 @@ impl RateLimiter {
     ) -> &'b mut Bucket {
         let ActiveLimit { limit, is_shared, .. } = *charge.limit;
         let shard = locked.shard(id);
-        if is_shared {
-            shard.get_or_create(id, limit, is_shared, now);
-            if shard.list_for_report(id) {
+        let bucket = if is_shared {
+            let (bucket, is_first_use) = shard.use_shared(id, limit, now);
+            if is_first_use {
                 self.used.notify_one();
             }
-        }
-        let bucket = shard.get_or_create(id, limit, is_shared, now);
+            bucket
+        } else {
+            shard.get_or_create(id, limit, false, now)
+        };
         bucket.set_shared(is_shared.then_some(limit));
         if let Some((edited_at, used)) = charge.inherited {
             bucket.inherit(edited_at, used);
@@ -224,9 +226,8 @@ mod tests {
         for number in 0..2_000 {
             let mut shard = limiter.buckets.shard(id(number));
             for _ in 0..if number % 100 == 63 { 5 } else { 1 } {
-                shard.get_or_create(id(number), limit, true, now).commit(&limit, now);
+                shard.use_shared(id(number), limit, now).0.commit(&limit, now);
             }
-            shard.list_for_report(id(number));
         }
         let report = limiter.report(now);
         assert_eq!(report.len(), REPORT_BUCKETS);
