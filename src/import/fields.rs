@@ -75,6 +75,15 @@ impl Fields {
     }
 }
 
+/// A boolean in one of the spellings of Go's `strconv.ParseBool`.
+pub(super) fn boolean(text: &str) -> Option<bool> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "t" | "1" => Some(true),
+        "false" | "f" | "0" => Some(false),
+        _ => None,
+    }
+}
+
 /// A scalar as text.
 pub(super) fn text_of(value: &Value) -> Option<String> {
     match value {

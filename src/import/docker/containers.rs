@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::provider::{DockerProvider, boolean};
-use crate::import::fields::{Fields, text_of};
+use super::provider::DockerProvider;
+use crate::import::fields::{Fields, boolean, text_of};
 use crate::import::missing::Note;
 use crate::import::traefik::Configuration;
 use crate::import::translation::Translation;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::import::fields::{Fields, text_of};
+use crate::import::fields::{Fields, boolean, text_of};
 use crate::import::missing::Note;
 use crate::import::traefik::constraints::Constraints;
 use crate::import::unset;
@@ -148,13 +148,4 @@ fn unknown(provider: &str, mut settings: Fields) -> Vec<Note> {
     settings.ignore(&HARMLESS_SETTINGS);
     // An unknown key counts even if it is switched off, because it may be a misspelt `exposedByDefault`.
     settings.into_keys().map(|key| Note::unknown(&format!("providers.{provider}.{key}"))).collect()
-}
-
-/// A boolean as Go parses it.
-pub(super) fn boolean(text: &str) -> Option<bool> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "true" | "t" | "1" => Some(true),
-        "false" | "f" | "0" => Some(false),
-        _ => None,
-    }
 }

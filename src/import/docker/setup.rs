@@ -104,7 +104,7 @@ impl Setup {
         }
         traefik::translate(&self.configuration, all);
         // A closed site would also close the rules of the fleet that do not come from Traefik.
-        for draft in all.drafts.iter_mut().filter(|draft| !draft.data.contains_key("site")) {
+        for draft in all.drafts.iter_mut().filter(|draft| !draft.is_site()) {
             let router = router_of_source.get(&draft.source);
             let own = router.and_then(|name| by_router.get(name)).into_iter().flatten();
             for note in own.chain(&self.notes).chain(&self.unread_files) {

@@ -120,6 +120,7 @@ pub(super) fn is_for_http(listener: &Value) -> bool {
 }
 
 /// Whether a value of `--gateway` names the Gateway with this `NAMESPACE/NAME`.
-fn is_named(gateway: &str, chosen: &str) -> bool {
+/// Whether a value of `--gateway` names the Gateway with this `NAMESPACE/NAME`.
+pub(crate) fn is_named(gateway: &str, chosen: &str) -> bool {
     gateway == chosen || gateway.split_once('/').is_some_and(|(_, name)| name == chosen)
 }

@@ -24,7 +24,7 @@ mod secrets;
 mod selectors;
 mod traefik_objects;
 
-pub(crate) use gateways::Gateways;
+pub(crate) use gateways::{Gateways, is_named};
 pub(crate) use listeners::{Condition, Parent};
 pub(crate) use objects::{Cluster, Key, Object, list};
 pub(crate) use routes::RouteState;

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
-use crate::import::fields::text_of;
+use crate::import::fields::{boolean, text_of};
 use crate::import::missing::Note;
 
 /// The keys that nobody has taken yet.
@@ -163,11 +163,7 @@ fn is_index(key: &str) -> bool {
 
 /// Reads a flag in the spellings that Go accepts.
 fn flag_of(value: &Value) -> Option<bool> {
-    match &*text_of(value)?.trim().to_ascii_lowercase() {
-        "true" | "t" | "1" => Some(true),
-        "false" | "f" | "0" => Some(false),
-        _ => None,
-    }
+    boolean(&text_of(value)?)
 }
 
 fn has_effect(value: &Value) -> bool {

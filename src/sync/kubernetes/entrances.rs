@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::console::failure::Failure;
 use crate::import::choices::Choices;
-use crate::import::kubernetes::{Cluster, Gateways, Object};
+use crate::import::kubernetes::{Cluster, Gateways, Object, is_named};
 
 /// The entrances that this process serves.
 pub(super) struct Entrances {
@@ -31,9 +31,7 @@ impl Entrances {
         };
         let gateways = Gateways::of(cluster, &self.choices).names;
         for chosen in &mut self.choices.gateways {
-            let ending = format!("/{chosen}");
-            let mut named =
-                gateways.iter().filter(|name| **name == *chosen || name.ends_with(&ending));
+            let mut named = gateways.iter().filter(|name| is_named(name, chosen));
             match (named.next(), named.next()) {
                 (Some(name), None) => chosen.clone_from(name),
                 _ => return Err(refuse("--gateway", chosen, &gateways)),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::import::fields::text_of;
+use crate::import::fields::{boolean, text_of};
 use crate::import::missing::Note;
 
 /// The settings that have not been taken yet, and closing notes about invalid values.
@@ -37,11 +37,7 @@ impl Settings {
 
     /// A flag in one of the spellings of Go's `strconv.ParseBool`.
     pub(super) fn flag(&mut self, name: &str) -> Option<bool> {
-        self.parsed(name, |text| match &*text.to_ascii_lowercase() {
-            "true" | "t" | "1" => Some(true),
-            "false" | "f" | "0" => Some(false),
-            _ => None,
-        })
+        self.parsed(name, boolean)
     }
 
     pub(super) fn number(&mut self, name: &str) -> Option<u64> {
