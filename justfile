@@ -114,6 +114,12 @@ compose-ha:
 containers:
     tests/docker/readme.sh
 
+# The Debian package and the cloud-init example under systemd
+[group('system tests with a Docker daemon')]
+deb:
+    cargo rustc --locked --release --bin tradewind -- -C target-feature=+crt-static
+    tests/docker/deb.sh {{ binary }}
+
 # `sync docker` with a Compose project (needs busybox-static)
 [group('system tests with a Docker daemon')]
 sync-docker: release
