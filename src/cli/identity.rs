@@ -14,24 +14,35 @@ use crate::console::failure::Failure;
 use crate::console::output::{self, say};
 use crate::console::token;
 use crate::identity::grant::Grant;
+use crate::identity::group_token::JoinToken;
+use crate::model::moment::millis;
 use crate::model::plural::plural;
 use crate::schema::quantity::parse_duration;
 use crate::storage::private_file;
+use crate::wire::proto::CreateGroupTokenRequest;
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinTokenArguments {
     /// The name of the node: [a-z0-9-]{1,63}
-    #[arg(long)]
-    id: String,
-    /// Its region
+    #[arg(long, required_unless_present = "group")]
+    id: Option<String>,
+    /// Make a token with which any number of nodes join this group, for a launch template or a
+    /// Deployment. Whoever has the token gets the private keys of all certificates of the fleet
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["id", "replace"])]
+    group: Option<String>,
+    /// The region of the node, or of the nodes of the group
     #[arg(long, default_value = "")]
     region: String,
-    /// Allow only rules whose ids start with this to be written at the node (repeatable)
+    /// Accept the token of a group only from this network, such as 10.1.0.0/16 (repeatable)
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',', conflicts_with = "id")]
+    from: Vec<String>,
+    /// Allow only rules whose ids start with this to be written at the node (repeatable). Nodes of a
+    /// group write no rules without it, and every rule with '*'
     #[arg(long = "write", value_name = "PREFIX")]
     write: Vec<String>,
-    /// How long the token is valid; it is used once
-    #[arg(long, default_value = "1h")]
-    valid: String,
+    /// How long the token is valid, up to a year [default: 1h, and 90d with --group]
+    #[arg(long)]
+    valid: Option<String>,
     /// Revoke the certificate of a node that has this name already
     #[arg(long)]
     replace: bool,
@@ -78,10 +89,20 @@ pub(crate) struct RevokeArguments {
 
 /// `tradewind join-token`.
 pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Failure> {
-    let JoinTokenArguments { id, region, write, valid, replace, client } = arguments;
-    let valid = duration(&valid)?;
-    let (role, hosts) = ("node".into(), Vec::new());
-    let request = TokenRequest { name: id, role, region, write, hosts, valid, replace };
+    let JoinTokenArguments { id, group, region, from, write, valid, replace, client } = arguments;
+    if let Some(group) = group {
+        let valid_ms = millis(duration(valid.as_deref().unwrap_or("90d"))?);
+        let request = CreateGroupTokenRequest { group, region, from, write, valid_ms };
+        let (token, expires) = client.connect_to_write().await?.create_group_token(request).await?;
+        eprintln!(
+            "note: whoever has this token can join the fleet and gets the private keys of all its \
+             certificates; keep it in a store for secrets, not in user data or an image"
+        );
+        return hand_out(token, expires, &client, None);
+    }
+    let valid = duration(valid.as_deref().unwrap_or("1h"))?;
+    let (name, role, hosts) = (id.unwrap_or_default(), "node".into(), Vec::new());
+    let request = TokenRequest { name, role, region, write, hosts, valid, replace };
     create(request, &client, None).await
 }
 
@@ -117,6 +138,16 @@ async fn create(
     out: Option<&Path>,
 ) -> Result<(), Failure> {
     let (token, expires) = client.connect_to_write().await?.create_token(request).await?;
+    hand_out(token, expires, client, out)
+}
+
+/// Prints a new token, or writes it to a file.
+fn hand_out(
+    token: String,
+    expires: u64,
+    client: &FleetArguments,
+    out: Option<&Path>,
+) -> Result<(), Failure> {
     warn_of_loopback(&token);
     if let Some(out) = out {
         return private_file::replace(out, token.as_bytes()).map_err(|error| {
@@ -130,7 +161,11 @@ async fn create(
 
 /// Tells a person that a new token is of no use on another machine.
 fn warn_of_loopback(token: &str) {
-    let address = Grant::parse(token).and_then(|grant| grant.address.parse::<SocketAddr>().ok());
+    let address = match JoinToken::parse(token) {
+        Some(token) => token.addresses().into_iter().next(),
+        None => Grant::parse(token).map(|grant| grant.address),
+    };
+    let address = address.and_then(|address| address.parse::<SocketAddr>().ok());
     if let Some(address) = address
         && address.ip().is_loopback()
         && std::io::stderr().is_terminal()

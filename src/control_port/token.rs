@@ -82,9 +82,7 @@ impl Token {
 
     /// Whether what was issued to this holder counts no more.
     pub(crate) fn is_revoked(&self, identity: &Identity) -> bool {
-        let written = |id: &RuleId| self.cluster.as_ref().and_then(|state| state.written(id));
-        let at = identity.revocation().and_then(|id| written(&id));
-        at.is_some_and(|at| at >= identity.issued)
+        identity.is_revoked(|id| self.cluster.as_ref()?.written(id))
     }
 
     /// Whether a certificate was revoked, or the cluster key that certified its CA was retired. A TLS

@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
 
+use super::group_token::GroupMessage;
 use super::name::{Identity, Role};
 use crate::model::ids::ClusterId;
 use crate::model::key::{Domain, PrivateKey, PublicKey, Signature};
@@ -29,6 +30,8 @@ pub(crate) struct Grant {
     pub(crate) valid: Duration,
     /// The gRPC port of the orchestrator, `HOST:PORT`.
     pub(crate) address: String,
+    /// Those of the other orchestrators that ran when a join token was made.
+    pub(crate) other_addresses: Vec<String>,
     /// The cluster key that signed it.
     pub(crate) key: PublicKey,
     /// The key with which the holder signs rules that are written at nodes. Tokens of earlier
@@ -45,24 +48,29 @@ pub(crate) struct SigningKey {
 
 /// The signed bytes.
 #[derive(Clone, PartialEq, Message)]
-struct GrantMessage {
+pub(super) struct GrantMessage {
     #[prost(fixed64, tag = "1")]
-    serial: u64,
+    pub(super) serial: u64,
     #[prost(string, tag = "2")]
-    identity: String,
+    pub(super) identity: String,
     #[prost(uint64, tag = "3")]
-    expires_ms: u64,
+    pub(super) expires_ms: u64,
     #[prost(string, tag = "4")]
-    address: String,
+    pub(super) address: String,
     #[prost(bytes = "vec", tag = "5")]
-    key: Vec<u8>,
+    pub(super) key: Vec<u8>,
     #[prost(uint64, tag = "6")]
-    valid_ms: u64,
+    pub(super) valid_ms: u64,
     /// Both empty where there is none. Releases before these fields pass over them.
     #[prost(bytes = "vec", tag = "7")]
-    signing_seed: Vec<u8>,
+    pub(super) signing_seed: Vec<u8>,
     #[prost(bytes = "vec", tag = "8")]
-    signing_certified: Vec<u8>,
+    pub(super) signing_certified: Vec<u8>,
+    #[prost(string, repeated, tag = "9")]
+    pub(super) other_addresses: Vec<String>,
+    /// Makes it the token of a group, of which only `key` counts besides.
+    #[prost(message, optional, tag = "10")]
+    pub(super) group: Option<GroupMessage>,
 }
 
 /// What somebody is told whose certificate was revoked.
@@ -130,20 +138,23 @@ impl Grant {
             valid_ms: millis(self.valid),
             signing_seed: signing.map_or_else(Vec::new, |signing| signing.seed.to_vec()),
             signing_certified: signing.map_or_else(Vec::new, |one| one.certified.0.to_vec()),
+            other_addresses: self.other_addresses.clone(),
+            group: None,
         };
-        let mut bytes = message.encode_to_vec();
-        let signature = key.sign(Domain::Grant, &bytes);
-        bytes.extend_from_slice(&signature.0);
-        format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+        message.sign(key)
     }
 
     /// Reads a token that its own key has signed. Whether that key counts is for `check`.
     pub(crate) fn parse(token: &str) -> Option<Grant> {
-        let bytes = URL_SAFE_NO_PAD.decode(token.trim().strip_prefix(PREFIX)?).ok()?;
-        let (signed, signature) = bytes.split_last_chunk::<64>()?;
-        let message = GrantMessage::decode(signed).ok()?;
-        let key = PublicKey(message.key.try_into().ok()?);
-        key.verifies(Domain::Grant, signed, &Signature(*signature)).then_some(())?;
+        let (message, key) = GrantMessage::open(token)?;
+        Grant::of(message, key)
+    }
+
+    /// None for the token of a group, which has no single holder.
+    pub(super) fn of(message: GrantMessage, key: PublicKey) -> Option<Grant> {
+        if message.group.is_some() {
+            return None;
+        }
         let seed = message.signing_seed.try_into().ok();
         let certified = message.signing_certified.try_into().ok().map(Signature);
         let signing = seed.zip(certified).map(|(seed, certified)| SigningKey { seed, certified });
@@ -153,6 +164,7 @@ impl Grant {
             expires: WallTime(message.expires_ms),
             valid: Duration::from_millis(message.valid_ms),
             address: message.address,
+            other_addresses: message.other_addresses,
             key,
             signing,
         })
@@ -164,7 +176,11 @@ impl Grant {
         (cluster, keys): (ClusterId, &[PublicKey]),
         now: WallTime,
     ) -> Result<Grant, BadToken> {
-        let grant = Grant::parse(token).ok_or(BadToken::Malformed)?;
+        let (message, key) = GrantMessage::open(token).ok_or(BadToken::Malformed)?;
+        if message.group.is_some() {
+            return Err(BadToken::ForJoining);
+        }
+        let grant = Grant::of(message, key).ok_or(BadToken::Malformed)?;
         if grant.identity.cluster != cluster || !keys.contains(&grant.key) {
             return Err(BadToken::OtherCluster);
         }
@@ -174,6 +190,25 @@ impl Grant {
     /// Whether a node may join with it.
     pub(crate) fn is_for_joining(&self) -> bool {
         self.identity.role == Role::Node
+    }
+}
+
+impl GrantMessage {
+    /// The token as people copy it.
+    pub(super) fn sign(&self, key: &PrivateKey) -> String {
+        let mut bytes = self.encode_to_vec();
+        let signature = key.sign(Domain::Grant, &bytes);
+        bytes.extend_from_slice(&signature.0);
+        format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+    }
+
+    /// Reads a token of any kind, if the key that it names has signed it.
+    pub(super) fn open(token: &str) -> Option<(GrantMessage, PublicKey)> {
+        let bytes = URL_SAFE_NO_PAD.decode(token.trim().strip_prefix(PREFIX)?).ok()?;
+        let (signed, signature) = bytes.split_last_chunk::<64>()?;
+        let message = GrantMessage::decode(signed).ok()?;
+        let key = PublicKey(message.key.as_slice().try_into().ok()?);
+        key.verifies(Domain::Grant, signed, &Signature(*signature)).then_some((message, key))
     }
 }
 
@@ -223,7 +258,16 @@ mod tests {
         let address = "orch.example:7400".to_owned();
         let valid = Duration::from_millis(999);
         let signing = None;
-        let grant = Grant { serial, identity, expires, valid, address, key: key.public(), signing };
+        let grant = Grant {
+            serial,
+            identity,
+            expires,
+            valid,
+            address,
+            other_addresses: vec!["other.example:7400".to_owned()],
+            key: key.public(),
+            signing,
+        };
         let grant = grant.with_signing_key([3; 32], &key);
         let writer = grant.writer().unwrap();
         assert!(writer.certificate.holds() && writer.certificate.name == "anna");

@@ -4,6 +4,7 @@
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
+use crate::model::group::GroupMembership;
 use crate::model::ids::{ClusterId, RuleId};
 use crate::model::marks::{JOINED, revocation_of_node, revocation_of_person};
 use crate::model::moment::WallTime;
@@ -18,7 +19,8 @@ pub(crate) struct Identity {
     pub(crate) name: String,
     /// Of a node; empty when it has none.
     pub(crate) region: String,
-    /// Beginnings of the ids of rules that it may write; none means any.
+    /// Beginnings of the ids of rules that it may write; none means any. For a node of a group the
+    /// first one names the group instead (`model::group`).
     pub(crate) writes: Vec<String>,
     /// Hosts that its rules may be for; none means any (`hosts`).
     pub(crate) hosts: Vec<String>,
@@ -65,6 +67,19 @@ impl Identity {
     /// The id of the record that revokes what was issued to this holder before it was written.
     pub(crate) fn revocation(&self) -> Option<RuleId> {
         revocation(self.role, &self.name)
+    }
+
+    /// The group of a node that joined with the token of one.
+    pub(crate) fn group(&self) -> Option<GroupMembership> {
+        if self.role == Role::Node { GroupMembership::among(&self.writes) } else { None }
+    }
+
+    /// Whether this was revoked, by the name of its holder or with the holder's group. `written` gives
+    /// the time of a record of the ledger.
+    pub(crate) fn is_revoked(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
+        let revoked = self.revocation().and_then(|id| written(&id));
+        revoked.is_some_and(|at| at >= self.issued)
+            || self.group().is_some_and(|group| group.is_revoked(&written))
     }
 
     /// The id of the record that says when a node of this name joined last.

@@ -31,6 +31,7 @@ pub mod digest;
 pub mod exchange;
 pub mod expiry;
 pub mod follow;
+pub mod group;
 pub mod latencies;
 pub mod latency;
 pub mod peer;

@@ -63,7 +63,16 @@ fn write_local_token(
     let (serial, address) = (rand::random(), local(listen).to_string());
     let valid = LOCAL_TOKEN;
     let signing = None;
-    let grant = Grant { serial, identity, expires, valid, address, key: key.public(), signing };
+    let grant = Grant {
+        serial,
+        identity,
+        expires,
+        valid,
+        address,
+        other_addresses: Vec::new(),
+        key: key.public(),
+        signing,
+    };
     let token = grant.with_signing_key(rand::random(), key).sign(key);
     private_file::replace(&data.join(LOCAL_TOKEN_FILE), token.as_bytes())
 }

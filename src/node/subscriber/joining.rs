@@ -34,7 +34,10 @@ pub(crate) async fn renew(
     connector: Connector,
     public_key: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, String> {
-    let request = RenewRequest { public_key: bytes::Bytes::copy_from_slice(public_key) };
+    let request = RenewRequest {
+        public_key: bytes::Bytes::copy_from_slice(public_key),
+        token: String::new(),
+    };
     let answer = connect(address, connector).await?.renew(request).await;
     let answer = answer.map_err(|status| status.message().to_owned())?;
     Ok(certificates(answer.into_inner().certificates))

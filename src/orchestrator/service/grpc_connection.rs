@@ -152,6 +152,11 @@ pub(super) fn local_ip(extensions: &http::Extensions) -> Option<IpAddr> {
     Some(tcp.local_addr()?.ip().to_canonical())
 }
 
+/// The address from which the caller connects.
+pub(super) fn remote_ip(extensions: &tonic::Extensions) -> Option<IpAddr> {
+    Some(extensions.get::<GrpcConnectInfo>()?.tcp.remote_addr()?.ip())
+}
+
 /// Connections whose handshake is over, and that are not served yet.
 const HANDSHAKES: usize = 64;
 /// The preface and the head of the SETTINGS frame that has to follow it (RFC 9113, section 3.4).

@@ -3,22 +3,27 @@
 //! A used join token and a revocation are records of the ledger, so a restored store keeps them once
 //! the fleet has told it, and nodes know them, too.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustls::pki_types::CertificateDer;
+use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
+use super::grpc_connection::remote_ip;
 use super::status;
 use crate::control_port::caller::{Caller, Right};
 use crate::engine::write::Write;
 use crate::engine::write_error::WriteError;
 use crate::identity::authority::Authority;
 use crate::identity::grant::Grant;
+use crate::identity::group_token::GroupToken;
 use crate::identity::hosts::{UNCLAIMED, covers};
 use crate::identity::name::{Identity, Role, revocation};
 use crate::model::commit_note::CommitNote;
+use crate::model::group::GROUP_PREFIX;
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::key::PublicKey;
 use crate::model::limits;
@@ -34,9 +39,10 @@ use crate::schema::section::Normal;
 use crate::schema::text;
 use crate::wire::proto::identity_service_server::IdentityService;
 use crate::wire::proto::{
-    ClusterKey, CreateTokenRequest, CreateTokenResponse, JoinRequest, JoinResponse,
-    ListKeysRequest, ListKeysResponse, RenewRequest, RenewResponse, RetireKeysRequest,
-    RetireKeysResponse, RevokeRequest, RevokeResponse,
+    ClusterKey, CreateGroupTokenRequest, CreateTokenRequest, CreateTokenResponse, JoinRequest,
+    JoinResponse, ListKeysRequest, ListKeysResponse, RenewRequest, RenewResponse,
+    RetireKeysRequest, RetireKeysResponse, RevokeGroupRequest, RevokeGroupResponse, RevokeRequest,
+    RevokeResponse,
 };
 
 /// Issues what the CA certifies.
@@ -44,12 +50,14 @@ pub(crate) struct Identities {
     pub(crate) records: Arc<Records>,
     pub(crate) fleet: Arc<FleetState>,
     pub(crate) cluster: Arc<ClusterIdentity>,
+    /// The gRPC URLs of all orchestrators that share a log.
+    pub(crate) members: watch::Receiver<Vec<String>>,
     /// When a refusal was logged last.
     pub(crate) logged: Mutex<Option<Instant>>,
 }
 
 impl Identities {
-    fn authority(&self) -> Result<&Authority, Status> {
+    pub(super) fn authority(&self) -> Result<&Authority, Status> {
         self.cluster.authority.as_deref().ok_or_else(|| {
             let detail = "this cluster has no CA: start the orchestrator with --advertise";
             Status::failed_precondition(detail)
@@ -57,7 +65,7 @@ impl Identities {
     }
 
     /// Logs why a node may not join; at most once in a few seconds, as this call needs no credentials.
-    fn log_refusal(&self, why: &str) {
+    pub(super) fn log_refusal(&self, why: &str) {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *logged = Some(Instant::now());
@@ -65,8 +73,17 @@ impl Identities {
         }
     }
 
-    fn written(&self, id: &RuleId) -> Option<WallTime> {
+    pub(super) fn written(&self, id: &RuleId) -> Option<WallTime> {
         self.records.view().ledger.record(id).map(|record| record.created)
+    }
+
+    /// The gRPC ports of the running orchestrators, `HOST:PORT`, this one first.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        let own = self.cluster.advertised.clone().unwrap_or_default();
+        let members = self.members.borrow();
+        let others = members.iter().filter_map(|url| url.strip_prefix("http://"));
+        let others = others.filter(|address| *address != own).map(str::to_owned);
+        std::iter::once(own.clone()).chain(others).take(MAX_ADDRESSES).collect()
     }
 
     /// Whether a certificate for this name counts.
@@ -77,7 +94,12 @@ impl Identities {
     }
 
     /// Adds records that are no rules.
-    async fn mark(&self, marks: Vec<RuleId>, why: &str, author: &str) -> Result<(), Status> {
+    pub(super) async fn mark(
+        &self,
+        marks: Vec<RuleId>,
+        why: &str,
+        author: &str,
+    ) -> Result<(), Status> {
         let write = Write { marks, note: CommitNote::new(author, why), ..Write::default() };
         self.records.write(write).await.map(drop).map_err(|error| status::failed(&error))
     }
@@ -94,14 +116,11 @@ impl Identities {
             .map(|one: &CertificateDer<'_>| bytes::Bytes::copy_from_slice(one))
             .collect())
     }
-}
 
-#[tonic::async_trait]
-impl IdentityService for Identities {
-    async fn join(&self, request: Request<JoinRequest>) -> Reply<JoinResponse> {
-        let JoinRequest { token, public_key } = request.into_inner();
+    /// Uses up the join token of one node, and gives the identity of that node.
+    async fn admit_node(&self, token: &str, public_key: &[u8]) -> Result<Identity, Status> {
         let now = self.records.clock.wall();
-        let grant = Grant::check(&token, (self.cluster.id, &self.cluster.valid_keys()), now);
+        let grant = Grant::check(token, (self.cluster.id, &self.cluster.valid_keys()), now);
         let refuse = |why: &str| {
             self.log_refusal(why);
             Status::unauthenticated(why.to_owned())
@@ -112,11 +131,10 @@ impl IdentityService for Identities {
         }
         let joined = grant.identity.joining();
         let joined = joined.ok_or_else(|| Status::internal("the token has no name"))?;
-        let revoked = grant.identity.revocation().and_then(|id| self.written(&id));
-        if revoked.is_some_and(|at| at >= grant.identity.issued) {
+        if grant.identity.is_revoked(|id| self.written(id)) {
             return Err(refuse("the join token was revoked: make another one"));
         }
-        check_key(&public_key)?;
+        check_key(public_key)?;
         // The token is used before anything is certified: another orchestrator may have it, too.
         let since = Some(grant.identity.issued);
         let note = CommitNote::new("", &format!("node {} joined", grant.identity.name));
@@ -131,7 +149,19 @@ impl IdentityService for Identities {
             }
             Err(error) => return Err(status::failed(&error)),
         }
-        let identity = Identity { issued: self.cluster.issue_time(), ..grant.identity };
+        Ok(Identity { issued: self.cluster.issue_time(), ..grant.identity })
+    }
+}
+
+#[tonic::async_trait]
+impl IdentityService for Identities {
+    async fn join(&self, request: Request<JoinRequest>) -> Reply<JoinResponse> {
+        let caller = caller_address(&request)?;
+        let JoinRequest { token, public_key } = request.into_inner();
+        let identity = match GroupToken::parse(&token) {
+            Some(token) => self.admit_to_group(&token, &public_key, caller)?,
+            None => self.admit_node(&token, &public_key).await?,
+        };
         let certificates = self.certify(&identity, &public_key)?;
         tracing::info!(node = %identity.name, region = %identity.region, "a node joined");
         Ok(Response::new(JoinResponse { certificates }))
@@ -143,9 +173,29 @@ impl IdentityService for Identities {
             Some(Caller::Known(identity) | Caller::Expired(identity)) => identity.clone(),
             _ => return Err(Status::permission_denied("only the holder renews a certificate")),
         };
-        let identity = Identity { issued: self.cluster.issue_time(), ..identity };
-        let certificates = self.certify(&identity, &request.get_ref().public_key)?;
+        let RenewRequest { public_key, token } = request.get_ref();
+        let identity = match identity.group() {
+            Some(group) => {
+                self.renew_in_group(&identity, &group.name, token, caller_address(&request)?)?
+            }
+            None => Identity { issued: self.cluster.issue_time(), ..identity },
+        };
+        let certificates = self.certify(&identity, public_key)?;
         Ok(Response::new(RenewResponse { certificates }))
+    }
+
+    async fn create_group_token(
+        &self,
+        request: Request<CreateGroupTokenRequest>,
+    ) -> Reply<CreateTokenResponse> {
+        self.issue_group_token(request.into_inner()).map(Response::new)
+    }
+
+    async fn revoke_group(
+        &self,
+        request: Request<RevokeGroupRequest>,
+    ) -> Reply<RevokeGroupResponse> {
+        self.revoke_whole_group(request.get_ref(), &author(&request)).await.map(Response::new)
     }
 
     async fn list_keys(&self, _: Request<ListKeysRequest>) -> Reply<ListKeysResponse> {
@@ -196,10 +246,7 @@ impl IdentityService for Identities {
         })?;
         let name = NodeId::parse(&name)
             .ok_or_else(|| Status::invalid_argument("the name is not [a-z0-9-]{1,63}"))?;
-        let valid = Duration::from_millis(valid_ms);
-        if valid.is_zero() || valid > MAX_TOKEN_LIFETIME {
-            return Err(Status::invalid_argument("a token is valid for 1 ms to a year"));
-        }
+        let valid = lifetime(valid_ms)?;
         let now = self.records.clock.wall();
         let mut identity = Identity {
             cluster: self.cluster.id,
@@ -224,8 +271,11 @@ impl IdentityService for Identities {
         let expires = WallTime(now.0.saturating_add(valid_ms));
         let address = self.cluster.advertised.clone().unwrap_or_default();
         let key = self.cluster.keys.key.public();
+        let other_addresses =
+            if role == Role::Node { self.addresses().split_off(1) } else { Vec::new() };
         let (serial, signing) = (rand::random(), None);
-        let grant = Grant { serial, identity, expires, valid, address, key, signing };
+        let grant =
+            Grant { serial, identity, expires, valid, address, other_addresses, key, signing };
         let token = grant
             .with_signing_key(rand::random(), &self.cluster.keys.key)
             .sign(&self.cluster.keys.key);
@@ -254,8 +304,21 @@ impl IdentityService for Identities {
     }
 }
 
+/// The lifetime of a token that is asked for.
+pub(super) fn lifetime(valid_ms: u64) -> Result<Duration, Status> {
+    let valid = Duration::from_millis(valid_ms);
+    if valid.is_zero() || valid > MAX_TOKEN_LIFETIME {
+        return Err(Status::invalid_argument("a token is valid for 1 ms to a year"));
+    }
+    Ok(valid)
+}
+
+fn caller_address<T>(request: &Request<T>) -> Result<IpAddr, Status> {
+    remote_ip(request.extensions()).ok_or_else(|| Status::unavailable("the connection has ended"))
+}
+
 /// Refuses what is no uncompressed point of P-256: 0x04, x, y.
-fn check_key(key: &[u8]) -> Result<(), Status> {
+pub(super) fn check_key(key: &[u8]) -> Result<(), Status> {
     if key.len() == 65 && key[0] == 4 {
         return Ok(());
     }
@@ -287,6 +350,9 @@ fn check_prefixes(caller: Option<&Caller>, wanted: &[String]) -> Result<(), Stat
     if wanted.iter().any(String::is_empty) {
         let detail = "a prefix is empty: leave it out to allow every rule";
         return Err(Status::invalid_argument(detail));
+    }
+    if wanted.iter().any(|prefix| prefix.starts_with(GROUP_PREFIX)) {
+        return Err(Status::invalid_argument(format!("no rule id begins with {GROUP_PREFIX}")));
     }
     let Some(Caller::Known(identity)) = caller else { return Ok(()) };
     let own = &identity.writes;
@@ -343,5 +409,7 @@ fn author<T>(request: &Request<T>) -> String {
 pub(in crate::orchestrator) const NODE_CERTIFICATE: Duration = Duration::from_secs(7 * 86_400);
 /// Between two log messages about nodes that may not join.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Orchestrators that a join token names.
+const MAX_ADDRESSES: usize = 16;
 /// The longest life of a token.
 const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(366 * 86_400);

@@ -5,6 +5,7 @@ pub(super) mod colleague;
 pub(super) mod control;
 pub(super) mod fleet;
 pub(super) mod follow;
+mod group_identity;
 pub(super) mod grpc_connection;
 pub(super) mod identity;
 pub(super) mod port;

@@ -111,6 +111,7 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
         records: shared.records.clone(),
         fleet: shared.fleet.clone(),
         cluster: shared.cluster.clone(),
+        members: shared.others.members.subscribe(),
         logged: Mutex::default(),
     };
     // Nodes join without credentials: their messages have to be small.
