@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tower::service_fn;
 
-use super::session::take_report;
+use super::session::receiving::take_report;
 use crate::control_port::background;
 use crate::engine::followers::StreamId;
 use crate::identity::stream;

@@ -1,41 +1,37 @@
 //! One follower's stream, from hello to its end.
 //!
-//! Two loops side by side: one listens, one speaks. The speaker is a cursor over what is
-//! published: whoever is slow skips to the newest versions and costs no memory. Invariant: nothing
-//! of the ledger goes out behind a fence.
+//! This file admits the node. Then two loops run side by side: `receiving` and `sending`.
+
+pub(super) mod receiving;
+mod sending;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use super::grpc_connection::BOUNDS;
-use super::handed_in::{is_allowed_at, no_rule, refused_hosts, says_a_rule};
 use super::status;
 use crate::engine::fence::{HeadVerdict, judge_head};
 use crate::engine::followers::{StreamId, reconnect_spread};
-use crate::engine::recovery::{Offer, offered_ledger};
 use crate::engine::times::TIMES;
 use crate::identity::grant::REVOKED_CERTIFICATE;
 use crate::identity::name::Identity;
-use crate::model::delta::Delta;
 use crate::model::exchange::{FromNode, FromOrchestrator};
-use crate::model::follow::{Hello, Report, Settled, SettledOutcome, Welcome};
-use crate::model::head::{Head, Position, SignedHead};
+use crate::model::follow::{Hello, Welcome};
+use crate::model::head::{Head, SignedHead};
 use crate::model::ids::NodeId;
 use crate::model::key::PublicKey;
 use crate::model::limits;
-use crate::model::overrides::{AuthorCertificate, Override};
+use crate::model::overrides::AuthorCertificate;
 use crate::model::trust::Trust;
 use crate::orchestrator::command::Command;
-use crate::orchestrator::fleet::shared_limits::for_node;
 use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
-use crate::orchestrator::view::{Frame, Next, View};
 use crate::wire::proto::FollowRequest;
 use crate::wire::proto::follow_request::Kind;
 use crate::wire::stream::follow_proto::{NodeReader, follow_frames};
@@ -72,16 +68,6 @@ struct Following {
     here: Option<IpAddr>,
     /// The head whose ledger was asked for, and has not come.
     fetching: Mutex<Option<Head>>,
-}
-
-/// How far a follower has come.
-struct Progress {
-    /// The last head that it holds, or that was sent.
-    at: Option<SignedHead>,
-    /// Where the next delta begins; none asks for everything. Nothing is sent while this is not
-    /// known.
-    cursor: Option<Option<Position>>,
-    tick: u64,
 }
 
 impl Session {
@@ -239,281 +225,8 @@ impl Following {
         Ok(following)
     }
 
-    async fn listen(
-        &self,
-        inbound: &mut Streaming<FollowRequest>,
-        reader: &mut NodeReader,
-        words: &mpsc::Sender<Vec<Bytes>>,
-    ) -> Result<(), Status> {
-        // What was handed in behind a fence, until the fence falls.
-        let mut waiting: Vec<Override> = Vec::new();
-        let mut changed = self.shared.records.published.subscribe();
-        loop {
-            tokio::select! {
-                message = inbound.message() => {
-                    let Some(message) = message? else { return Ok(()) };
-                    let now = self.shared.clock.now();
-                    self.shared.fleet.followers().heard(&self.node, self.stream, now);
-                    let is_ledger = matches!(message.kind, Some(Kind::Ledger(_)));
-                    if is_ledger && self.fetching().is_none() {
-                        return Err(Status::invalid_argument("nobody asked for the ledger"));
-                    }
-                    let Some(said) = reader.push(&message).map_err(status::malformed)? else {
-                        continue;
-                    };
-                    if let FromNode::HandIn(overrides) = said {
-                        if waiting.len() + overrides.len() > limits::OVERRIDES {
-                            return Err(Status::resource_exhausted("too many overrides wait"));
-                        }
-                        waiting.extend(overrides);
-                    } else {
-                        self.heard(said).await?;
-                    }
-                }
-                _ = self.fence_moves(&mut changed), if !waiting.is_empty() => {}
-            }
-            if !waiting.is_empty() && self.shared.records.view().fence.is_none() {
-                self.settle(std::mem::take(&mut waiting), words).await?;
-            }
-        }
-    }
-
-    async fn fence_moves(&self, changed: &mut watch::Receiver<()>) {
-        while self.shared.records.view().fence.is_some() {
-            if changed.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
-    }
-
-    async fn heard(&self, said: FromNode) -> Result<(), Status> {
-        let is_for_others = matches!(
-            said,
-            FromNode::Report(_) | FromNode::Goodbye | FromNode::Traffic(_) | FromNode::Usage(_)
-        );
-        if is_for_others {
-            self.shared.others.node_reports.send(&self.node, self.stream, || Some(said.clone()));
-        }
-        match said {
-            FromNode::Hello(_) => Err(Status::invalid_argument("hello comes once")),
-            FromNode::HandIn(_) => Ok(()),
-            FromNode::Report(report) => {
-                take_report(&self.shared, &self.node, self.stream, *report);
-                Ok(())
-            }
-            FromNode::Ledger(delta) => self.take_ledger(delta).await,
-            FromNode::Goodbye => {
-                let now = self.shared.clock.now();
-                self.shared.fleet.followers().said_goodbye(&self.node, self.stream, now);
-                notify_driver(&self.shared.records, Command::ShutDown(self.node.clone())).await;
-                Ok(())
-            }
-            FromNode::Traffic(summary) => {
-                self.shared.fleet.take_summary(&self.node, &self.region, &summary);
-                Ok(())
-            }
-            FromNode::Usage(reports) => {
-                self.shared.fleet.shared_limits.heard(reports, self.shared.clock.now());
-                Ok(())
-            }
-        }
-    }
-
-    async fn take_ledger(&self, delta: Delta) -> Result<(), Status> {
-        let shared = self.shared.clone();
-        let read = tokio::task::spawn_blocking(move || {
-            offered_ledger(&delta, shared.cluster.id, shared.cluster.trust())
-        });
-        let read = read.await.map_err(|_| Status::internal("reading the ledger failed"))?;
-        let ledger = read.map_err(|why| Status::invalid_argument(format!("the ledger {why}")))?;
-        let Some(asked) = self.fetching().take() else { return Ok(()) };
-        let moved_on = *ledger.head() != asked;
-        self.shared.fleet.fetches.arrived(&asked);
-        let offer = Box::new(Offer { from: Some(self.node.clone()), ledger });
-        notify_driver(&self.shared.records, Command::Offer(offer, asked)).await;
-        // What it said in its hello is not true any more.
-        if moved_on {
-            Err(Status::aborted("the node has moved on: say hello again"))
-        } else {
-            Ok(())
-        }
-    }
-
-    async fn settle(
-        &self,
-        overrides: Vec<Override>,
-        words: &mpsc::Sender<Vec<Bytes>>,
-    ) -> Result<(), Status> {
-        let (rules, others): (Vec<_>, Vec<_>) = overrides.into_iter().partition(says_a_rule);
-        let (rules, foreign): (Vec<_>, Vec<_>) = rules
-            .into_iter()
-            .partition(|one| is_allowed_at(&self.shared.fleet, &one.node, &one.id));
-        let mut settled: Vec<Settled> = others.iter().map(no_rule).collect();
-        settled.extend(foreign.iter().map(|one| {
-            let why = format!("its certificate does not allow it to write rule {}", one.id);
-            self.shared.fleet.refusals.note(&one.node, why.clone(), self.shared.clock.now());
-            let mark = one.mark();
-            Settled { mark, outcome: SettledOutcome::Refused, why }
-        }));
-        let mut allowed = Vec::with_capacity(rules.len());
-        for rule in rules {
-            match refused_hosts(&self.shared.records, &rule).await? {
-                Some(why) => {
-                    let mark = rule.mark();
-                    settled.push(Settled { mark, outcome: SettledOutcome::Refused, why });
-                }
-                None => allowed.push(rule),
-            }
-        }
-        let rules = allowed;
-        if !rules.is_empty() {
-            let adopted = self.shared.records.ask(|reply| Command::HandIn(rules, reply)).await;
-            // Without an answer the node has to hand in again, on another stream.
-            let adopted = adopted.map_err(|_| Status::unavailable("hand in again"))?;
-            if adopted.is_empty() {
-                return Err(Status::unavailable("hand in again"));
-            }
-            settled.extend(adopted);
-        }
-        let frames = follow_frames(&FromOrchestrator::Settled(settled));
-        drop(words.send(frames).await);
-        Ok(())
-    }
-
-    async fn speak(
-        &self,
-        out: &Out,
-        spoken: &mut mpsc::Receiver<Vec<Bytes>>,
-    ) -> Result<(), Status> {
-        let mut changed = self.shared.records.published.subscribe();
-        let mut freed = self.shared.fleet.fetches.subscribe();
-        let mut members = self.shared.others.members.subscribe();
-        let mut usage = self.shared.fleet.shared_limits.listen();
-        let mut relays = self.shared.fleet.relays.listen();
-        let mut progress = Progress { at: self.head, cursor: None, tick: 0 };
-        loop {
-            changed.borrow_and_update();
-            freed.borrow_and_update();
-            let view = self.shared.records.view();
-            let now = self.shared.clock.now();
-            if !self.shared.fleet.followers().may_stay(&self.node, self.stream, now) {
-                return Err(Status::aborted("this node has opened another stream"));
-            }
-            if !self.place(&view, &mut progress) {
-                self.fetch(&view, out).await?;
-            } else if view.fence.is_none() && self.catch_up(&view, &mut progress, out).await? {
-                // Something may have come while that was sent.
-                continue;
-            }
-            // A fenced orchestrator may have lost its store, and with it the relays. Nodes of earlier
-            // releases would replace their list with an incomplete one.
-            let sends_relays = self.takes_relays && view.fence.is_none();
-            drop(view);
-            tokio::select! {
-                next = changed.changed() => {
-                    next.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
-                }
-                _ = freed.changed() => {}
-                Ok(()) = members.changed() => {
-                    let named = members.borrow_and_update().clone();
-                    send(out, follow_frames(&FromOrchestrator::Orchestrators(named))).await?;
-                }
-                Some(frames) = spoken.recv() => send(out, frames).await?,
-                Ok(()) = relays.changed(), if sends_relays => {
-                    let all = relays.borrow_and_update().clone();
-                    let relays = all.list_for(&self.node, &self.region, self.here);
-                    send(out, follow_frames(&FromOrchestrator::Relays(relays))).await?;
-                }
-                // One that is too slow misses some.
-                Ok(sums) = usage.recv(), if self.shares_limits => {
-                    let nodes = self.shared.fleet.followers().connected();
-                    if let Some(usage) = for_node(&sums, &self.node, nodes) {
-                        send(out, follow_frames(&usage)).await?;
-                    }
-                }
-            }
-        }
-    }
-
-    /// Finds out where the next delta begins; `false` while the follower holds something else.
-    fn place(&self, view: &View, progress: &mut Progress) -> bool {
-        let same_epoch =
-            progress.at.is_some_and(|signed| signed.head.epoch == view.ledger.head().epoch);
-        if progress.cursor.is_some() && same_epoch {
-            return true;
-        }
-        let verdict = progress.at.map(|signed| {
-            (signed, judge_head(&signed, &view.ledger, self.shared.cluster.trust(), &view.known))
-        });
-        progress.cursor = match verdict {
-            Some((signed, HeadVerdict::Behind)) => Some(Some(signed.position())),
-            Some((_, HeadVerdict::Ahead | HeadVerdict::Forked)) => None,
-            Some((_, HeadVerdict::Merged | HeadVerdict::Unfounded)) | None => Some(None),
-        };
-        progress.cursor.is_some()
-    }
-
-    /// Asks for the follower's ledger, unless another one is asked for the same.
-    async fn fetch(&self, view: &View, out: &Out) -> Result<(), Status> {
-        let Some(signed) = self.head else { return Ok(()) };
-        if self.fetching().is_some() || !self.shared.fleet.fetches.claim(&signed.head, self.stream)
-        {
-            return Ok(());
-        }
-        *self.fetching() = Some(signed.head);
-        if view.fence.is_none() {
-            let node = self.node.clone();
-            drop(self.shared.records.ask(|reply| Command::Saw(node, signed, reply)).await);
-        }
-        send(out, follow_frames(&FromOrchestrator::LedgerRequest)).await
-    }
-
     fn fetching(&self) -> MutexGuard<'_, Option<Head>> {
         self.fetching.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Sends what one view holds; whether anything of the ledger was sent.
-    async fn catch_up(
-        &self,
-        view: &View,
-        progress: &mut Progress,
-        out: &Out,
-    ) -> Result<bool, Status> {
-        let sent = match view.next(progress.cursor.flatten()) {
-            Next::Current => {
-                self.beacon(view, &mut progress.tick, out).await?;
-                return Ok(false);
-            }
-            Next::Frame(frame) => {
-                send(out, frame.parts.iter().cloned()).await?;
-                // Whoever never catches up must not think that the stream is dead.
-                self.beacon(view, &mut progress.tick, out).await?;
-                frame.to
-            }
-            Next::Large(frame) => {
-                self.send_large(&frame, &mut progress.tick, out).await?;
-                frame.to
-            }
-        };
-        (progress.at, progress.cursor) = (Some(sent), Some(Some(sent.position())));
-        Ok(true)
-    }
-
-    /// Piece by piece, with beacons between: a node must not think that the stream is dead.
-    async fn send_large(&self, frame: &Frame, tick: &mut u64, out: &Out) -> Result<(), Status> {
-        for part in &frame.parts {
-            send(out, [part.clone()]).await?;
-            self.beacon(&self.shared.records.view(), tick, out).await?;
-        }
-        Ok(())
-    }
-
-    async fn beacon(&self, view: &View, tick: &mut u64, out: &Out) -> Result<(), Status> {
-        let Some(beacon) = view.beacon.as_ref().filter(|beacon| beacon.tick > *tick) else {
-            return Ok(());
-        };
-        *tick = beacon.tick;
-        send(out, [beacon.bytes.clone()]).await
     }
 }
 
@@ -543,15 +256,6 @@ fn welcome(shared: &Shared) -> Welcome {
         reconnect_spread: Duration::ZERO,
         summary_interval: Duration::ZERO,
         orchestrators: Vec::new(),
-    }
-}
-
-/// Takes a report, which a node may have sent to another orchestrator.
-pub(super) fn take_report(shared: &Shared, node: &NodeId, stream: StreamId, mut report: Report) {
-    shared.fleet.older_nodes.hear(node, &mut report);
-    let (head, now) = (shared.records.view().ledger.position(), shared.clock.now());
-    if let Some(took) = shared.fleet.followers().report(node, stream, report, head, now) {
-        shared.metrics.observe_propagation(took);
     }
 }
 

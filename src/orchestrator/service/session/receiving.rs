@@ -1,0 +1,179 @@
+//! What a node sends on its stream: reports, its ledger, and rules that were written there.
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, watch};
+use tonic::{Status, Streaming};
+
+use super::{Following, notify_driver};
+use crate::engine::followers::StreamId;
+use crate::engine::recovery::{Offer, offered_ledger};
+use crate::model::delta::Delta;
+use crate::model::exchange::{FromNode, FromOrchestrator};
+use crate::model::follow::{Report, Settled, SettledOutcome};
+use crate::model::ids::NodeId;
+use crate::model::limits;
+use crate::model::overrides::Override;
+use crate::orchestrator::command::Command;
+use crate::orchestrator::service::handed_in::{is_allowed_at, no_rule, refused_hosts, says_a_rule};
+use crate::orchestrator::service::status;
+use crate::orchestrator::shared::Shared;
+use crate::wire::proto::FollowRequest;
+use crate::wire::proto::follow_request::Kind;
+use crate::wire::stream::follow_proto::{NodeReader, follow_frames};
+
+impl Following {
+    pub(super) async fn listen(
+        &self,
+        inbound: &mut Streaming<FollowRequest>,
+        reader: &mut NodeReader,
+        words: &mpsc::Sender<Vec<Bytes>>,
+    ) -> Result<(), Status> {
+        // What was handed in behind a fence, until the fence falls.
+        let mut waiting: Vec<Override> = Vec::new();
+        let mut changed = self.shared.records.published.subscribe();
+        loop {
+            tokio::select! {
+                message = inbound.message() => {
+                    let Some(message) = message? else { return Ok(()) };
+                    let now = self.shared.clock.now();
+                    self.shared.fleet.followers().heard(&self.node, self.stream, now);
+                    let is_ledger = matches!(message.kind, Some(Kind::Ledger(_)));
+                    if is_ledger && self.fetching().is_none() {
+                        return Err(Status::invalid_argument("nobody asked for the ledger"));
+                    }
+                    let Some(said) = reader.push(&message).map_err(status::malformed)? else {
+                        continue;
+                    };
+                    if let FromNode::HandIn(overrides) = said {
+                        if waiting.len() + overrides.len() > limits::OVERRIDES {
+                            return Err(Status::resource_exhausted("too many overrides wait"));
+                        }
+                        waiting.extend(overrides);
+                    } else {
+                        self.heard(said).await?;
+                    }
+                }
+                _ = self.fence_moves(&mut changed), if !waiting.is_empty() => {}
+            }
+            if !waiting.is_empty() && self.shared.records.view().fence.is_none() {
+                self.settle(std::mem::take(&mut waiting), words).await?;
+            }
+        }
+    }
+
+    async fn fence_moves(&self, changed: &mut watch::Receiver<()>) {
+        while self.shared.records.view().fence.is_some() {
+            if changed.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    async fn heard(&self, said: FromNode) -> Result<(), Status> {
+        let is_for_others = matches!(
+            said,
+            FromNode::Report(_) | FromNode::Goodbye | FromNode::Traffic(_) | FromNode::Usage(_)
+        );
+        if is_for_others {
+            self.shared.others.node_reports.send(&self.node, self.stream, || Some(said.clone()));
+        }
+        match said {
+            FromNode::Hello(_) => Err(Status::invalid_argument("hello comes once")),
+            FromNode::HandIn(_) => Ok(()),
+            FromNode::Report(report) => {
+                take_report(&self.shared, &self.node, self.stream, *report);
+                Ok(())
+            }
+            FromNode::Ledger(delta) => self.take_ledger(delta).await,
+            FromNode::Goodbye => {
+                let now = self.shared.clock.now();
+                self.shared.fleet.followers().said_goodbye(&self.node, self.stream, now);
+                notify_driver(&self.shared.records, Command::ShutDown(self.node.clone())).await;
+                Ok(())
+            }
+            FromNode::Traffic(summary) => {
+                self.shared.fleet.take_summary(&self.node, &self.region, &summary);
+                Ok(())
+            }
+            FromNode::Usage(reports) => {
+                self.shared.fleet.shared_limits.heard(reports, self.shared.clock.now());
+                Ok(())
+            }
+        }
+    }
+
+    async fn take_ledger(&self, delta: Delta) -> Result<(), Status> {
+        let shared = self.shared.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            offered_ledger(&delta, shared.cluster.id, shared.cluster.trust())
+        });
+        let read = read.await.map_err(|_| Status::internal("reading the ledger failed"))?;
+        let ledger = read.map_err(|why| Status::invalid_argument(format!("the ledger {why}")))?;
+        let Some(asked) = self.fetching().take() else { return Ok(()) };
+        let moved_on = *ledger.head() != asked;
+        self.shared.fleet.fetches.arrived(&asked);
+        let offer = Box::new(Offer { from: Some(self.node.clone()), ledger });
+        notify_driver(&self.shared.records, Command::Offer(offer, asked)).await;
+        // What it said in its hello is not true any more.
+        if moved_on {
+            Err(Status::aborted("the node has moved on: say hello again"))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn settle(
+        &self,
+        overrides: Vec<Override>,
+        words: &mpsc::Sender<Vec<Bytes>>,
+    ) -> Result<(), Status> {
+        let (rules, others): (Vec<_>, Vec<_>) = overrides.into_iter().partition(says_a_rule);
+        let (rules, foreign): (Vec<_>, Vec<_>) = rules
+            .into_iter()
+            .partition(|one| is_allowed_at(&self.shared.fleet, &one.node, &one.id));
+        let mut settled: Vec<Settled> = others.iter().map(no_rule).collect();
+        settled.extend(foreign.iter().map(|one| {
+            let why = format!("its certificate does not allow it to write rule {}", one.id);
+            self.shared.fleet.refusals.note(&one.node, why.clone(), self.shared.clock.now());
+            let mark = one.mark();
+            Settled { mark, outcome: SettledOutcome::Refused, why }
+        }));
+        let mut allowed = Vec::with_capacity(rules.len());
+        for rule in rules {
+            match refused_hosts(&self.shared.records, &rule).await? {
+                Some(why) => {
+                    let mark = rule.mark();
+                    settled.push(Settled { mark, outcome: SettledOutcome::Refused, why });
+                }
+                None => allowed.push(rule),
+            }
+        }
+        let rules = allowed;
+        if !rules.is_empty() {
+            let adopted = self.shared.records.ask(|reply| Command::HandIn(rules, reply)).await;
+            // Without an answer the node has to hand in again, on another stream.
+            let adopted = adopted.map_err(|_| Status::unavailable("hand in again"))?;
+            if adopted.is_empty() {
+                return Err(Status::unavailable("hand in again"));
+            }
+            settled.extend(adopted);
+        }
+        let frames = follow_frames(&FromOrchestrator::Settled(settled));
+        drop(words.send(frames).await);
+        Ok(())
+    }
+}
+
+/// Takes a report, which a node may have sent to another orchestrator.
+pub(in crate::orchestrator::service) fn take_report(
+    shared: &Shared,
+    node: &NodeId,
+    stream: StreamId,
+    mut report: Report,
+) {
+    shared.fleet.older_nodes.hear(node, &mut report);
+    let (head, now) = (shared.records.view().ledger.position(), shared.clock.now());
+    if let Some(took) = shared.fleet.followers().report(node, stream, report, head, now) {
+        shared.metrics.observe_propagation(took);
+    }
+}

@@ -1,0 +1,161 @@
+//! What is sent to a node on its stream.
+//!
+//! The sender is a cursor over what is published: a slow node skips to the newest versions and costs no
+//! memory. Invariant: nothing of the ledger goes out behind a fence.
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::{Following, Out, send};
+use crate::engine::fence::{HeadVerdict, judge_head};
+use crate::model::exchange::FromOrchestrator;
+use crate::model::head::{Position, SignedHead};
+use crate::orchestrator::command::Command;
+use crate::orchestrator::fleet::shared_limits::for_node;
+use crate::orchestrator::view::{Frame, Next, View};
+use crate::wire::stream::follow_proto::follow_frames;
+
+/// How far a follower has come.
+struct Progress {
+    /// The last head that it holds, or that was sent.
+    at: Option<SignedHead>,
+    /// Where the next delta begins; none asks for everything. Nothing is sent while this is not
+    /// known.
+    cursor: Option<Option<Position>>,
+    tick: u64,
+}
+
+impl Following {
+    pub(super) async fn speak(
+        &self,
+        out: &Out,
+        spoken: &mut mpsc::Receiver<Vec<Bytes>>,
+    ) -> Result<(), Status> {
+        let mut changed = self.shared.records.published.subscribe();
+        let mut freed = self.shared.fleet.fetches.subscribe();
+        let mut members = self.shared.others.members.subscribe();
+        let mut usage = self.shared.fleet.shared_limits.listen();
+        let mut relays = self.shared.fleet.relays.listen();
+        let mut progress = Progress { at: self.head, cursor: None, tick: 0 };
+        loop {
+            changed.borrow_and_update();
+            freed.borrow_and_update();
+            let view = self.shared.records.view();
+            let now = self.shared.clock.now();
+            if !self.shared.fleet.followers().may_stay(&self.node, self.stream, now) {
+                return Err(Status::aborted("this node has opened another stream"));
+            }
+            if !self.place(&view, &mut progress) {
+                self.fetch(&view, out).await?;
+            } else if view.fence.is_none() && self.catch_up(&view, &mut progress, out).await? {
+                // Something may have come while that was sent.
+                continue;
+            }
+            // A fenced orchestrator may have lost its store, and with it the relays. Nodes of earlier
+            // releases would replace their list with an incomplete one.
+            let sends_relays = self.takes_relays && view.fence.is_none();
+            drop(view);
+            tokio::select! {
+                next = changed.changed() => {
+                    next.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
+                }
+                _ = freed.changed() => {}
+                Ok(()) = members.changed() => {
+                    let named = members.borrow_and_update().clone();
+                    send(out, follow_frames(&FromOrchestrator::Orchestrators(named))).await?;
+                }
+                Some(frames) = spoken.recv() => send(out, frames).await?,
+                Ok(()) = relays.changed(), if sends_relays => {
+                    let all = relays.borrow_and_update().clone();
+                    let relays = all.list_for(&self.node, &self.region, self.here);
+                    send(out, follow_frames(&FromOrchestrator::Relays(relays))).await?;
+                }
+                // One that is too slow misses some.
+                Ok(sums) = usage.recv(), if self.shares_limits => {
+                    let nodes = self.shared.fleet.followers().connected();
+                    if let Some(usage) = for_node(&sums, &self.node, nodes) {
+                        send(out, follow_frames(&usage)).await?;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Finds out where the next delta begins; `false` while the follower holds something else.
+    fn place(&self, view: &View, progress: &mut Progress) -> bool {
+        let same_epoch =
+            progress.at.is_some_and(|signed| signed.head.epoch == view.ledger.head().epoch);
+        if progress.cursor.is_some() && same_epoch {
+            return true;
+        }
+        let verdict = progress.at.map(|signed| {
+            (signed, judge_head(&signed, &view.ledger, self.shared.cluster.trust(), &view.known))
+        });
+        progress.cursor = match verdict {
+            Some((signed, HeadVerdict::Behind)) => Some(Some(signed.position())),
+            Some((_, HeadVerdict::Ahead | HeadVerdict::Forked)) => None,
+            Some((_, HeadVerdict::Merged | HeadVerdict::Unfounded)) | None => Some(None),
+        };
+        progress.cursor.is_some()
+    }
+
+    /// Asks for the follower's ledger, unless another one is asked for the same.
+    async fn fetch(&self, view: &View, out: &Out) -> Result<(), Status> {
+        let Some(signed) = self.head else { return Ok(()) };
+        if self.fetching().is_some() || !self.shared.fleet.fetches.claim(&signed.head, self.stream)
+        {
+            return Ok(());
+        }
+        *self.fetching() = Some(signed.head);
+        if view.fence.is_none() {
+            let node = self.node.clone();
+            drop(self.shared.records.ask(|reply| Command::Saw(node, signed, reply)).await);
+        }
+        send(out, follow_frames(&FromOrchestrator::LedgerRequest)).await
+    }
+
+    /// Sends what one view holds; whether anything of the ledger was sent.
+    async fn catch_up(
+        &self,
+        view: &View,
+        progress: &mut Progress,
+        out: &Out,
+    ) -> Result<bool, Status> {
+        let sent = match view.next(progress.cursor.flatten()) {
+            Next::Current => {
+                self.beacon(view, &mut progress.tick, out).await?;
+                return Ok(false);
+            }
+            Next::Frame(frame) => {
+                send(out, frame.parts.iter().cloned()).await?;
+                // Whoever never catches up must not think that the stream is dead.
+                self.beacon(view, &mut progress.tick, out).await?;
+                frame.to
+            }
+            Next::Large(frame) => {
+                self.send_large(&frame, &mut progress.tick, out).await?;
+                frame.to
+            }
+        };
+        (progress.at, progress.cursor) = (Some(sent), Some(Some(sent.position())));
+        Ok(true)
+    }
+
+    /// Piece by piece, with beacons between: a node must not think that the stream is dead.
+    async fn send_large(&self, frame: &Frame, tick: &mut u64, out: &Out) -> Result<(), Status> {
+        for part in &frame.parts {
+            send(out, [part.clone()]).await?;
+            self.beacon(&self.shared.records.view(), tick, out).await?;
+        }
+        Ok(())
+    }
+
+    async fn beacon(&self, view: &View, tick: &mut u64, out: &Out) -> Result<(), Status> {
+        let Some(beacon) = view.beacon.as_ref().filter(|beacon| beacon.tick > *tick) else {
+            return Ok(());
+        };
+        *tick = beacon.tick;
+        send(out, [beacon.bytes.clone()]).await
+    }
+}
