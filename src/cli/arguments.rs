@@ -12,6 +12,8 @@ use super::clusters::{ClusterCommand, LoginArguments};
 use super::completion;
 use super::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
 use super::differences::PruneArguments;
+use super::fleet::StatusArguments;
+use super::groups::ForgetArguments;
 use super::identity::{JoinTokenArguments, RevokeArguments, TokenArguments};
 use super::import::ImportArguments;
 use super::keys::KeysArguments;
@@ -81,8 +83,8 @@ pub(crate) enum Command {
     /// Show one rule (short for `rule get`)
     #[command(disable_version_flag = true)]
     Get(GetArguments),
-    /// Show the state of each node
-    Status(ClientArguments),
+    /// Show the state of each node and each group of nodes
+    Status(StatusArguments),
     /// Show how many nodes have the newest commit, or the newest version of a rule
     Propagation {
         /// The rule
@@ -111,14 +113,14 @@ pub(crate) enum Command {
     Drain(NodeNameArguments),
     /// Put a drained node back in service
     Undrain(NodeNameArguments),
-    /// Remove a node that is gone for good from the list of nodes
-    Forget(NodeNameArguments),
+    /// Remove a node or a group that is gone for good from the list of nodes
+    Forget(ForgetArguments),
     /// Run benchmarks, also against other proxies
     #[command(subcommand)]
     Bench(BenchCommand),
     /// Make a token for a person or a program, or the cluster token; --show prints yours
     Token(TokenArguments),
-    /// Make a token with which a node joins the cluster: `tradewind node --join TOKEN`
+    /// Make a token with which a node or a group joins the cluster: `tradewind node --join TOKEN`
     JoinToken(JoinTokenArguments),
     /// Log in to a cluster with a token from `tradewind token`, and make it the current cluster
     Login(LoginArguments),
@@ -130,7 +132,7 @@ pub(crate) enum Command {
     /// List the clusters that you know, and choose the one that commands use
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Revoke all certificates and tokens that a node, a person or a program has now
+    /// Revoke all certificates and tokens that a node, a group, a person or a program has now
     Revoke(RevokeArguments),
     /// Show the keys of the cluster, and replace them
     Keys(KeysArguments),

@@ -14,6 +14,7 @@ use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::token;
 use crate::identity::grant::{self, BadToken, Grant};
+use crate::identity::group_token::JoinToken;
 
 #[derive(Debug, Args)]
 pub(crate) struct LoginArguments {
@@ -59,6 +60,9 @@ pub(super) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
     };
     let (token, mut urls) = (token.trim(), entries(&arguments.orchestrator));
     let name = arguments.name.map(check_name).transpose()?;
+    if JoinToken::parse(token).is_some() {
+        return Err(Failure::usage(BadToken::ForJoining.as_str()));
+    }
     let mut saved = Clusters::read()?;
     let (name, place) = match Grant::parse(token) {
         Some(grant) => {
@@ -80,9 +84,6 @@ pub(super) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
 }
 
 fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), Failure> {
-    if grant.is_for_joining() {
-        return Err(Failure::usage("this is a join token, for `tradewind node --join`"));
-    }
     if !urls.is_empty() {
         let cause = format!("this token names its orchestrator itself: {}", grant.address);
         return Err(Failure::usage(cause).next("leave out --orchestrator"));

@@ -1,18 +1,31 @@
 //! `status`, `propagation` and `check`: the fleet as the orchestrator sees it.
 
+use clap::Args;
 use serde_json::json;
 
 use super::connection::{ClientArguments, FleetArguments};
+use super::groups;
 use crate::console::client::{Fleet, NodeRow, Problem};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::{ago, propagation_text};
 use crate::model::plural::plural;
+use crate::wire::groups_proto::group_json;
 use crate::wire::rules::yaml::to_yaml;
 
+#[derive(Debug, Args)]
+pub(crate) struct StatusArguments {
+    /// List every node of each group, not only those that need attention
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    client: ClientArguments,
+}
+
 /// `tradewind status`.
-pub(crate) async fn status(client: &ClientArguments) -> Result<(), Failure> {
+pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
+    let StatusArguments { all, client } = arguments;
     if let Some(node) = client.node().await? {
         let value = node.node_status().await?;
         let known = match value["notFollowing"].is_null() && value["feed"] != "lost" {
@@ -22,7 +35,7 @@ pub(crate) async fn status(client: &ClientArguments) -> Result<(), Failure> {
         return output::print(client.fleet.output, &value, || {
             let text = to_yaml(&value).unwrap_or_else(|_| value.to_string());
             // Nobody else tells of the others.
-            let known = known.map(|known| fleet_text(&Fleet::of_node(&known)) + "\n\n");
+            let known = known.map(|known| fleet_text(&Fleet::of_node(&known), *all) + "\n\n");
             known.unwrap_or_default() + &text
         });
     }
@@ -32,18 +45,19 @@ pub(crate) async fn status(client: &ClientArguments) -> Result<(), Failure> {
         "revision": fleet.revision,
         "fenced": fleet.fenced,
         "nodes": fleet.nodes,
+        "groups": fleet.groups.iter().map(group_json).collect::<Vec<_>>(),
         "problems": fleet.problems,
     });
-    output::print(client.fleet.output, &value, || fleet_text(&fleet))
+    output::print(client.fleet.output, &value, || fleet_text(&fleet, *all))
 }
 
-/// The table, where the fleet is, and what needs attention.
-fn fleet_text(fleet: &Fleet) -> String {
+/// The tables, where the fleet is, and what needs attention; with `all` every node of each group.
+fn fleet_text(fleet: &Fleet, all: bool) -> String {
     let unless_none = |count: u64, unit: &str| match count {
         0 => "-".to_string(),
         count => format!("{count}{unit}"),
     };
-    let rows = fleet.nodes.iter().map(|node| {
+    let rows = fleet.nodes.iter().filter(|node| all || !node.is_summarised()).map(|node| {
         let seen = match node.last_seen_ms {
             ms if node.connected && ms < JUST_NOW_MS => "now".to_string(),
             ms => ago(ms),
@@ -73,7 +87,15 @@ fn fleet_text(fleet: &Fleet) -> String {
         "SEEN",
         "RELAY",
     ];
-    let mut text = output::table(&heading, rows.collect());
+    let rows: Vec<Vec<String>> = rows.collect();
+    let mut tables = Vec::new();
+    if !rows.is_empty() || fleet.groups.is_empty() {
+        tables.push(output::table(&heading, rows));
+    }
+    if !fleet.groups.is_empty() {
+        tables.push(groups::table(&fleet.groups));
+    }
+    let mut text = tables.join("\n\n");
     text.push_str(&format!("\n\nthe rules are at revision {}", fleet.revision));
     if fleet.epoch > 1 {
         text.push_str(&format!(" of epoch {}", fleet.epoch));
@@ -118,7 +140,8 @@ pub(crate) async fn check(client: &ClientArguments) -> Result<(), Failure> {
         fleet.problems.iter().filter(move |problem| problem.severity == severity)
     };
     let wrong: Vec<&Problem> = of("error").collect();
-    let (nodes, revision) = (fleet.nodes.len(), fleet.revision);
+    let nodes = fleet.nodes.iter().filter(|node| !node.is_lost()).count();
+    let revision = fleet.revision;
     if format != Format::Table {
         let texts: Vec<&str> = wrong.iter().map(|problem| problem.text.as_str()).collect();
         let (notices, details) = (&fleet.notices, &fleet.problems);
@@ -161,7 +184,8 @@ fn summary(nodes: &[NodeRow], revision: u64, warnings: usize) -> String {
         1 => "no errors, 1 warning,".to_string(),
         more => format!("no errors, {more} warnings,"),
     };
-    format!("{}, {well} at revision {revision}{apart}", plural(nodes.len(), "node"))
+    let nodes = plural(nodes.iter().filter(|node| !node.is_lost()).count(), "node");
+    format!("{nodes}, {well} at revision {revision}{apart}")
 }
 
 /// Nodes report once a second.

@@ -8,6 +8,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::connection::FleetArguments;
+use super::groups;
 use crate::console::client::TokenRequest;
 use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::Failure;
@@ -15,6 +16,8 @@ use crate::console::output::{self, say};
 use crate::console::token;
 use crate::identity::grant::Grant;
 use crate::identity::group_token::JoinToken;
+use crate::model::group::GroupName;
+use crate::model::ids::NodeId;
 use crate::model::moment::millis;
 use crate::model::plural::plural;
 use crate::schema::quantity::parse_duration;
@@ -82,7 +85,16 @@ pub(crate) struct TokenArguments {
 #[derive(Debug, Args)]
 pub(crate) struct RevokeArguments {
     /// The node, person or program
-    name: String,
+    #[arg(required_unless_present = "group")]
+    name: Option<String>,
+    /// Revoke the tokens and certificates of this group of nodes, and order the certificates of the
+    /// fleet anew
+    #[arg(long, value_name = "NAME", conflicts_with = "name")]
+    group: Option<String>,
+    /// Revoke only the tokens of the group: no node joins or renews with them, and running nodes go
+    /// on until their certificates expire
+    #[arg(long, conflicts_with = "name")]
+    tokens_only: bool,
     #[command(flatten)]
     client: FleetArguments,
 }
@@ -179,7 +191,11 @@ fn warn_of_loopback(token: &str) {
 
 /// `tradewind revoke`.
 pub(crate) async fn revoke(arguments: RevokeArguments) -> Result<(), Failure> {
-    let RevokeArguments { name, client } = arguments;
+    let RevokeArguments { name, group, tokens_only, client } = arguments;
+    if let Some(group) = group {
+        return groups::revoke(&group, tokens_only, &client).await;
+    }
+    let name = name.unwrap_or_default();
     let (is_node, certificates) = client.connect_to_write().await?.revoke(&name).await?;
     if is_node {
         say!("revoked the certificate of node {name}");
@@ -191,6 +207,12 @@ pub(crate) async fn revoke(arguments: RevokeArguments) -> Result<(), Failure> {
             "replacing {} of the fleet, because the node had the keys; see `tradewind \
              certificate list`",
             plural(certificates, "certificate")
+        );
+    }
+    if let Some(group) = NodeId::parse(&name).as_ref().and_then(GroupName::suggested_by) {
+        say!(
+            "if it joined with the token of a group, that token is still valid: tradewind revoke \
+             --group {group}"
         );
     }
     if name == "local" {

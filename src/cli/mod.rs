@@ -31,6 +31,7 @@ mod certificate;
 mod differences;
 mod entrances;
 mod fleet;
+mod groups;
 mod history;
 mod identity;
 mod import;
@@ -105,7 +106,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Import(arguments) => import::run(&arguments),
         Command::Sync(command) => wait_for(sync::run(&command)),
         Command::Get(arguments) => wait_for(rules::get(&arguments)),
-        Command::Status(client) => wait_for(fleet::status(&client)),
+        Command::Status(arguments) => wait_for(fleet::status(&arguments)),
         Command::Propagation { rule, client } => {
             wait_for(fleet::propagation(rule.as_deref(), client.fleet()))
         }
@@ -118,7 +119,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Top(client) => wait_for(top::run(&client)),
         Command::Drain(node) => wait_for(nodes::drain(&node, true)),
         Command::Undrain(node) => wait_for(nodes::drain(&node, false)),
-        Command::Forget(node) => wait_for(nodes::forget(&node)),
+        Command::Forget(arguments) => wait_for(groups::forget(&arguments)),
         Command::Bench(command) => bench::command::run(command),
         Command::Token(arguments) => wait_for(identity::token(arguments)),
         Command::JoinToken(arguments) => wait_for(identity::join_token(arguments)),

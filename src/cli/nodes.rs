@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::arguments::NodeNameArguments;
+use super::connection::FleetArguments;
 use crate::console::failure::Failure;
 use crate::console::output;
 
@@ -21,9 +22,8 @@ pub(crate) async fn drain(node: &NodeNameArguments, draining: bool) -> Result<()
 }
 
 /// `tradewind forget NODE`.
-pub(crate) async fn forget(node: &NodeNameArguments) -> Result<(), Failure> {
-    let name = &node.name;
-    node.client.connect_to_write().await?.forget(name).await?;
+pub(super) async fn forget(name: &str, client: &FleetArguments) -> Result<(), Failure> {
+    client.connect_to_write().await?.forget(name).await?;
     let value = json!({ "node": name, "forgotten": true });
-    output::print(node.client.output, &value, || format!("{name} is forgotten"))
+    output::print(client.output, &value, || format!("{name} is forgotten"))
 }

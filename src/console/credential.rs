@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use super::clusters::Clusters;
 use super::failure::Failure;
 use super::{local_data, token};
-use crate::identity::grant::Grant;
+use crate::identity::grant::{Grant, cluster_key_of};
 use crate::identity::stream;
 use crate::identity::tls::ControlTls;
 use crate::node::net::connect::Connector;
@@ -67,7 +67,7 @@ impl ClusterToken {
         let in_file = || token::read(cluster.token_file.as_deref()).ok().flatten();
         let token = cluster.token.clone().or_else(in_file)?;
         let hosts = cluster.orchestrator.iter().filter_map(|url| host(url)).collect();
-        Grant::parse(&token).is_none().then_some(ClusterToken { token, hosts })
+        cluster_key_of(&token).is_none().then_some(ClusterToken { token, hosts })
     }
 
     fn for_server(&self, url: &str) -> Option<String> {
@@ -122,9 +122,8 @@ pub(crate) fn local_operator() -> Result<Option<String>, Failure> {
 /// Connections for a command: a token of a cluster with an authority is only sent over TLS, to a
 /// server that this cluster has certified.
 pub(crate) fn connector(token: Option<&str>) -> Connector {
-    let grant = token.and_then(Grant::parse);
-    let tls: Option<Arc<ControlTls>> =
-        grant.and_then(|grant| ControlTls::new(vec![grant.key], None).ok());
+    let key = token.and_then(cluster_key_of);
+    let tls: Option<Arc<ControlTls>> = key.and_then(|key| ControlTls::new(vec![key], None).ok());
     Connector::new(None).with_tls(tls, false)
 }
 

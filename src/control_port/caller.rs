@@ -254,6 +254,7 @@ const GRPC: &[Endpoint] = &[
     ("POST", "/tradewind.v1.ControlService/ListArchived", Right::Read),
     ("POST", "/tradewind.v1.ControlService/Recover", Right::Operate),
     ("POST", "/tradewind.v1.ControlService/RestoreArchived", Right::OperateOwn),
+    ("POST", "/tradewind.v1.FleetService/ForgetGroup", Right::Operate),
     ("POST", "/tradewind.v1.FleetService/ForgetNode", Right::Operate),
     ("POST", "/tradewind.v1.FleetService/GetFleet", Right::Read),
     ("POST", "/tradewind.v1.FleetService/GetPropagation", Right::Read),

@@ -16,6 +16,7 @@ use crate::identity::grant::{BadToken, Grant, REVOKED_CERTIFICATE};
 use crate::identity::name::Identity;
 use crate::identity::tls::Peer;
 use crate::model::expiry::Expiry;
+use crate::model::group::GroupName;
 use crate::model::ids::{ClusterId, RuleId};
 use crate::model::key::PublicKey;
 use crate::model::marks::retirement_of_key;
@@ -109,7 +110,7 @@ impl Token {
             let grant = self.grant(token, is_exposed).map_err(BadToken::as_str)?;
             return Ok(Caller::Known(grant.identity));
         }
-        let Some(Peer { identity, expired, key }) = peer else { return Err(REQUIRED) };
+        let Some(Peer { identity, expired, key, .. }) = peer else { return Err(REQUIRED) };
         if self.is_certificate_revoked(identity, key) {
             return Err(REVOKED_CERTIFICATE);
         }
@@ -152,6 +153,11 @@ impl Token {
             _ if is_exposed => Err(BadToken::Exposed),
             grant => Ok(grant),
         }
+    }
+
+    /// A node has joined or renewed with a valid token of this group.
+    pub(crate) fn note_group_token(&self, group: &GroupName, is_of_former_key: bool) {
+        self.in_use.note_group_token(group, is_of_former_key);
     }
 
     /// Tokens of people and programs that are in use and should be renewed, and when they expire.

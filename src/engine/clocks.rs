@@ -38,6 +38,11 @@ impl Clocks {
         }
     }
 
+    /// Drops the reading of a machine that has left the fleet.
+    pub fn forget(&mut self, who: &str) {
+        self.read.remove(who);
+    }
+
     /// The largest difference to a clock that was heard of lately.
     pub fn largest(&self, now: Moment) -> Duration {
         let fresh = self.current(now).map(|(_, ahead)| ahead.unsigned_abs());

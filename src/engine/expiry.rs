@@ -42,12 +42,17 @@ pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Problem> {
     tokens.iter().map(problem).collect()
 }
 
-fn expiry_problem(kind: &'static str, text: String, next: String, is_over: bool) -> Problem {
+pub(super) fn expiry_problem(
+    kind: &'static str,
+    text: String,
+    next: String,
+    is_over: bool,
+) -> Problem {
     let severity = if is_over { Severity::Error } else { Severity::Warning };
     Problem::new(severity, kind, text, next)
 }
 
-fn expires(at: WallTime, now: WallTime) -> String {
+pub(super) fn expires(at: WallTime, now: WallTime) -> String {
     let time = span(Duration::from_millis(at.0.abs_diff(now.0)));
     if at <= now { format!("expired {time} ago") } else { format!("expires in {time}") }
 }

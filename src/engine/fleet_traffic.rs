@@ -266,6 +266,12 @@ impl FleetTraffic {
         }
     }
 
+    /// Drops the last summary of a node that has left the fleet. Its requests stay in the sums.
+    pub fn forget(&mut self, node: &NodeId) {
+        self.nodes.remove(node);
+        self.rollouts.forget(node);
+    }
+
     /// The last summaries of the nodes that still send them.
     pub fn nodes(&self, now: Moment) -> impl Iterator<Item = (&NodeId, &NodeTraffic)> {
         self.nodes

@@ -22,6 +22,7 @@ pub mod filed;
 pub mod fleet_certificates;
 pub mod fleet_traffic;
 pub mod followers;
+pub mod groups;
 pub mod known_heads;
 pub mod log_copy;
 pub mod log_entry;

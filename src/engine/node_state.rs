@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::followers::{Follower, Followers};
+use super::groups::LOST_RETENTION;
 use super::times::TIMES;
 use crate::model::follow::RejectedRule;
 use crate::model::head::Position;
@@ -101,8 +102,13 @@ impl Observation {
 
     /// For how long a connected node may say nothing.
     fn longest_silence(&self) -> Duration {
-        self.beacon_interval.max(TIMES.pace.report) * SILENT_INTERVALS
+        longest_silence(self.beacon_interval)
     }
+}
+
+/// After how long without a message a connected node is silent.
+pub fn longest_silence(beacon_interval: Duration) -> Duration {
+    beacon_interval.max(TIMES.pace.report) * SILENT_INTERVALS
 }
 
 /// The state of a node: the worst of its conditions.
@@ -173,12 +179,11 @@ fn disconnected(follower: &Follower, now: Moment) -> Condition {
             format!("it has not connected since this orchestrator started {} ago", span(started))
         }
     };
-    Condition {
-        state: NodeState::Gone,
-        detail,
-        next: format!("check its process, its log and its network, or: tradewind forget {node}"),
-        since: follower.lost,
-    }
+    let next = match follower.hello.group() {
+        Some(_) => format!("nodes of a group are forgotten after {}", span(LOST_RETENTION)),
+        None => format!("check its process, its log and its network, or: tradewind forget {node}"),
+    };
+    Condition { state: NodeState::Gone, detail, next, since: follower.lost }
 }
 
 fn alarm(follower: &Follower, now: Moment) -> Option<Condition> {
@@ -241,6 +246,14 @@ fn rejecting(follower: &Follower) -> Option<Condition> {
 
 fn behind(follower: &Follower, seen: &Observation) -> Option<Condition> {
     let behind = follower.behind(seen.head, seen.now);
+    // A node of a group may be starting, or may have been switched off and not be silent yet. It is
+    // behind only by what it has reported itself.
+    if behind > TIMES.catching_up && follower.hello.group().is_some() {
+        let silence = follower.last_seen.map_or(Duration::ZERO, |at| seen.now.since(at));
+        if behind.saturating_sub(silence) <= seen.longest_silence() {
+            return None;
+        }
+    }
     let active = follower.report.as_ref().and_then(|report| report.active);
     let at = active.map_or("nothing".to_owned(), |active| format!("revision {}", active.revision));
     (behind > TIMES.catching_up).then(|| Condition {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::followers::{Follower, Followers};
+use super::groups::is_lost;
 use super::node_state::{Condition, NodeState, Observation, Severity, conditions, correct, reason};
 use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::moment::Moment;
@@ -67,6 +68,8 @@ pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Problem> 
         for condition in conditions(follower, seen) {
             let Some(severity) = condition.state.severity() else { continue };
             match condition.state {
+                // The problems of its group include it.
+                state if is_lost(follower, state) => {}
                 NodeState::Rejecting => note_rejected(&mut rejected, follower, severity),
                 NodeState::Alarm | NodeState::NoNeighbours => {
                     let key = (condition.state, condition.detail.clone());

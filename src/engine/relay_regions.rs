@@ -65,10 +65,14 @@ impl RelayRegions<'_> {
         })
     }
 
-    /// Whether the node of this name has ended normally.
+    /// Whether the relay of this name has ended normally, was forgotten, or has left its group.
     pub(super) fn is_shut_down(&self, node: &str) -> bool {
-        let follower = NodeId::parse(node).and_then(|node| self.followers.get(&node));
-        follower.is_some_and(|follower| follower.shut_down)
+        match NodeId::parse(node).and_then(|node| self.followers.get(&node)) {
+            Some(relay) => {
+                relay.shut_down || relay.stream.is_none() && relay.hello.group().is_some()
+            }
+            None => self.followers.former_relays().any(|former| former.as_str() == node),
+        }
     }
 
     fn unknown_region(&self, region: &str) -> Diagnosis {

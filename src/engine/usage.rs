@@ -47,6 +47,11 @@ impl SeenReports {
         self.0.insert(report.node.clone(), number);
         true
     }
+
+    /// Drops the entry of a node that has left the fleet.
+    pub fn forget(&mut self, node: &NodeId) {
+        self.0.remove(node);
+    }
 }
 
 impl UsageSums {

@@ -57,6 +57,11 @@ impl SenderDelay {
 }
 
 impl NodeDelays {
+    /// Drops the entry of a node that has left the fleet.
+    pub fn forget(&mut self, node: &NodeId) {
+        self.0.remove(node);
+    }
+
     /// Corrects a report if it is late. A report without an uptime stays as it is.
     pub fn discount(&mut self, report: &mut UsageReport, now: Moment) {
         let Some(uptime) = report.uptime() else { return };

@@ -89,6 +89,8 @@ pub(crate) enum BadToken {
     Revoked,
     /// It lets a node join, and does nothing else.
     ForJoining,
+    /// A node wants to join with the token of a person or a program.
+    NotForJoining,
     /// It came from another machine in clear text.
     Exposed,
 }
@@ -181,16 +183,30 @@ impl Grant {
             return Err(BadToken::ForJoining);
         }
         let grant = Grant::of(message, key).ok_or(BadToken::Malformed)?;
-        if grant.identity.cluster != cluster || !keys.contains(&grant.key) {
+        grant.check_validity((cluster, keys), now).map(|()| grant)
+    }
+
+    /// Whether a token that was read is of this cluster and has not expired.
+    pub(crate) fn check_validity(
+        &self,
+        (cluster, keys): (ClusterId, &[PublicKey]),
+        now: WallTime,
+    ) -> Result<(), BadToken> {
+        if self.identity.cluster != cluster || !keys.contains(&self.key) {
             return Err(BadToken::OtherCluster);
         }
-        if grant.expires <= now { Err(BadToken::Expired) } else { Ok(grant) }
+        if self.expires <= now { Err(BadToken::Expired) } else { Ok(()) }
     }
 
     /// Whether a node may join with it.
     pub(crate) fn is_for_joining(&self) -> bool {
         self.identity.role == Role::Node
     }
+}
+
+/// The cluster key that signed a token of any kind; none for a text that is no such token.
+pub(crate) fn cluster_key_of(token: &str) -> Option<PublicKey> {
+    GrantMessage::open(token).map(|(_, key)| key)
 }
 
 impl GrantMessage {
@@ -222,6 +238,7 @@ impl BadToken {
             BadToken::Expired => "the token has expired",
             BadToken::Revoked => "the token was revoked",
             BadToken::ForJoining => "this is a join token, for `tradewind node --join`",
+            BadToken::NotForJoining => "this is no join token: use `tradewind join-token`",
             BadToken::Exposed => {
                 "the token was sent in clear text: use https://, and replace the token"
             }

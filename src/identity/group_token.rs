@@ -166,12 +166,21 @@ impl GroupToken {
 impl JoinToken {
     /// Reads a join token of either kind that its own key has signed.
     pub(crate) fn parse(token: &str) -> Option<JoinToken> {
-        let (message, key) = GrantMessage::open(token)?;
+        JoinToken::read(token).ok()
+    }
+
+    /// The same as `parse`, with the reason why a text is no join token.
+    pub(crate) fn read(token: &str) -> Result<JoinToken, BadToken> {
+        let (message, key) = GrantMessage::open(token).ok_or(BadToken::Malformed)?;
         if let Some(group) = message.group {
-            return Some(JoinToken::Group(Box::new(GroupToken::of(group, key)?)));
+            let token = GroupToken::of(group, key).ok_or(BadToken::Malformed)?;
+            return Ok(JoinToken::Group(Box::new(token)));
         }
-        let grant = Grant::of(message, key).filter(Grant::is_for_joining)?;
-        Some(JoinToken::Node(Box::new(grant)))
+        let grant = Grant::of(message, key).ok_or(BadToken::Malformed)?;
+        if !grant.is_for_joining() {
+            return Err(BadToken::NotForJoining);
+        }
+        Ok(JoinToken::Node(Box::new(grant)))
     }
 
     /// The orchestrators that it names, `HOST:PORT`; the first one made it.

@@ -40,7 +40,9 @@ pub(crate) struct Credentials {
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) identity: Identity,
-    /// When its certificate expired, if it has.
+    /// When its certificate expires. A connection may last longer.
+    pub(crate) expires: WallTime,
+    /// When its certificate expired, if it had at the handshake.
     pub(crate) expired: Option<WallTime>,
     /// The cluster key that certified the authority of its certificate.
     pub(crate) key: PublicKey,
@@ -180,7 +182,8 @@ fn verify(
     let identity = certificate.valid_uri_names().find_map(Identity::parse);
     let identity = identity.filter(|identity| identity.cluster == cluster);
     let identity = identity.ok_or(CertificateError::ApplicationVerificationFailure)?;
-    Ok(Peer { identity, expired, key })
+    let (_, not_after) = X509::parse(first).map_err(|_| CertificateError::BadEncoding)?.validity();
+    Ok(Peer { identity, expires: WallTime(not_after.saturating_mul(1_000)), expired, key })
 }
 
 /// Verifies the other side, whichever it is.

@@ -142,6 +142,16 @@ impl Hello {
     pub fn group(&self) -> Option<GroupMembership> {
         GroupMembership::among(&self.writes)
     }
+
+    /// Whether the node belongs to this group.
+    pub fn is_in(&self, group: &GroupName) -> bool {
+        self.group().is_some_and(|own| own.name == *group)
+    }
+
+    /// Whether any rule may be written at the node. In a group, its token has to name a prefix.
+    pub fn may_write_rules(&self) -> bool {
+        self.group().is_none() || self.writes.len() > 1
+    }
 }
 
 #[cfg(test)]

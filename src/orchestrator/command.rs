@@ -25,7 +25,7 @@ pub(crate) enum Command {
     Greeted(NodeId, Option<Box<Hello>>),
     /// A node ended normally.
     ShutDown(NodeId),
-    /// An operator removes a node that is gone.
+    /// Removes a node that is gone: for an operator, or because it has left its group.
     Forget(NodeId, oneshot::Sender<Result<Forgetting, DriverError>>),
     /// An operator discards archived versions of a rule: one, or all.
     Discard(RuleId, Option<u64>, oneshot::Sender<Result<u64, DriverError>>),

@@ -8,11 +8,14 @@ use super::problems::problems_with;
 use super::shared::Shared;
 use super::store::recent_changes::RecentChange;
 use crate::engine::followers::{Follower, Followers};
+use crate::engine::groups::{groups, is_lost};
 use crate::engine::node_state::{Observation, node_state};
 use crate::engine::relay_regions::relay_address;
+use crate::model::ids::NodeId;
 use crate::model::ledger::Ledger;
 use crate::model::moment::Moment;
 use crate::wire::fleet_document::{FleetFacts, NodeRow, fleet_document};
+use crate::wire::groups_proto::{group_json, group_rows};
 
 /// The document as JSON text.
 pub(crate) fn text(shared: &Shared) -> Bytes {
@@ -53,7 +56,23 @@ fn make(shared: &Shared, now: Moment) -> Value {
     document["source"]["grpcPort"] = shared.cluster.grpc_addr.port().into();
     document["rollouts"] = shared.records.rollouts.documents().into();
     document["source"]["requires"] = shared.cluster.token.required().into();
+    drop(traffic);
+    add_groups(&mut document, shared);
     document
+}
+
+/// Adds `groups`, and the group of each node that is listed.
+fn add_groups(document: &mut Value, shared: &Shared) {
+    let head = shared.records.view().ledger.position();
+    let followers = shared.fleet.followers();
+    let groups = groups(&followers, &shared.fleet.observe(&followers, head));
+    document["groups"] = group_rows(&groups).iter().map(group_json).collect();
+    for row in document["nodes"].as_array_mut().into_iter().flatten() {
+        let node = row["name"].as_str().and_then(NodeId::parse);
+        if let Some(group) = node.and_then(|node| followers.get(&node)?.hello.group()) {
+            row["group"] = group.name.as_str().into();
+        }
+    }
 }
 
 fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
@@ -65,7 +84,8 @@ fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
             region: follower.hello.region.clone(),
             state: condition.state.as_str(),
             draining: follower.report.as_ref().is_some_and(|report| report.draining),
-            needs_attention: condition.state.severity().is_some(),
+            needs_attention: condition.state.severity().is_some()
+                && !is_lost(follower, condition.state),
             detail: condition.detail,
             next: condition.next,
             revision: active.map(|active| active.revision.0),

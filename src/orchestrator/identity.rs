@@ -125,7 +125,7 @@ impl ClusterState for Verifier {
     }
 
     fn written(&self, id: &RuleId) -> Option<WallTime> {
-        self.published.load().ledger.record(id).map(|record| record.created)
+        self.published.load().written(id)
     }
 
     /// A client that reaches an orchestrator can renew its certificate.

@@ -16,6 +16,7 @@ use crate::engine::expiry::{certificate_problems, token_problems};
 use crate::engine::fence::Fence;
 use crate::engine::filed::Filed;
 use crate::engine::fleet_certificates;
+use crate::engine::groups::{group_problems, groups};
 use crate::engine::node_state::Severity;
 use crate::engine::overview::{Overview, Rules};
 use crate::engine::problems::{Problem, node_problems};
@@ -58,6 +59,8 @@ pub(crate) fn problems_with(
         let seen = shared.fleet.observe(&followers, head);
         problems.extend(protection.problems(&followers));
         problems.extend(node_problems(&followers, &seen));
+        let (groups, wall) = (groups(&followers, &seen), shared.clock.wall());
+        problems.extend(group_problems(&groups, |id| view.written(id), seen.now, wall));
         problems.extend(peer_auth_problem(&followers));
     }
     {

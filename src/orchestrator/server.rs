@@ -371,6 +371,7 @@ fn spawn_tasks(shared: &Arc<Shared>, data: PathBuf) -> Vec<JoinHandle<()>> {
         background::spawn(dependencies::watch(shared.dependencies.clone(), *clock, stopping())),
         background::spawn(identity::renew(cluster.clone(), data, stopping())),
         background::spawn(keeper::run(shared.clone())),
+        background::spawn(super::fleet::groups::run(records.clone(), fleet.clone(), stopping())),
         background::spawn(follow_relays(shared.clone(), stopping())),
         background::spawn(shared_limits::run(fleet.shared_limits.clone(), *clock, stopping())),
     ]

@@ -17,7 +17,9 @@ use crate::engine::known_heads::KnownHeads;
 use crate::model::delta::{Changes, Delta};
 use crate::model::exchange::FromOrchestrator;
 use crate::model::head::{Beacon, Position, SignedHead};
+use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
+use crate::model::moment::WallTime;
 use crate::wire::stream::follow_proto::{delta_frames, follow_frames};
 
 /// One state of the orchestrator.
@@ -65,6 +67,11 @@ pub(crate) struct Published {
 }
 
 impl View {
+    /// When a record of the ledger was written; none where there is none.
+    pub(crate) fn written(&self, id: &RuleId) -> Option<WallTime> {
+        self.ledger.record(id).map(|record| record.created)
+    }
+
     pub(crate) fn new(commits: &Commits) -> View {
         View {
             ledger: commits.ledger().clone(),

@@ -5,6 +5,7 @@ use prost::Message;
 use super::proto;
 use super::stream::follow_words;
 use crate::engine::followers::{Follower, Followers};
+use crate::engine::groups::is_lost;
 use crate::engine::node_state::{Observation, SAME_NAME, node_state};
 use crate::engine::problems::Problem;
 use crate::engine::propagation::Spread;
@@ -72,6 +73,7 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
         next: condition.next,
         rule_format: hello.rule_format,
         relay_address: relay_address(follower).map(|it| it.to_string()).unwrap_or_default(),
+        group: follower.hello.group().map(|group| group.name.to_string()).unwrap_or_default(),
     }
 }
 
@@ -137,7 +139,12 @@ pub(crate) fn propagation_response(
     position: Position,
     seen: &Observation,
 ) -> proto::GetPropagationResponse {
-    let connected: Vec<&Follower> = followers.iter().filter(|f| f.stream.is_some()).collect();
+    // Nothing waits for a node that its group has lost.
+    let is_expected = |node: &&Follower| {
+        node.hello.group().is_none() || !is_lost(node, node_state(node, seen).state)
+    };
+    let (connected, gone): (Vec<&Follower>, Vec<&Follower>) =
+        followers.iter().filter(is_expected).partition(|follower| follower.stream.is_some());
     let mut rejections = Vec::new();
     let mut willing = Vec::with_capacity(connected.len());
     for follower in &connected {
@@ -155,7 +162,6 @@ pub(crate) fn propagation_response(
     let Spread { timed, reached, p50, p99, last, last_node, by_stream, by_peer } = spread;
     let waiting = willing.iter().filter(|node| reached.binary_search(node).is_err());
     let waiting: Vec<String> = waiting.map(ToString::to_string).collect();
-    let gone = followers.iter().filter(|follower| follower.stream.is_none());
     proto::GetPropagationResponse {
         position: Some((&position).into()),
         connected: count(connected.len()),
@@ -169,7 +175,9 @@ pub(crate) fn propagation_response(
         rejected: count(connected.len() - willing.len()),
         unreached: count(waiting.len()),
         waiting,
-        unreachable: shortened(gone.map(|follower| node_status(follower, seen)).collect()),
+        unreachable: shortened(
+            gone.into_iter().map(|follower| node_status(follower, seen)).collect(),
+        ),
         rejections,
         timed,
     }

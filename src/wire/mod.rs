@@ -10,6 +10,7 @@ pub(crate) mod commit_note;
 pub(crate) mod delta_parts;
 pub(crate) mod fleet_document;
 pub(crate) mod fleet_proto;
+pub(crate) mod groups_proto;
 pub(crate) mod grpc_health;
 pub(crate) mod grpc_status;
 pub(crate) mod ledger_proto;

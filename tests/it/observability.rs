@@ -10,12 +10,13 @@ use std::time::Duration;
 use crate::harness::{Fleet, eventually, free_ports, http, ok};
 
 /// Documented metrics that have samples only after an event that does not happen here.
-const RARE: [&str; 4] = [
+const RARE: [&str; 5] = [
     // A peer or an orchestrator sends something that is not believed.
     "tradewind_verification_failures_total",
-    // There are no certificates, no tokens and no etcd here.
+    // There are no certificates, no tokens, no groups and no etcd here.
     "tradewind_own_certificate_expiry_timestamp_seconds",
     "tradewind_token_expiry_timestamp_seconds",
+    "tradewind_group_nodes",
     "tradewind_etcd_member_up",
 ];
 

@@ -35,6 +35,22 @@ pub(crate) struct NodeRow {
     pub(crate) rule_format: u32,
     /// Its `--relay-listen`; empty if it is no relay.
     pub(crate) relay_address: String,
+    /// The group that it joined, if any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) group: String,
+}
+
+impl NodeRow {
+    /// Whether it is a node of a group that is silent or gone, which is no problem by itself.
+    pub(crate) fn is_lost(&self) -> bool {
+        !self.group.is_empty() && matches!(self.state.as_str(), "gone" | "silent")
+    }
+
+    /// Whether the line of its group says enough about it.
+    pub(crate) fn is_summarised(&self) -> bool {
+        let is_well = matches!(self.state.as_str(), "live" | "draining" | "shut_down");
+        !self.group.is_empty() && is_well || self.is_lost()
+    }
 }
 
 /// A rule that a node cannot use.
@@ -65,6 +81,7 @@ pub(crate) struct Problem {
 /// The fleet as one orchestrator sees it.
 pub(crate) struct Fleet {
     pub(crate) nodes: Vec<NodeRow>,
+    pub(crate) groups: Vec<proto::GroupStatus>,
     pub(crate) epoch: u64,
     pub(crate) revision: u64,
     /// Why it accepts no writes; empty if it does.
@@ -131,6 +148,7 @@ impl Client {
         let head = answer.head.and_then(|signed| signed.head);
         let mut fleet = Fleet {
             nodes: nodes.into_iter().map(row).collect(),
+            groups: answer.groups,
             epoch: head.as_ref().map_or(0, |head| head.epoch),
             revision: head.as_ref().map_or(0, |head| head.revision),
             fenced: answer.fenced,
@@ -240,6 +258,7 @@ impl Fleet {
         });
         Fleet {
             nodes: nodes.collect(),
+            groups: Vec::new(),
             epoch: number(&document["position"], "epoch"),
             revision: number(&document["position"], "revision"),
             fenced: String::new(),
@@ -328,6 +347,7 @@ fn row(status: proto::NodeStatus) -> NodeRow {
         next: status.next,
         rule_format: status.rule_format,
         relay_address: status.relay_address,
+        group: status.group,
     }
 }
 

@@ -31,17 +31,6 @@ impl Client {
         Ok((answer.token, answer.expires_ms))
     }
 
-    /// A new token of a group, and when it expires, in milliseconds since 1970.
-    pub(crate) async fn create_group_token(
-        &self,
-        request: proto::CreateGroupTokenRequest,
-    ) -> Result<(String, u64), Failure> {
-        let mut client = IdentityServiceClient::new(self.channel());
-        let answer = client.create_group_token(self.request(request));
-        let answer = self.ask("no token was made", answer).await?;
-        Ok((answer.token, answer.expires_ms))
-    }
-
     /// The cluster keys, and who uses what former ones have certified.
     pub(crate) async fn list_keys(&self) -> Result<proto::ListKeysResponse, Failure> {
         let mut client = IdentityServiceClient::new(self.channel());

@@ -3,6 +3,7 @@
 mod certificates;
 mod control;
 mod fleet;
+mod groups;
 mod identity;
 mod rollouts;
 mod rules;

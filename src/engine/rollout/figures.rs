@@ -101,6 +101,11 @@ impl RolloutTraffic {
         }
     }
 
+    /// Drops the reports of a node that has left the fleet.
+    pub fn forget(&mut self, node: &NodeId) {
+        self.nodes.remove(node);
+    }
+
     /// The requests in the last summary of a node; none where it knows no rollouts.
     pub fn requests(&self, node: &NodeId) -> Option<u64> {
         self.nodes.get(node).map(|reported| reported.requests)

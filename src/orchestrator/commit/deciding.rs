@@ -46,7 +46,7 @@ pub(crate) struct Turn {
     /// How many of the oldest answers go for them.
     pub(crate) forgotten: usize,
     pub(crate) nodes: Vec<NodeChange>,
-    /// Nodes that an operator removed.
+    /// Nodes that an operator removed, or that have left their group.
     pub(crate) dismissed: Vec<NodeId>,
     /// Archived versions that an operator discarded.
     pub(crate) discarded: Vec<Filed>,
@@ -121,7 +121,11 @@ impl State {
                 Reply::HandIn(adoption.settled)
             }
             Command::Greeted(node, hello) => {
-                if let Some(hello) = hello {
+                // A node of a group may have left, and been forgotten, before its turn came.
+                let is_known = || shared.fleet.followers().get(node).is_some();
+                if let Some(hello) = hello
+                    && (hello.group().is_none() || is_known())
+                {
                     self.commits.admit(node.clone(), hello.key);
                     turn.is_dirty = true;
                     turn.nodes.push(NodeChange::Hello(hello.clone()));
@@ -129,8 +133,10 @@ impl State {
                 Reply::Done
             }
             Command::ShutDown(node) => {
-                turn.is_dirty = true;
-                turn.nodes.push(NodeChange::ShutDown(node.clone()));
+                if shared.fleet.followers().get(node).is_some() {
+                    turn.is_dirty = true;
+                    turn.nodes.push(NodeChange::ShutDown(node.clone()));
+                }
                 Reply::Done
             }
             Command::Forget(node, _) => {

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use super::deciding::{Newest, State, Turn};
 use super::log_writer::{Decided, Sharing};
 use crate::engine::fence::Fence;
-use crate::engine::followers::Gate;
+use crate::engine::followers::{Forgetting, Gate};
 use crate::engine::times::TIMES;
 use crate::model::head::Beacon;
 use crate::model::moment::Moment;
@@ -286,7 +286,12 @@ impl Loop {
             sharing.place = place;
         }
         for node in &turn.dismissed {
-            let _ = self.shared.fleet.followers().forget(node);
+            if self.shared.fleet.forget(node) == Forgetting::Connected {
+                // It has come back meanwhile, and the store has to have it again.
+                let followers = self.shared.fleet.followers();
+                let hello = followers.get(node).map(|known| Box::new(known.hello.clone()));
+                self.waiting.push_back(Command::Greeted(node.clone(), hello));
+            }
         }
         self.shared.records.changes.add(std::mem::take(&mut turn.changes));
         self.publish(&turn, None)

@@ -61,6 +61,13 @@ impl SharedLimits {
         self.changed.notify_one();
     }
 
+    /// Drops what is known about the reports of a node that has left the fleet.
+    pub(crate) fn forget(&self, node: &NodeId) {
+        let mut collected = self.collected();
+        collected.seen.forget(node);
+        collected.delays.forget(node);
+    }
+
     /// The sums from now on, about ten a second while there are any.
     pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<TimedSums>> {
         self.sums.subscribe()

@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::Notify;
+
 use super::document_cache::{DocumentCache, choose_rules};
 use super::fetches::Fetches;
 use super::orders::Orders;
@@ -11,7 +13,7 @@ use super::relays::FleetRelays;
 use super::shared_limits::SharedLimits;
 use crate::engine::clocks::Clocks;
 use crate::engine::fleet_traffic::FleetTraffic;
-use crate::engine::followers::Followers;
+use crate::engine::followers::{Followers, Forgetting};
 use crate::engine::node_state::Observation;
 use crate::engine::overview::{Overview, Rules};
 use crate::engine::relay_regions::RelayRegions;
@@ -38,6 +40,8 @@ pub(crate) struct FleetState {
     pub(crate) shared_limits: Arc<SharedLimits>,
     pub(crate) relays: Arc<FleetRelays>,
     pub(crate) document: DocumentCache,
+    /// Notified when the stream of a node of a group has ended, which may have to be forgotten.
+    pub(crate) departures: Notify,
     pub(crate) beacon_interval: Duration,
     pub(crate) clock: Clock,
 }
@@ -55,6 +59,7 @@ impl FleetState {
             shared_limits: Arc::default(),
             relays: Arc::default(),
             document: DocumentCache::default(),
+            departures: Notify::new(),
             beacon_interval,
             clock,
         }
@@ -70,6 +75,17 @@ impl FleetState {
 
     pub(crate) fn traffic(&self) -> MutexGuard<'_, FleetTraffic> {
         self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Drops everything about a node, unless it is connected.
+    pub(crate) fn forget(&self, node: &NodeId) -> Forgetting {
+        let forgetting = self.followers().forget(node);
+        if forgetting == Forgetting::Done {
+            self.traffic().forget(node);
+            self.clocks().forget(node.as_str());
+            self.shared_limits.forget(node);
+        }
+        forgetting
     }
 
     /// What the state of a node is judged by now, while the ledger is at `head`.

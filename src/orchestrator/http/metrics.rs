@@ -4,7 +4,9 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::engine::fence::Fence;
+use crate::engine::groups::{groups, is_lost};
 use crate::engine::node_state::{NodeState, node_state};
+use crate::model::expiry::Expiry;
 use crate::orchestrator::metrics::Metrics;
 use crate::orchestrator::shared::Shared;
 use crate::telemetry::histogram;
@@ -17,8 +19,11 @@ pub(super) fn text(shared: &Shared) -> String {
     let (states, followers) = {
         let (head, followers) = (view.ledger.position(), shared.fleet.followers());
         let seen = shared.fleet.observe(&followers, head);
-        let states: Vec<NodeState> =
-            followers.iter().map(|node| node_state(node, &seen).state).collect();
+        let states = followers.iter().filter_map(|node| {
+            let state = node_state(node, &seen).state;
+            (!is_lost(node, state)).then_some(state)
+        });
+        let states: Vec<NodeState> = states.collect();
         (states, followers.connected_here())
     };
     let nodes = NodeState::ALL.map(|state| {
@@ -80,8 +85,25 @@ fn write_surroundings(shared: &Shared, text: &mut String) {
     value("tradewind_clock_difference_seconds", "gauge", help, difference, text);
     let own = shared.cluster.tls.as_ref().and_then(|tls| tls.validity());
     own_expiry(own.map(|(_, expires)| expires), text);
-    let tokens = shared.cluster.token.ending().into_iter();
+    let tokens = shared.cluster.token.ending().into_iter().chain(write_groups(shared, text));
     let tokens = tokens.map(|(holder, at)| (format!("holder={holder:?}"), at.0 / 1_000));
     let help = "When a token expires that is in use and should be renewed, since 1970.";
     samples("tradewind_token_expiry_timestamp_seconds", "gauge", help, tokens, text);
+}
+
+/// Writes the number of nodes in each group, and returns the tokens of groups that should be replaced.
+fn write_groups(shared: &Shared, text: &mut String) -> Vec<Expiry> {
+    let (head, now) = (shared.records.view().ledger.position(), shared.clock.wall());
+    let followers = shared.fleet.followers();
+    let (mut nodes, mut ending) = (Vec::new(), Vec::new());
+    for group in groups(&followers, &shared.fleet.observe(&followers, head)) {
+        for (state, count) in [("running", group.running.len()), ("lost", group.lost.len())] {
+            nodes.push((format!("group=\"{}\",state=\"{state}\"", group.name), count));
+        }
+        let token = group.first_expiring_token().filter(|token| token.is_token_ending(now));
+        ending.extend(token.map(|token| (format!("group {}", group.name), token.token_expires)));
+    }
+    let help = "Nodes of each group that run, and that were lost without a goodbye.";
+    samples("tradewind_group_nodes", "gauge", help, nodes, text);
+    ending
 }

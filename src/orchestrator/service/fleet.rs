@@ -8,10 +8,12 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
+use super::group_identity::group_name;
 use super::grpc_connection::local_ip;
 use super::rules::read_id;
 use super::{colleague, status};
 use crate::engine::followers::{Forgetting, StreamId};
+use crate::engine::groups::groups;
 use crate::engine::node_state::Severity;
 use crate::engine::problems::Problem;
 use crate::engine::times::TIMES;
@@ -19,17 +21,19 @@ use crate::model::exchange::FromOrchestrator;
 use crate::model::head::Position;
 use crate::model::ids::{NodeId, Revision};
 use crate::orchestrator::command::Command;
+use crate::orchestrator::fleet::groups::forget_all;
 use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::fleet_document;
 use crate::orchestrator::problems::problems;
 use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 use crate::wire::fleet_proto::{self as words, NodePage};
+use crate::wire::groups_proto::group_rows;
 use crate::wire::proto::fleet_service_server::FleetService;
 use crate::wire::proto::{
-    ForgetNodeRequest, ForgetNodeResponse, GetFleetRequest, GetFleetResponse,
-    GetPropagationRequest, GetPropagationResponse, ListNodesRequest, ListNodesResponse,
-    SetDrainingRequest, SetDrainingResponse,
+    ForgetGroupRequest, ForgetGroupResponse, ForgetNodeRequest, ForgetNodeResponse,
+    GetFleetRequest, GetFleetResponse, GetPropagationRequest, GetPropagationResponse,
+    ListNodesRequest, ListNodesResponse, SetDrainingRequest, SetDrainingResponse,
 };
 use crate::wire::stream::follow_proto::follow_frames;
 
@@ -74,6 +78,27 @@ impl FleetService for Fleet {
                 Err(status::not_at_node(&node, &why, "end its process first"))
             }
         }
+    }
+
+    async fn forget_group(
+        &self,
+        request: Request<ForgetGroupRequest>,
+    ) -> Reply<ForgetGroupResponse> {
+        let group = group_name(&request.get_ref().group)?;
+        let nodes: Vec<NodeId> = {
+            let followers = self.shared.fleet.followers();
+            let members = followers.iter().filter(|node| node.hello.is_in(&group));
+            members.map(|node| node.hello.node.clone()).collect()
+        };
+        let known = nodes.len();
+        if known == 0 {
+            return Err(Status::not_found(format!("no node of group {group} is known")));
+        }
+        let forgotten = forget_all(&self.shared.records, nodes).await;
+        let forgotten = forgotten.map_err(|error| status::failed(&error))?;
+        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let connected = count(known - forgotten);
+        Ok(Response::new(ForgetGroupResponse { forgotten: count(forgotten), connected }))
     }
 
     async fn set_draining(
@@ -173,8 +198,10 @@ pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> L
     }
     let notices = found.iter().filter(|problem| problem.severity == Severity::Notice);
     let at = |problem: &Problem| problem.since.map(|since| shared.clock.wall_at(since));
+    let groups = if page.is_first() { groups(&followers, &seen) } else { Vec::new() };
     ListNodesResponse {
         nodes,
+        groups: group_rows(&groups),
         head: Some(view.ledger.signed().into()),
         fenced,
         notices: notices.map(Problem::line).collect(),

@@ -72,8 +72,7 @@ fn serve(
     let certified = extensions.get::<Caller>().and_then(Caller::certificate).cloned();
     let local = local_ip(extensions);
     let peer = extensions.get::<GrpcConnectInfo>().and_then(|info| info.peer.as_ref());
-    let certified = (certified, peer.map(|peer| peer.key));
-    tokio::spawn(Session::new(shared, inbound, out, certified, local).run());
+    tokio::spawn(Session::new(shared, inbound, out, certified, peer.cloned(), local).run());
     let mut response = http::Response::new(Body::new(Frames { frames, is_over: false }));
     let grpc = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(CONTENT_TYPE, grpc);

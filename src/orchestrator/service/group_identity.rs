@@ -1,13 +1,13 @@
 //! The part of the identity service that is about groups: their tokens, joining, renewal, revocation.
 //!
-//! Only a revocation writes a record. A node joins and renews also while the orchestrator takes no
-//! writes.
+//! Only a revocation writes a record, so nodes join and renew also while the store takes no writes.
 
 use std::net::IpAddr;
 
 use tonic::Status;
 
 use super::identity::{Identities, check_key, lifetime};
+use crate::engine::fence::Fence;
 use crate::identity::group_token::GroupToken;
 use crate::identity::name::Identity;
 use crate::model::group::{GROUP_PREFIX, GroupMembership, GroupName, MAX_NAME_LENGTH};
@@ -74,7 +74,16 @@ impl Identities {
     fn check_group_token(&self, token: &GroupToken, caller: IpAddr) -> Result<(), Status> {
         let (keys, now) = (self.cluster.valid_keys(), self.records.clock.wall());
         let checked = token.check((self.cluster.id, &keys), |id| self.written(id), caller, now);
-        checked.map_err(|why| self.refuse_group_token(&why.to_string()))
+        checked.map_err(|why| self.refuse_group_token(&why.to_string()))?;
+        let is_of_former_key = keys.last() != Some(&token.key);
+        self.cluster.token.note_group_token(&token.group.name, is_of_former_key);
+        match &self.records.view().fence {
+            None | Some(Fence::StoreFailed(_)) => Ok(()),
+            // The ledger here may lack a revocation. The caller is not trusted with the details.
+            Some(_) => Err(Status::unavailable(
+                "this orchestrator does not have the fleet's current rules: see `tradewind check`",
+            )),
+        }
     }
 
     /// Earlier releases answer every token of a group with UNAUTHENTICATED. Another code lets a node
@@ -123,7 +132,7 @@ impl Identities {
         let nodes = {
             let followers = self.fleet.followers();
             let running = followers.iter().filter(|node| node.stream.is_some());
-            running.filter(|node| node.hello.group().is_some_and(|its| its.name == group)).count()
+            running.filter(|node| node.hello.is_in(&group)).count()
         };
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
         if request.tokens_only {

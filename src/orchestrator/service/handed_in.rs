@@ -8,12 +8,13 @@ use super::rights::Rights;
 use crate::control_port::caller::Caller;
 use crate::identity::name::Identity;
 use crate::model::follow::{Settled, SettledOutcome};
+use crate::model::group::GroupName;
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::overrides::Override;
 use crate::model::record_kind::RecordKind;
 use crate::model::writer::may_write;
-use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::records::Records;
+use crate::orchestrator::shared::Shared;
 use crate::wire::rules::document::rule_to_proto;
 
 /// Whether these are the bytes of a rule, of this release or a later one: only such bytes may
@@ -24,10 +25,13 @@ pub(super) fn says_a_rule(offered: &Override) -> bool {
 
 /// Whether a rule may have been written at a node, as its certificate says. It may come through another
 /// node, and the author may be gone. One that showed no certificate may write all.
-pub(super) fn is_allowed_at(fleet: &FleetState, author: &NodeId, id: &RuleId) -> bool {
-    let followers = fleet.followers();
-    let writes = followers.get(author).map_or(&[][..], |author| &author.hello.writes);
-    may_write(writes, id.as_str()) && id.kind() == RecordKind::Rule
+pub(super) fn is_allowed_at(shared: &Shared, author: &NodeId, id: &RuleId) -> bool {
+    let is_allowed = match shared.fleet.followers().get(author) {
+        Some(author) => may_write(&author.hello.writes, id.as_str()),
+        // A node of a group can have itself forgotten, and must not lose its limits by that.
+        None => shared.cluster.authority.is_none() || GroupName::suggested_by(author).is_none(),
+    };
+    is_allowed && id.kind() == RecordKind::Rule
 }
 
 /// Why the person who wrote a rule at a node may not write it for its hosts, if so.

@@ -19,7 +19,7 @@ use crate::engine::write::Write;
 use crate::engine::write_error::WriteError;
 use crate::identity::authority::Authority;
 use crate::identity::grant::Grant;
-use crate::identity::group_token::GroupToken;
+use crate::identity::group_token::JoinToken;
 use crate::identity::hosts::{UNCLAIMED, covers};
 use crate::identity::name::{Identity, Role, revocation};
 use crate::model::commit_note::CommitNote;
@@ -73,8 +73,13 @@ impl Identities {
         }
     }
 
+    fn refuse_join(&self, why: &str) -> Status {
+        self.log_refusal(why);
+        Status::unauthenticated(why)
+    }
+
     pub(super) fn written(&self, id: &RuleId) -> Option<WallTime> {
-        self.records.view().ledger.record(id).map(|record| record.created)
+        self.records.view().written(id)
     }
 
     /// The gRPC ports of the running orchestrators, `HOST:PORT`, this one first.
@@ -118,17 +123,10 @@ impl Identities {
     }
 
     /// Uses up the join token of one node, and gives the identity of that node.
-    async fn admit_node(&self, token: &str, public_key: &[u8]) -> Result<Identity, Status> {
-        let now = self.records.clock.wall();
-        let grant = Grant::check(token, (self.cluster.id, &self.cluster.valid_keys()), now);
-        let refuse = |why: &str| {
-            self.log_refusal(why);
-            Status::unauthenticated(why.to_owned())
-        };
-        let grant = grant.map_err(|bad| refuse(bad.as_str()))?;
-        if !grant.is_for_joining() {
-            return Err(refuse("this is no join token: use `tradewind join-token`"));
-        }
+    async fn admit_node(&self, grant: Grant, public_key: &[u8]) -> Result<Identity, Status> {
+        let refuse = |why: &str| self.refuse_join(why);
+        let (keys, now) = (self.cluster.valid_keys(), self.records.clock.wall());
+        grant.check_validity((self.cluster.id, &keys), now).map_err(|bad| refuse(bad.as_str()))?;
         let joined = grant.identity.joining();
         let joined = joined.ok_or_else(|| Status::internal("the token has no name"))?;
         if grant.identity.is_revoked(|id| self.written(id)) {
@@ -158,9 +156,10 @@ impl IdentityService for Identities {
     async fn join(&self, request: Request<JoinRequest>) -> Reply<JoinResponse> {
         let caller = caller_address(&request)?;
         let JoinRequest { token, public_key } = request.into_inner();
-        let identity = match GroupToken::parse(&token) {
-            Some(token) => self.admit_to_group(&token, &public_key, caller)?,
-            None => self.admit_node(&token, &public_key).await?,
+        let identity = match JoinToken::read(&token) {
+            Ok(JoinToken::Group(token)) => self.admit_to_group(&token, &public_key, caller)?,
+            Ok(JoinToken::Node(grant)) => self.admit_node(*grant, &public_key).await?,
+            Err(bad) => return Err(self.refuse_join(bad.as_str())),
         };
         let certificates = self.certify(&identity, &public_key)?;
         tracing::info!(node = %identity.name, region = %identity.region, "a node joined");

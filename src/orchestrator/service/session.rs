@@ -21,6 +21,7 @@ use crate::engine::followers::{StreamId, reconnect_spread};
 use crate::engine::times::TIMES;
 use crate::identity::grant::REVOKED_CERTIFICATE;
 use crate::identity::name::Identity;
+use crate::identity::tls::Peer;
 use crate::model::exchange::{FromNode, FromOrchestrator};
 use crate::model::follow::{Hello, Welcome};
 use crate::model::head::{Head, SignedHead};
@@ -46,8 +47,8 @@ pub(super) struct Session {
     out: Out,
     /// What the certificate of the node says, where it has one.
     certified: Option<Identity>,
-    /// The cluster key behind that certificate.
-    certified_by: Option<PublicKey>,
+    /// The certificate of the connection.
+    peer: Option<Peer>,
     /// Where the node reaches this orchestrator.
     here: Option<IpAddr>,
 }
@@ -64,6 +65,8 @@ struct Following {
     shares_limits: bool,
     /// Whether the node's release can use relays.
     takes_relays: bool,
+    /// Whether it joined with the token of a group.
+    is_in_group: bool,
     /// Where it reaches this orchestrator.
     here: Option<IpAddr>,
     /// The head whose ledger was asked for, and has not come.
@@ -75,11 +78,12 @@ impl Session {
         shared: Arc<Shared>,
         inbound: Streaming<FollowRequest>,
         out: Out,
-        (certified, certified_by): (Option<Identity>, Option<PublicKey>),
+        certified: Option<Identity>,
+        peer: Option<Peer>,
         here: Option<IpAddr>,
     ) -> Session {
         let reader = NodeReader::default();
-        Session { shared, inbound, reader, out, certified, certified_by, here }
+        Session { shared, inbound, reader, out, certified, peer, here }
     }
 
     pub(super) async fn run(mut self) {
@@ -105,7 +109,7 @@ impl Session {
             self.shared.fleet.refusals.note(&hello.node, OTHER_NAME, self.shared.clock.now());
             return Err(Status::permission_denied(OTHER_NAME));
         }
-        (hello.writes, hello.certified_by) = (Vec::new(), self.certified_by);
+        (hello.writes, hello.certified_by) = (Vec::new(), self.peer.as_ref().map(|peer| peer.key));
         if let Some(identity) = &self.certified {
             hello.region.clone_from(&identity.region);
             hello.writes.extend(identity.writes.iter().take(limits::WRITE_PREFIXES).cloned());
@@ -116,10 +120,9 @@ impl Session {
         };
         let (words, mut spoken) = mpsc::channel(1);
         self.shared.fleet.orders.open(following.stream, words.clone());
-        let certified = self.certified.as_ref().zip(self.certified_by);
-        let revoked = revoked(&self.shared, certified);
+        let certificate = self.certified.as_ref().and(self.peer.as_ref());
         tokio::select! {
-            () = revoked => Err(Status::unauthenticated(REVOKED_CERTIFICATE)),
+            status = end_of_certificate(&self.shared, certificate) => Err(status),
             ended = following.listen(&mut self.inbound, &mut self.reader, &words) => ended,
             ended = following.speak(&self.out, &mut spoken) => ended,
         }
@@ -137,11 +140,24 @@ impl Session {
     }
 }
 
-/// Waits until a certificate is revoked.
-async fn revoked(shared: &Shared, certified: Option<(&Identity, PublicKey)>) {
-    let Some((identity, key)) = certified else { return std::future::pending().await };
+/// Waits until a certificate is revoked. That of a node of a group also ends when it expires: the node
+/// has to show that it could renew it.
+async fn end_of_certificate(shared: &Shared, certificate: Option<&Peer>) -> Status {
+    let Some(Peer { identity, key, expires, .. }) = certificate else {
+        return std::future::pending().await;
+    };
+    let is_in_group = identity.group().is_some();
+    // Each beacon is a change.
     let mut changed = shared.records.published.subscribe();
-    while !shared.cluster.token.is_certificate_revoked(identity, &key) {
+    loop {
+        if shared.cluster.token.is_certificate_revoked(identity, key) {
+            return Status::unauthenticated(REVOKED_CERTIFICATE);
+        }
+        if is_in_group && shared.clock.wall() > *expires {
+            return Status::aborted(
+                "the certificate of this connection has expired: connect again",
+            );
+        }
         if changed.changed().await.is_err() {
             return std::future::pending().await;
         }
@@ -197,10 +213,13 @@ impl Following {
             head,
             shares_limits: hello.rule_format > 0,
             takes_relays: !hello.relay_address.is_empty(),
+            is_in_group: hello.group().is_some(),
             here,
             fetching: Mutex::default(),
         };
         let shared = &following.shared;
+        // Without the certificate of an author, no release accepts rules that are written at the node.
+        let is_author = hello.may_write_rules();
         let news = is_new.then(|| Box::new(hello));
         let node = following.node.clone();
         notify_driver(&shared.records, Command::Greeted(node.clone(), news)).await;
@@ -209,7 +228,7 @@ impl Following {
         let certificate =
             AuthorCertificate::sign(shared.cluster.id, node, key, &shared.cluster.keys.key);
         let welcome = FromOrchestrator::Welcome(Box::new(Welcome {
-            certificate: Some(certificate),
+            certificate: is_author.then_some(certificate),
             fenced: is_fenced,
             peers,
             reconnect_spread,
@@ -273,6 +292,9 @@ impl Drop for Following {
         self.shared.fleet.orders.close(self.stream);
         self.shared.others.node_reports.send(&self.node, self.stream, || None);
         self.shared.fleet.followers().gone(&self.node, self.stream, self.shared.clock.now());
+        if self.is_in_group {
+            self.shared.fleet.departures.notify_one();
+        }
     }
 }
 

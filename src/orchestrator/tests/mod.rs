@@ -5,6 +5,7 @@ mod bed;
 mod crashing;
 mod crowds;
 mod following;
+mod groups;
 mod keeping;
 mod mending;
 mod ports;

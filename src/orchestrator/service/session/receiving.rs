@@ -6,6 +6,7 @@ use tonic::{Status, Streaming};
 
 use super::{Following, notify_driver};
 use crate::engine::followers::StreamId;
+use crate::engine::node_state::longest_silence;
 use crate::engine::recovery::{Offer, offered_ledger};
 use crate::model::delta::Delta;
 use crate::model::exchange::{FromNode, FromOrchestrator};
@@ -33,6 +34,7 @@ impl Following {
         let mut changed = self.shared.records.published.subscribe();
         loop {
             tokio::select! {
+                biased;
                 message = inbound.message() => {
                     let Some(message) = message? else { return Ok(()) };
                     let now = self.shared.clock.now();
@@ -54,11 +56,23 @@ impl Following {
                     }
                 }
                 _ = self.fence_moves(&mut changed), if !waiting.is_empty() => {}
+                () = self.silence() => {
+                    return Err(Status::aborted("this node has sent nothing for too long"));
+                }
             }
             if !waiting.is_empty() && self.shared.records.view().fence.is_none() {
                 self.settle(std::mem::take(&mut waiting), words).await?;
             }
         }
+    }
+
+    /// Ends when a node of a group has been silent for so long that its machine was probably taken
+    /// away. Rollouts, relays and shared limits would count on it until the connection times out.
+    async fn silence(&self) {
+        if !self.is_in_group {
+            return std::future::pending().await;
+        }
+        tokio::time::sleep(2 * longest_silence(self.shared.fleet.beacon_interval)).await;
     }
 
     async fn fence_moves(&self, changed: &mut watch::Receiver<()>) {
@@ -128,9 +142,8 @@ impl Following {
         words: &mpsc::Sender<Vec<Bytes>>,
     ) -> Result<(), Status> {
         let (rules, others): (Vec<_>, Vec<_>) = overrides.into_iter().partition(says_a_rule);
-        let (rules, foreign): (Vec<_>, Vec<_>) = rules
-            .into_iter()
-            .partition(|one| is_allowed_at(&self.shared.fleet, &one.node, &one.id));
+        let (rules, foreign): (Vec<_>, Vec<_>) =
+            rules.into_iter().partition(|one| is_allowed_at(&self.shared, &one.node, &one.id));
         let mut settled: Vec<Settled> = others.iter().map(no_rule).collect();
         settled.extend(foreign.iter().map(|one| {
             let why = format!("its certificate does not allow it to write rule {}", one.id);

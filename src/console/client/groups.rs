@@ -1,0 +1,58 @@
+//! The calls about groups of nodes. Each is a method of its own, so that an orchestrator of an earlier
+//! release refuses it instead of taking the group for a node.
+
+use super::Client;
+use crate::console::failure::Failure;
+use crate::wire::proto;
+use crate::wire::proto::fleet_service_client::FleetServiceClient;
+use crate::wire::proto::identity_service_client::IdentityServiceClient;
+
+impl Client {
+    /// A new token of a group, and when it expires, in milliseconds since 1970.
+    pub(crate) async fn create_group_token(
+        &self,
+        request: proto::CreateGroupTokenRequest,
+    ) -> Result<(String, u64), Failure> {
+        let mut client = IdentityServiceClient::new(self.channel());
+        let answer = client.create_group_token(self.request(request)).await;
+        let answer = self.about_group("no token was made", answer)?;
+        Ok((answer.token, answer.expires_ms))
+    }
+
+    /// Refuses the tokens that a group has until now, and unless `tokens_only` its certificates.
+    pub(crate) async fn revoke_group(
+        &self,
+        group: &str,
+        tokens_only: bool,
+    ) -> Result<proto::RevokeGroupResponse, Failure> {
+        let request = proto::RevokeGroupRequest { group: group.to_owned(), tokens_only };
+        let mut client = IdentityServiceClient::new(self.channel());
+        let answer = client.revoke_group(self.request(request)).await;
+        self.about_group(&format!("group {group} was not revoked"), answer)
+    }
+
+    /// Removes the nodes of a group that are not connected from the fleet table.
+    pub(crate) async fn forget_group(
+        &self,
+        group: &str,
+    ) -> Result<proto::ForgetGroupResponse, Failure> {
+        let request = proto::ForgetGroupRequest { group: group.to_owned() };
+        let mut client = FleetServiceClient::new(self.channel());
+        let answer = client.forget_group(self.request(request)).await;
+        self.about_group(&format!("group {group} cannot be forgotten"), answer)
+    }
+
+    fn about_group<T>(
+        &self,
+        what: &str,
+        answer: Result<tonic::Response<T>, tonic::Status>,
+    ) -> Result<T, Failure> {
+        answer.map(tonic::Response::into_inner).map_err(|status| {
+            if status.code() != tonic::Code::Unimplemented || !status.message().is_empty() {
+                return self.failed(what, &status);
+            }
+            Failure::failed(format!("{what}: this orchestrator is of a release without groups"))
+                .next("upgrade all orchestrators first")
+        })
+    }
+}
