@@ -17,6 +17,7 @@ mod control_targets;
 mod documents;
 mod fleet;
 mod following;
+mod groups;
 mod harness;
 mod health;
 mod identity;
