@@ -13,7 +13,6 @@ use super::completion;
 use super::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
 use super::differences::PruneArguments;
 use super::fleet::StatusArguments;
-use super::groups::ForgetArguments;
 use super::identity::{JoinTokenArguments, RevokeArguments, TokenArguments};
 use super::import::ImportArguments;
 use super::keys::KeysArguments;
@@ -164,6 +163,18 @@ pub(crate) struct NodeNameArguments {
     /// The name of the node
     #[arg(add = completion::nodes())]
     pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) client: FleetArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ForgetArguments {
+    /// The name of the node
+    #[arg(add = completion::nodes(), required_unless_present = "group")]
+    pub(crate) name: Option<String>,
+    /// Remove the nodes that this group has lost. This revokes nothing
+    #[arg(long, value_name = "NAME", conflicts_with = "name")]
+    pub(crate) group: Option<String>,
     #[command(flatten)]
     pub(crate) client: FleetArguments,
 }

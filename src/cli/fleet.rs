@@ -11,7 +11,6 @@ use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::{ago, propagation_text};
 use crate::model::plural::plural;
-use crate::wire::groups_proto::group_json;
 use crate::wire::rules::yaml::to_yaml;
 
 #[derive(Debug, Args)]
@@ -45,7 +44,7 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
         "revision": fleet.revision,
         "fenced": fleet.fenced,
         "nodes": fleet.nodes,
-        "groups": fleet.groups.iter().map(group_json).collect::<Vec<_>>(),
+        "groups": fleet.groups,
         "problems": fleet.problems,
     });
     output::print(client.fleet.output, &value, || fleet_text(&fleet, *all))

@@ -1,35 +1,18 @@
 //! Groups of nodes in the commands: their table in `status`, `forget --group` and `revoke --group`.
 
-use clap::Args;
 use serde_json::json;
 
 use super::connection::FleetArguments;
-use super::{completion, nodes};
+use crate::console::client::{ForgottenGroup, GroupRow, RevokedGroup};
 use crate::console::failure::Failure;
 use crate::console::output;
 use crate::model::plural::plural;
-use crate::wire::proto::{ForgetGroupResponse, GroupStatus, RevokeGroupResponse};
-
-#[derive(Debug, Args)]
-pub(crate) struct ForgetArguments {
-    /// The name of the node
-    #[arg(add = completion::nodes(), required_unless_present = "group")]
-    name: Option<String>,
-    /// Remove the nodes that this group has lost. This revokes nothing
-    #[arg(long, value_name = "NAME", conflicts_with = "name")]
-    group: Option<String>,
-    #[command(flatten)]
-    client: FleetArguments,
-}
 
 /// A line for each group.
-pub(super) fn table(groups: &[GroupStatus]) -> String {
+pub(super) fn table(groups: &[GroupRow]) -> String {
     let unless_none = |count: u32| if count == 0 { "-".to_owned() } else { count.to_string() };
-    let row = |group: &GroupStatus| {
-        let expires = match group.token_expires_ms {
-            0 => "-".to_owned(),
-            at => output::time(at),
-        };
+    let row = |group: &GroupRow| {
+        let expires = group.token_expires_at.map_or_else(|| "-".to_owned(), output::time);
         vec![
             group.name.clone(),
             group.region.clone(),
@@ -43,13 +26,9 @@ pub(super) fn table(groups: &[GroupStatus]) -> String {
     output::table(&heading, groups.iter().map(row).collect())
 }
 
-/// `tradewind forget`.
-pub(super) async fn forget(arguments: &ForgetArguments) -> Result<(), Failure> {
-    let ForgetArguments { name, group, client } = arguments;
-    let Some(group) = group else {
-        return nodes::forget(name.as_deref().unwrap_or_default(), client).await;
-    };
-    let ForgetGroupResponse { forgotten, connected } =
+/// `tradewind forget --group NAME`.
+pub(super) async fn forget(group: &str, client: &FleetArguments) -> Result<(), Failure> {
+    let ForgottenGroup { forgotten, connected } =
         client.connect_to_write().await?.forget_group(group).await?;
     let value = json!({ "group": group, "forgotten": forgotten, "connected": connected });
     output::print(client.output, &value, || {
@@ -70,7 +49,7 @@ pub(super) async fn revoke(
     tokens_only: bool,
     client: &FleetArguments,
 ) -> Result<(), Failure> {
-    let RevokeGroupResponse { nodes, certificates } =
+    let RevokedGroup { nodes, certificates } =
         client.connect_to_write().await?.revoke_group(group, tokens_only).await?;
     let value = json!({
         "group": group, "tokensOnly": tokens_only, "nodes": nodes, "certificates": certificates,

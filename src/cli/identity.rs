@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::connection::FleetArguments;
 use super::groups;
-use crate::console::client::TokenRequest;
+use crate::console::client::{GroupTokenRequest, TokenRequest};
 use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::Failure;
 use crate::console::output::{self, say};
@@ -18,11 +18,9 @@ use crate::identity::grant::Grant;
 use crate::identity::group_token::JoinToken;
 use crate::model::group::GroupName;
 use crate::model::ids::NodeId;
-use crate::model::moment::millis;
 use crate::model::plural::plural;
 use crate::schema::quantity::parse_duration;
 use crate::storage::private_file;
-use crate::wire::proto::CreateGroupTokenRequest;
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinTokenArguments {
@@ -103,8 +101,8 @@ pub(crate) struct RevokeArguments {
 pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Failure> {
     let JoinTokenArguments { id, group, region, from, write, valid, replace, client } = arguments;
     if let Some(group) = group {
-        let valid_ms = millis(duration(valid.as_deref().unwrap_or("90d"))?);
-        let request = CreateGroupTokenRequest { group, region, from, write, valid_ms };
+        let valid = duration(valid.as_deref().unwrap_or("90d"))?;
+        let request = GroupTokenRequest { group, region, from, write, valid };
         let (token, expires) = client.connect_to_write().await?.create_group_token(request).await?;
         eprintln!(
             "note: whoever has this token can join the fleet and gets the private keys of all its \

@@ -119,7 +119,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Top(client) => wait_for(top::run(&client)),
         Command::Drain(node) => wait_for(nodes::drain(&node, true)),
         Command::Undrain(node) => wait_for(nodes::drain(&node, false)),
-        Command::Forget(arguments) => wait_for(groups::forget(&arguments)),
+        Command::Forget(arguments) => wait_for(nodes::forget(&arguments)),
         Command::Bench(command) => bench::command::run(command),
         Command::Token(arguments) => wait_for(identity::token(arguments)),
         Command::JoinToken(arguments) => wait_for(identity::join_token(arguments)),

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::arguments::NodeNameArguments;
-use super::connection::FleetArguments;
+use super::arguments::{ForgetArguments, NodeNameArguments};
+use super::groups;
 use crate::console::failure::Failure;
 use crate::console::output;
 
@@ -21,8 +21,13 @@ pub(crate) async fn drain(node: &NodeNameArguments, draining: bool) -> Result<()
     })
 }
 
-/// `tradewind forget NODE`.
-pub(super) async fn forget(name: &str, client: &FleetArguments) -> Result<(), Failure> {
+/// `tradewind forget NODE` and `tradewind forget --group NAME`.
+pub(crate) async fn forget(arguments: &ForgetArguments) -> Result<(), Failure> {
+    let ForgetArguments { name, group, client } = arguments;
+    if let Some(group) = group {
+        return groups::forget(group, client).await;
+    }
+    let name = name.as_deref().unwrap_or_default();
     client.connect_to_write().await?.forget(name).await?;
     let value = json!({ "node": name, "forgotten": true });
     output::print(client.output, &value, || format!("{name} is forgotten"))

@@ -22,7 +22,7 @@ pub(crate) fn group_rows(groups: &[Group<'_>]) -> Vec<proto::GroupStatus> {
     groups.iter().take(MAX_GROUPS).map(row).collect()
 }
 
-/// A row as the fleet document and `status -o json` have it.
+/// A row as the fleet document has it.
 pub(crate) fn group_json(row: &proto::GroupStatus) -> Value {
     let mut group = json!({
         "name": row.name,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::{Process, eventually, http, http_with, respond_rule};
+use crate::harness::{Answer, Process, eventually, http, http_with, respond_rule};
 use crate::identity::{Cluster, rule};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -68,14 +68,13 @@ fn refusal(cluster: &Cluster, directory: &str, token: &str) -> String {
     node.log()
 }
 
-/// The status of the response to an operator's write at a node.
-fn write_at(cluster: &Cluster, node: SocketAddr, id: &str) -> u16 {
+/// The response to an operator's write at a node.
+fn write_at(cluster: &Cluster, node: SocketAddr, id: &str) -> Answer {
     let operator = cluster.home.path().join("orchestrator").join("operator.token");
     let operator = format!("Bearer {}", std::fs::read_to_string(operator).unwrap());
     let headers = [("authorization", &*operator), ("content-type", "application/json")];
     let (path, rule) = (format!("/v1/configuration/{id}"), respond_rule(id));
     eventually(TIMEOUT, "an answer", || http_with(node, "POST", &path, &headers, Some(&rule)))
-        .status
 }
 
 #[test]
@@ -131,15 +130,17 @@ fn nodes_of_a_group_write_only_what_their_token_allows() {
     let mut cluster = Cluster::start();
     let reader = start(&cluster, "a", &group_token(&cluster, &[]));
     let writer = start(&cluster, "b", &group_token(&cluster, &["--write", "shop-"]));
-    assert_eq!(write_at(&cluster, reader.peer, "shop-a"), 403);
-    assert_eq!(write_at(&cluster, writer.peer, "blog"), 403);
-    assert_eq!(write_at(&cluster, writer.peer, "shop-a"), 200);
+    for (node, id) in [(&reader, "shop-a"), (&writer, "blog")] {
+        let refusal = write_at(&cluster, node.peer, id).body;
+        assert!(refusal.contains(&format!("{} may not write rule {id}", node.name)), "{refusal}");
+    }
+    assert_eq!(write_at(&cluster, writer.peer, "shop-a").status, 200);
 
     cluster.stop_orchestrator();
     eventually(TIMEOUT, "a write without an orchestrator", || {
-        (write_at(&cluster, writer.peer, "shop-b") == 200).then_some(())
+        (write_at(&cluster, writer.peer, "shop-b").status == 200).then_some(())
     });
-    assert_eq!(write_at(&cluster, reader.peer, "shop-c"), 503);
+    assert_eq!(write_at(&cluster, reader.peer, "shop-c").status, 503);
     cluster.start_orchestrator();
     eventually(TIMEOUT, "it is adopted", || {
         cluster.run(&["rule", "get", "shop-b"]).status.success().then_some(())

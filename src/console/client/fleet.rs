@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Client;
+use super::groups::GroupRow;
 use crate::console::failure::Failure;
 use crate::wire::proto;
 use crate::wire::proto::fleet_service_client::FleetServiceClient;
@@ -81,7 +82,7 @@ pub(crate) struct Problem {
 /// The fleet as one orchestrator sees it.
 pub(crate) struct Fleet {
     pub(crate) nodes: Vec<NodeRow>,
-    pub(crate) groups: Vec<proto::GroupStatus>,
+    pub(crate) groups: Vec<GroupRow>,
     pub(crate) epoch: u64,
     pub(crate) revision: u64,
     /// Why it accepts no writes; empty if it does.
@@ -148,7 +149,7 @@ impl Client {
         let head = answer.head.and_then(|signed| signed.head);
         let mut fleet = Fleet {
             nodes: nodes.into_iter().map(row).collect(),
-            groups: answer.groups,
+            groups: answer.groups.into_iter().map(GroupRow::from).collect(),
             epoch: head.as_ref().map_or(0, |head| head.epoch),
             revision: head.as_ref().map_or(0, |head| head.revision),
             fenced: answer.fenced,

@@ -1,18 +1,70 @@
 //! The calls about groups of nodes. Each is a method of its own, so that an orchestrator of an earlier
 //! release refuses it instead of taking the group for a node.
 
+use std::time::Duration;
+
+use serde::Serialize;
+
 use super::Client;
 use crate::console::failure::Failure;
+use crate::model::moment::millis;
 use crate::wire::proto;
 use crate::wire::proto::fleet_service_client::FleetServiceClient;
 use crate::wire::proto::identity_service_client::IdentityServiceClient;
+
+/// The token of a group that is to be made.
+pub(crate) struct GroupTokenRequest {
+    pub(crate) group: String,
+    pub(crate) region: String,
+    pub(crate) from: Vec<String>,
+    pub(crate) write: Vec<String>,
+    pub(crate) valid: Duration,
+}
+
+/// One group of the fleet; `GroupStatus` in `fleet.proto` describes the fields.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupRow {
+    pub(crate) name: String,
+    pub(crate) region: String,
+    pub(crate) nodes: u32,
+    pub(crate) lost: u32,
+    pub(crate) attention: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) token_expires_at: Option<u64>,
+}
+
+/// What the revocation of a group affected.
+pub(crate) struct RevokedGroup {
+    /// Its nodes that were connected.
+    pub(crate) nodes: u32,
+    /// Certificates of the fleet that are replaced.
+    pub(crate) certificates: u32,
+}
+
+/// How many nodes of a group were forgotten, and how many stay.
+pub(crate) struct ForgottenGroup {
+    pub(crate) forgotten: u32,
+    pub(crate) connected: u32,
+}
+
+impl From<proto::GroupStatus> for GroupRow {
+    fn from(status: proto::GroupStatus) -> GroupRow {
+        let proto::GroupStatus { name, region, nodes, lost, attention, token_expires_ms } = status;
+        let token_expires_at = (token_expires_ms > 0).then_some(token_expires_ms);
+        GroupRow { name, region, nodes, lost, attention, token_expires_at }
+    }
+}
 
 impl Client {
     /// A new token of a group, and when it expires, in milliseconds since 1970.
     pub(crate) async fn create_group_token(
         &self,
-        request: proto::CreateGroupTokenRequest,
+        token: GroupTokenRequest,
     ) -> Result<(String, u64), Failure> {
+        let GroupTokenRequest { group, region, from, write, valid } = token;
+        let valid_ms = millis(valid);
+        let request = proto::CreateGroupTokenRequest { group, region, from, write, valid_ms };
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.create_group_token(self.request(request)).await;
         let answer = self.about_group("no token was made", answer)?;
@@ -24,22 +76,21 @@ impl Client {
         &self,
         group: &str,
         tokens_only: bool,
-    ) -> Result<proto::RevokeGroupResponse, Failure> {
+    ) -> Result<RevokedGroup, Failure> {
         let request = proto::RevokeGroupRequest { group: group.to_owned(), tokens_only };
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.revoke_group(self.request(request)).await;
-        self.about_group(&format!("group {group} was not revoked"), answer)
+        let answer = self.about_group(&format!("group {group} was not revoked"), answer)?;
+        Ok(RevokedGroup { nodes: answer.nodes, certificates: answer.certificates })
     }
 
     /// Removes the nodes of a group that are not connected from the fleet table.
-    pub(crate) async fn forget_group(
-        &self,
-        group: &str,
-    ) -> Result<proto::ForgetGroupResponse, Failure> {
+    pub(crate) async fn forget_group(&self, group: &str) -> Result<ForgottenGroup, Failure> {
         let request = proto::ForgetGroupRequest { group: group.to_owned() };
         let mut client = FleetServiceClient::new(self.channel());
         let answer = client.forget_group(self.request(request)).await;
-        self.about_group(&format!("group {group} cannot be forgotten"), answer)
+        let answer = self.about_group(&format!("group {group} cannot be forgotten"), answer)?;
+        Ok(ForgottenGroup { forgotten: answer.forgotten, connected: answer.connected })
     }
 
     fn about_group<T>(

@@ -23,6 +23,7 @@ pub(crate) use control::{RecoverRequest, Recovery};
 #[cfg(test)]
 pub(crate) use fleet::Unreachable;
 pub(crate) use fleet::{Fleet, NodeRow, Problem, Propagation, Rejection};
+pub(crate) use groups::{ForgottenGroup, GroupRow, GroupTokenRequest, RevokedGroup};
 pub(crate) use identity::TokenRequest;
 pub(crate) use rollouts::{Comparison, Figures, Staging, Started};
 pub(crate) use rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};

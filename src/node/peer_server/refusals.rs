@@ -97,8 +97,8 @@ pub(super) fn refused_by_orchestrator(refusal: &Refusal) -> Response {
     problem::answer(&document)
 }
 
-const NOT_CERTIFIED: &str = "no orchestrator can be reached, and none has certified this node as an author yet; nodes \
-     of a group are certified only if their token has --write";
+const NOT_CERTIFIED: &str = "no orchestrator can be reached, and none has certified this node as an \
+    author yet; nodes of a group are certified only if their token has --write";
 const TOO_MANY: &str =
     "too many writes at once without an orchestrator, or too many overrides held";
 const NOT_STORED: &str = "the node could not store the write on its disk; nothing was changed";
