@@ -1,5 +1,8 @@
 //! How a node starts, ends, and hands its sockets over to another process.
 
 pub(crate) mod hand_over;
+mod ports;
+mod serving;
 mod shutdown;
 mod start;
+mod tasks;

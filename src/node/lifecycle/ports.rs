@@ -1,0 +1,61 @@
+//! Opens the listening sockets of a node, or takes those that it has inherited.
+
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+
+use socket2::SockRef;
+use tokio::net::TcpListener;
+
+use crate::node::error::NodeError;
+use crate::node::options::NodeOptions;
+use crate::proxy::listener::quic::sockets::Http3Sockets;
+use crate::proxy::listener::sockets::{Inherited, Sockets};
+
+/// The listening sockets.
+pub(super) struct Ports {
+    pub(super) listener: TcpListener,
+    pub(super) peer: SocketAddr,
+    /// A second handle of the peer port for a hand-over.
+    pub(super) peer_socket: std::net::TcpListener,
+    pub(super) sockets: Sockets,
+    pub(super) http3: Option<Http3Sockets>,
+    /// Whether the peer port was inherited.
+    pub(super) inherited: bool,
+}
+
+impl Ports {
+    /// Uses inherited sockets where their addresses match, and opens the others.
+    pub(super) async fn open(
+        options: &NodeOptions,
+        mut passed: Inherited,
+    ) -> Result<Ports, NodeError> {
+        let address = options.peer_listen;
+        let fail = |reason| NodeError::Listen { address, reason };
+        let existing = passed.take(address).map_err(fail)?.pop();
+        let inherited = existing.is_some();
+        let socket = match existing {
+            Some(socket) => socket,
+            None => {
+                let opened = TcpListener::bind(address).await.and_then(TcpListener::into_std);
+                opened.map_err(fail)?
+            }
+        };
+        let peer = socket.local_addr().map_err(fail)?;
+        let peer_socket = socket.try_clone().map_err(fail)?;
+        let listener = TcpListener::from_std(socket).map_err(fail)?;
+        let listen = [&options.listen[..], &options.traffic.listeners()].concat();
+        let sockets = Sockets::open(&listen, options.traffic_threads, &mut passed)
+            .map_err(NodeError::Traffic)?;
+        let http3 = options.traffic.http3(&sockets.addresses, options.traffic_threads, &mut passed);
+        let http3 = http3.map_err(NodeError::Traffic)?;
+        for address in passed.left() {
+            tracing::warn!(%address, "closed an inherited socket: no flag has its address");
+        }
+        Ok(Ports { listener, peer, peer_socket, sockets, http3, inherited })
+    }
+}
+
+/// Whether a port takes IPv6 only. Where the system cannot say that it takes IPv4, too, it does not.
+pub(super) fn takes_only_v6(address: SocketAddr, socket: &impl AsFd) -> bool {
+    address.is_ipv6() && SockRef::from(socket).only_v6().unwrap_or(true)
+}

@@ -1,0 +1,140 @@
+//! Sets up what serves clients: the route table, its activation, and the traffic threads' settings.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use arc_swap::ArcSwap;
+use tokio::sync::{mpsc, watch};
+
+use crate::control_port::background;
+use crate::model::head::Position;
+use crate::node::activation::{Activator, LocalNode};
+use crate::node::disk;
+use crate::node::error::NodeError;
+use crate::node::fleet_addresses;
+use crate::node::message::Message;
+use crate::node::options::NodeOptions;
+use crate::node::traffic::limits::limit_dns_threads;
+use crate::proxy::exchange::shedding::Shedding;
+use crate::proxy::listener::quic::sockets::Http3Sockets;
+use crate::proxy::listener::sockets::Sockets;
+use crate::proxy::listener::threads::ProxyConfig;
+use crate::proxy::routes::auth_sources::AuthSources;
+use crate::proxy::routes::sites::Routes;
+use crate::proxy::routes::table::RoutesState;
+use crate::proxy::upstream::relays::Relaying;
+use crate::proxy::upstream::resolve::AddressPolicy;
+use crate::telemetry::clock::Clock;
+use crate::telemetry::request_metrics::RequestMetrics;
+use crate::telemetry::tracer::Tracer;
+
+/// The state that traffic threads and rule activation share.
+pub(super) struct Serving {
+    pub(super) routes: Arc<Mutex<RoutesState>>,
+    pub(super) published: Arc<ArcSwap<Routes>>,
+    pub(super) auth_sources: Arc<AuthSources>,
+    pub(super) activator: Activator,
+    pub(super) active: watch::Receiver<Option<Position>>,
+    pub(super) policy: Arc<AddressPolicy>,
+    pub(super) requests: Arc<RequestMetrics>,
+    shedding: Arc<Shedding>,
+}
+
+impl Serving {
+    pub(super) fn start(
+        options: &NodeOptions,
+        peer: SocketAddr,
+        disk: &disk::Disk,
+        fallback: disk::Fallbacks,
+        messages: &mpsc::Sender<Message>,
+    ) -> Result<Serving, NodeError> {
+        let requests = Arc::new(RequestMetrics::default());
+        let mut state = RoutesState::new(requests.clone());
+        state.limit_expressions(options.traffic.ceilings.expressions());
+        state.set_region(&options.region);
+        if !options.traffic.listen_relay.is_empty() {
+            state.serve_as_relay();
+        }
+        let (published, auth_sources) = (state.published(), state.auth_sources());
+        let routes = Arc::new(Mutex::new(state));
+        let loopback = options.loopback_targets();
+        let fleet = Arc::new(ArcSwap::from_pointee(fleet_addresses::configured(options)));
+        let local_targets = options.local_targets.clone();
+        let policy = Arc::new(AddressPolicy { loopback, local_targets, own: vec![peer], fleet });
+        let node = LocalNode {
+            id: options.id.clone(),
+            region: options.region.clone(),
+            labels: options.labels.clone(),
+            policy: policy.clone(),
+        };
+        let (active_at, active) = watch::channel::<Option<Position>>(None);
+        let driver = messages.clone();
+        let activated = move |activated| {
+            // The driver may have ended already.
+            let _ = driver.blocking_send(Message::Activated(activated));
+        };
+        let (disk, state) = (disk.clone(), routes.clone());
+        let activator = Activator::start(node, disk, state, fallback, active_at, activated)
+            .map_err(NodeError::Thread)?;
+        let shedding = options.traffic.ceilings.shedding();
+        limit_dns_threads();
+        Ok(Serving {
+            routes,
+            published,
+            auth_sources,
+            activator,
+            active,
+            policy,
+            requests,
+            shedding,
+        })
+    }
+
+    /// The configuration of the traffic threads. Starts the memory watch, which ends when the
+    /// returned sender is dropped.
+    pub(super) fn proxy(
+        &self,
+        options: &NodeOptions,
+        (sockets, http3): (Sockets, Option<Http3Sockets>),
+        clock: Clock,
+    ) -> Result<(ProxyConfig, watch::Sender<()>), NodeError> {
+        let (served, last_served) = watch::channel(());
+        let ceilings = options.traffic.ceilings;
+        background::spawn(ceilings.watch_memory(self.shedding.clone(), clock, last_served));
+        let target_tls = options.traffic.target_tls()?;
+        let resource = vec![
+            ("service.name", "tradewind".to_owned()),
+            ("service.instance.id", options.id.to_string()),
+            ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("cloud.region", options.region.clone()),
+        ];
+        let traces = options.traffic.traces.as_ref();
+        let dropped = self.requests.spans_dropped.clone();
+        let tracer =
+            traces.map(|traces| Tracer::start(traces, resource, clock, dropped)).transpose();
+        let tracer = tracer.map_err(NodeError::Thread)?;
+        let proxy = ProxyConfig {
+            node: options.id.to_string(),
+            tls: options.traffic.tls(&sockets.addresses),
+            proxy_protocol_peers: options.traffic.announcers.clone(),
+            trusted_proxies: options.traffic.believed.clone(),
+            target_tls,
+            sockets,
+            http3,
+            policy: self.policy.clone(),
+            distance: options.target_distance(),
+            routes: self.published.clone(),
+            challenges: Arc::default(),
+            limiter: Arc::default(),
+            logins: Arc::default(),
+            metrics: self.requests.clone(),
+            access_log: options.access_log.clone(),
+            tracer,
+            clock,
+            bounds: ceilings.bounds(options.traffic_threads),
+            shedding: self.shedding.clone(),
+            relaying: Relaying::default(),
+        };
+        Ok((proxy, served))
+    }
+}

@@ -1,0 +1,194 @@
+//! Starts the background tasks of a node. Each of them ends with the node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::control_port::background;
+use crate::engine::port::Input;
+use crate::node::auth_loading::loader::AuthLoader;
+use crate::node::certificates::demanded_names;
+use crate::node::certificates::fleet::{FleetCertificates, KeySources};
+use crate::node::driver::control_clients::ControlClients;
+use crate::node::error::NodeError;
+use crate::node::fleet_addresses::FleetAddresses;
+use crate::node::message::Message;
+use crate::node::options::NodeOptions;
+use crate::node::peer_server;
+use crate::node::peers::bucket_levels;
+use crate::node::peers::client::PeerClient;
+use crate::node::peers::names;
+use crate::node::peers::priors;
+use crate::node::peers::relay_hints;
+use crate::node::reports::limit_reports;
+use crate::node::reports::own_certificates::OwnCertificates;
+use crate::node::reports::relay_problems::RelayProblems;
+use crate::node::reports::traffic_summary::{self, Summarizer};
+use crate::node::rules_file;
+use crate::node::traffic::levels_file;
+use crate::node::traffic::options;
+use crate::node::traffic::relay_prober::RelayProber;
+use crate::proxy::listener::threads::ProxyConfig;
+use crate::proxy::routes::prober::Prober;
+use crate::proxy::upstream::resolve::AddressPolicy;
+use crate::telemetry::request_metrics::RequestMetrics;
+use crate::tls::on_demand::Demand;
+
+/// Keeps up to date what traffic threads need besides rules. Health checks end when `served` is
+/// dropped, so they continue while the node finishes its requests.
+pub(super) fn read_for_traffic(
+    options: &NodeOptions,
+    server: &peer_server::PeerState,
+    proxy: &ProxyConfig,
+    clients: &ControlClients,
+    served: &watch::Sender<()>,
+    over: &watch::Receiver<bool>,
+) -> Result<(), NodeError> {
+    let prober = Prober {
+        routes: server.routes.clone(),
+        policy: proxy.policy.clone(),
+        distance: proxy.distance.clone(),
+        target_tls: proxy.target_tls.clone(),
+        clock: proxy.clock,
+        relaying: proxy.relaying.clone(),
+    };
+    prober.start(served.subscribe()).map_err(NodeError::Thread)?;
+    options::watch_files(&options.traffic, &proxy.target_tls, over);
+    follow_certificates(options, server, proxy, clients, over);
+    let (policy, tls) = (proxy.policy.clone(), proxy.target_tls.clone());
+    let loader = AuthLoader::new(server.auth_sources.clone(), &options.data, policy, tls);
+    background::spawn(loader.run(over.clone()));
+    // Relays need certificates.
+    if options.joined.is_some() {
+        follow_relays(server, proxy, &clients.peers, over);
+    }
+    Ok(())
+}
+
+/// Probes the relays that this node knows, learns others from its neighbours, and stores them.
+fn follow_relays(
+    server: &peer_server::PeerState,
+    proxy: &ProxyConfig,
+    peers: &PeerClient,
+    over: &watch::Receiver<bool>,
+) {
+    let (relays, view) = (server.relays.clone(), server.view.clone());
+    let prober = RelayProber::new(relays.clone(), proxy.relaying.clone(), view.clone());
+    background::spawn(prober.run(over.clone()));
+    background::spawn(relays.clone().keep_stored(over.clone()));
+    let policy = server.policy.clone();
+    background::spawn(relay_hints::run(relays, view, peers.clone(), policy, over.clone()));
+}
+
+/// Serves the certificates that the fleet has ordered, and answers for its names.
+fn follow_certificates(
+    options: &NodeOptions,
+    server: &peer_server::PeerState,
+    proxy: &ProxyConfig,
+    clients: &ControlClients,
+    over: &watch::Receiver<bool>,
+) {
+    let certificates = options.traffic.certificates.clone();
+    let (demand, names) = Demand::new();
+    let demand = Arc::new(demand);
+    if let Some(certificates) = &certificates {
+        certificates.offer(demand.clone());
+    }
+    let (view, keys) = (server.view.clone(), server.sealing_keys.clone());
+    let challenges = proxy.challenges.clone();
+    let served = (certificates, demand.clone());
+    let certificates = FleetCertificates::new(view, keys, challenges, served);
+    let orchestrators = clients.orchestrators.clone();
+    let sources = options
+        .joined
+        .as_ref()
+        .map(|_| KeySources { orchestrators: orchestrators.clone(), peers: clients.peers.clone() });
+    background::spawn(certificates.run(sources, server.active.clone(), over.clone()));
+    background::spawn(demanded_names::run(demand, names, orchestrators, over.clone()));
+}
+
+/// Starts the background tasks. The returned receiver resolves after the first attempt to load the
+/// rules file, or at once if there is none.
+pub(super) fn start_tasks(
+    options: &NodeOptions,
+    server: &peer_server::PeerState,
+    targets: &AddressPolicy,
+    peers: &PeerClient,
+    over: watch::Receiver<bool>,
+) -> oneshot::Receiver<()> {
+    let (read, file_read) = oneshot::channel();
+    let (clock, messages) = (server.clock, server.notes.clone());
+    if let Some(path) = options.rules.clone() {
+        let (messages, state) = (messages.clone(), server.rules_file.clone());
+        background::spawn(rules_file::watch_file(path, read, clock, messages, state, over.clone()));
+    }
+    let configured =
+        names::Names { seeds: options.seeds.clone(), fixed: options.neighbours.clone() };
+    let outputs = names::Outputs {
+        policy: server.policy.clone(),
+        unresolved: server.unresolved.clone(),
+        messages: messages.clone(),
+    };
+    background::spawn(configured.run(names::look_up, outputs, over.clone()));
+    let addresses = FleetAddresses {
+        orchestrators: server.orchestrators.clone(),
+        peers: server.policy.clone(),
+        view: server.view.clone(),
+        excluded: targets.fleet.clone(),
+    };
+    background::spawn(addresses.run(over.clone()));
+    let (view, routes) = (server.view.clone(), server.routes.clone());
+    let active = server.active.clone();
+    if let Some(joined) = options.joined.clone() {
+        background::spawn(joined.renew(
+            server.orchestrators.clone(),
+            (view.clone(), messages.clone()),
+            over.clone(),
+        ));
+    }
+    let (page, orchestrators) = (server.page.clone(), server.orchestrators.clone());
+    background::spawn(page.run(orchestrators, peers.clone(), over.clone()));
+    let limits = server.shared_limits.clone();
+    background::spawn(levels_file::save_regularly(limits.file.clone(), over.clone()));
+    background::spawn(bucket_levels::run(limits.clone(), peers.clone(), over.clone()));
+    background::spawn(limit_reports::run(limits, peers.clone(), messages.clone(), over.clone()));
+    background::spawn(priors::run(view, routes, peers.clone(), clock, active, over.clone()));
+    let counters = (server.published.clone(), server.requests.clone());
+    let limiter = server.shared_limits.limiter.clone();
+    let own = options.joined.as_ref().map(|joined| joined.tls.clone());
+    let certificates = OwnCertificates::new(options.traffic.certificates.clone(), own);
+    let (activator, view) = (server.activator.clone(), server.view.clone());
+    let sources = server.auth_sources.clone();
+    let relays = RelayProblems::new(server.relay_access());
+    let summarizer =
+        Summarizer::new(counters, limiter, sources, relays, activator, view, (clock, certificates));
+    background::spawn(traffic_summary::run(
+        summarizer,
+        server.page.clone(),
+        messages.clone(),
+        over.clone(),
+    ));
+    background::spawn(count_requests(server.requests.clone(), messages, over));
+    file_read
+}
+
+/// Tells the engine periodically how many requests were answered, for its reports.
+async fn count_requests(
+    requests: Arc<RequestMetrics>,
+    messages: mpsc::Sender<Message>,
+    mut ended: watch::Receiver<bool>,
+) {
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(COUNT_INTERVAL) => {}
+            _ = ended.wait_for(|ended| *ended) => return,
+        }
+        if messages.send(Message::input(Input::Served(requests.answered()))).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Interval between updates of the request count.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
