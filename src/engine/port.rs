@@ -159,6 +159,15 @@ pub enum Input {
         /// Of a fixed topology; not looked at otherwise.
         fixed: Vec<PeerAddr>,
     },
+    /// What a provisional node has read at a seed.
+    Seeded {
+        /// The seed.
+        from: PeerAddr,
+        /// The changes of its ledger, and all its overrides.
+        pulled: Pulled,
+    },
+    /// A provisional node has got its certificate: orchestrators and peers accept it from now on.
+    Certified,
     /// The operator takes this node out of service, or back in.
     Drain(bool),
     /// Requests served since the start, for reports.

@@ -114,7 +114,7 @@ impl Engine {
         (want, newer)
     }
 
-    fn receive_beacon(&mut self, beacon: Option<&Beacon>, from: PeerAddr, now: Moment) {
+    pub(super) fn receive_beacon(&mut self, beacon: Option<&Beacon>, from: PeerAddr, now: Moment) {
         let Some(beacon) = beacon else { return };
         match self.replica.offer_beacon(beacon, now) {
             Ok(true) => self.replica.note_beacon_head(beacon, now),

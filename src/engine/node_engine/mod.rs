@@ -6,6 +6,7 @@
 //! its beacon, its comparison and its report, a few times a second at most.
 
 mod gossip;
+mod provisional;
 mod rules;
 mod stream;
 
@@ -31,7 +32,7 @@ use crate::model::moment::Moment;
 use crate::model::peer::{Neighbour, PeerCard};
 use crate::model::rule_set::RuleSet;
 
-use super::config::{EngineConfig, Status, StoredState};
+use super::config::{EngineConfig, Status, StoredState, Topology};
 use super::port::{Changed, Effect, Event, Input, Ticket, WriteRefused};
 use super::times::TIMES;
 use feed::Feed;
@@ -43,6 +44,8 @@ use replica::Replica;
 /// The engine of one node.
 pub struct Engine {
     config: EngineConfig,
+    /// Takes the place of `config` when a provisional node is certified.
+    once_certified: Option<EngineConfig>,
     rng: ChaCha8Rng,
     replica: Replica,
     feed: Feed,
@@ -117,6 +120,7 @@ impl Engine {
             served: 0,
             overlays_at: None,
             alarm_at: now,
+            once_certified: None,
             config,
         };
         if engine.replica.set.former.is_some() {
@@ -176,6 +180,8 @@ impl Engine {
             Input::Activated { position, rejected } => self.activated(position, rejected),
             Input::Stored { ticket, done } => self.stored(ticket, done, now),
             Input::Resolved { seeds, fixed } => self.resolved(seeds, fixed, now),
+            Input::Seeded { from, pulled } => self.seeded(from, pulled, now),
+            Input::Certified => self.certified(now),
             Input::Drain(draining) => self.drain(draining),
             Input::Served(requests) => self.served = requests,
         }
@@ -318,6 +324,13 @@ impl Engine {
     }
 
     fn resolved(&mut self, seeds: Vec<PeerAddr>, fixed: Vec<PeerAddr>, now: Moment) {
+        if let Some(config) = &mut self.once_certified {
+            config.seeds = seeds;
+            if let Topology::Fixed(list) = &mut config.topology {
+                *list = fixed;
+            }
+            return;
+        }
         self.neighbourhood.resolved(seeds, fixed, now, &mut self.rng);
         self.turn_over(now);
     }

@@ -1,0 +1,120 @@
+//! The engine of a node that no orchestrator has certified yet.
+//!
+//! No peer and no orchestrator would accept its requests, so it knows none of them. It takes its rules
+//! from what the shell reads at a seed, and verifies them as always. Once the node is certified, the
+//! same engine begins to follow and to gossip, with the rules that it has.
+
+use crate::model::follow::Path;
+use crate::model::ids::PeerAddr;
+use crate::model::moment::Moment;
+
+use super::super::config::{EngineConfig, StoredState, Topology};
+use super::super::port::Pulled;
+use super::Engine;
+use super::feed::Feed;
+use super::neighbourhood::Neighbourhood;
+
+impl Engine {
+    /// An engine that uses the orchestrators and peers of `config` only after `Input::Certified`.
+    pub fn provisional(config: EngineConfig, keep: StoredState, seed: u64, now: Moment) -> Engine {
+        let isolated = EngineConfig {
+            orchestrators: Vec::new(),
+            seeds: Vec::new(),
+            topology: Topology::Fixed(Vec::new()),
+            ..config.clone()
+        };
+        Engine { once_certified: Some(config), ..Engine::new(isolated, keep, seed, now) }
+    }
+
+    /// Whether the engine still waits for `Input::Certified`.
+    pub fn is_provisional(&self) -> bool {
+        self.once_certified.is_some()
+    }
+
+    pub(super) fn seeded(&mut self, from: PeerAddr, pulled: Pulled, now: Moment) {
+        for link in &pulled.links {
+            self.replica.follow(link);
+        }
+        self.receive_beacon(pulled.beacon.as_ref(), from, now);
+        if let Some(delta) = &pulled.delta {
+            self.apply(delta, Path::Peer, Some(from), now);
+        }
+        // Without a peer, nothing is pulled for them: the seed has sent all that it has.
+        self.take_overrides(pulled.overrides, None, now);
+    }
+
+    pub(super) fn certified(&mut self, now: Moment) {
+        let Some(config) = self.once_certified.take() else { return };
+        self.neighbourhood = Neighbourhood::new(
+            self.neighbourhood.own.clone(),
+            config.topology.clone(),
+            (config.seeds.clone(), self.neighbourhood.known()),
+            config.pace.clone(),
+            now,
+        );
+        self.feed = Feed::new(&config.orchestrators, config.pace.reopen, now);
+        self.feed.orchestrators.learn(self.replica.named_orchestrators());
+        self.config = config;
+        self.compare_at = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::engine::config::Pace;
+    use crate::engine::port::{Effect, Input};
+    use crate::model::ids::NodeId;
+    use crate::model::key::PrivateKey;
+
+    fn peer(host: u8) -> PeerAddr {
+        PeerAddr(([10, 0, 0, host], 7500).into())
+    }
+
+    /// The orchestrators and peers that the engine contacts after an input.
+    fn contacts(engine: &mut Engine, second: u64, input: Input) -> Vec<String> {
+        engine.handle(Moment::START + Duration::from_secs(second), input);
+        let contact = |effect| match effect {
+            Effect::OpenStream { orchestrator, .. } => Some(orchestrator.to_string()),
+            Effect::SendDigest { to: peer, .. }
+            | Effect::FetchNeighbours { from: peer }
+            | Effect::Pull { from: peer, .. } => Some(peer.to_string()),
+            _ => None,
+        };
+        std::iter::from_fn(|| engine.poll()).filter_map(contact).collect()
+    }
+
+    #[test]
+    fn it_contacts_nobody_until_it_is_certified_and_then_the_peers_resolved_meanwhile() {
+        for topology in [Topology::Discover { near: 5, far: 2 }, Topology::Fixed(vec![peer(2)])] {
+            let config = EngineConfig {
+                node: NodeId::parse("a").unwrap(),
+                region: String::new(),
+                labels: Default::default(),
+                peer_address: peer(1),
+                traffic_addresses: Vec::new(),
+                program_version: String::new(),
+                key: PrivateKey::from_seed([1; 32]),
+                trusted: Vec::new(),
+                orchestrators: vec!["http://one:7400".to_owned()],
+                seeds: vec![peer(2)],
+                topology,
+                pace: Pace::default(),
+            };
+            let keep = StoredState { neighbours: vec![peer(4)], ..StoredState::default() };
+            let mut engine = Engine::provisional(config, keep, 7, Moment::START);
+            let resolved = Input::Resolved { seeds: vec![peer(3)], fixed: vec![peer(3)] };
+            assert_eq!(contacts(&mut engine, 0, resolved), [""; 0]);
+            for second in 1..100 {
+                assert_eq!(contacts(&mut engine, second, Input::Tick), [""; 0]);
+            }
+            assert!(engine.is_provisional() && engine.neighbours().is_empty());
+            let contacted = contacts(&mut engine, 100, Input::Certified);
+            assert!(contacted.contains(&"http://one:7400".to_owned()), "{contacted:?}");
+            assert!(contacted.contains(&peer(3).to_string()), "{contacted:?}");
+            assert!(!engine.is_provisional() && !contacted.contains(&peer(2).to_string()));
+        }
+    }
+}
