@@ -36,6 +36,7 @@ mod history;
 mod identity;
 mod import;
 mod inspect;
+mod joining;
 mod keys;
 mod maintenance;
 mod never_matching;

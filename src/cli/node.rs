@@ -1,7 +1,8 @@
 //! `tradewind node`: from flags to a running node, and its signals.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,23 +10,27 @@ use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use super::joining;
 use super::node_arguments::NodeArguments;
 use super::traffic::{each, networks};
 use super::values::entries;
 use crate::console::failure::Failure;
-use crate::console::runtime::{Command, Signals, control_runtime, wait_for};
+use crate::console::runtime::{Command, Signals, control_runtime};
 use crate::console::token;
 use crate::control_port::background;
 use crate::engine::config::Pace;
-use crate::identity::grant::Grant;
 use crate::identity::name::Identity;
 use crate::lab::distances::Distances;
 use crate::model::ids::{NodeId, PeerAddr};
 use crate::model::key::PublicKey;
+use crate::model::limits;
 use crate::node::joined::Joined;
-use crate::node::lifecycle::hand_over::{self, HandoverSocket, TakeError};
-use crate::node::{Node, NodeError, NodeOptions, rules_file};
-use crate::proxy::listener::sockets::all_interfaces;
+use crate::node::joining::admission::Admission;
+use crate::node::joining::error::JoinError;
+use crate::node::joining::waiting;
+use crate::node::lifecycle::hand_over::{self, HandoverSocket, OldProcess, TakeError};
+use crate::node::{Node, NodeError, NodeOptions, machine, rules_file};
+use crate::proxy::listener::sockets::{Inherited, all_interfaces};
 use crate::schema::quantity::parse_duration;
 use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::{logs, service};
@@ -37,46 +42,22 @@ use crate::wire::rules::schema::can_name_region;
 pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
     // Before the settings are read, which warns of those that are ignored.
     logs::begin("info");
-    let options = node_options(&arguments, membership(&arguments)?)?;
+    let admission = joining::admission(&arguments)?;
+    let options = node_options(&arguments, admission.as_ref().map(|it| it.joined().clone()))?;
     let pace = drain_pace(&arguments)?;
-    let path = arguments.hand_over;
-    let failed = |what: &str, error: std::io::Error| {
-        Failure::failed(format!("{what}: {error}")).next("check the process that runs already")
-    };
-    let (rules, data) = (options.rules.clone(), options.data.clone());
-    let prepare = || rules.as_deref().map_or(Ok(()), rules_file::check);
-    let (before, inherited) = hand_over::sockets(path.as_deref(), options.traffic.http3, prepare)
-        .map_err(|error| match error {
-        TakeError::Unprepared(why) => {
-            let file = rules.as_deref().unwrap_or(Path::new("")).display();
-            Failure::configuration(format!("the rules file {file} cannot be loaded"))
-                .evidence(why)
-                .next("correct it and start again; the running process keeps serving")
-        }
-        TakeError::Io(error) => failed("the running process does not hand over its sockets", error),
+    let passed = Inherited::from_service_manager().map_err(|error| {
+        Failure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
     })?;
     // One thread: see `node/blocking.rs`.
     run_to_end(1, options, async move |options| {
         let mut signals = Signals::new()?;
-        // A wrong path is reported before the node serves anything.
-        let handover = path.as_deref().map(HandoverSocket::make).transpose().map_err(|error| {
-            Failure::configuration(format!("cannot listen on the socket of --hand-over: {error}"))
-        })?;
-        let running = tokio::select! {
+        let joined = options.joined.clone();
+        let (running, before, handover) = tokio::select! {
             biased;
             // A process that ends before it serves does not replace the running one.
             () = signals.ended() => return Ok(()),
-            started = Node::start_with(options, inherited, before.as_ref(), async {}) => started,
+            started = start(options, admission, passed, arguments.hand_over) => started?,
         };
-        let running = running.map_err(|error| match error {
-            NodeError::Settings(_) => Failure::configuration(error.to_string()),
-            NodeError::NoRules => {
-                Failure::configuration(format!("this process does not take over: {error}"))
-                    .evidence(format!("--data is {}", data.display()))
-                    .next("give it the directory of the running process, which keeps serving")
-            }
-            other => Failure::failed(format!("the node cannot start: {other}")),
-        })?;
         tracing::info!(
             traffic = ?running.traffic_addrs(), peer = %running.peer_addr(), "the node is up"
         );
@@ -84,26 +65,99 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
             && let Err(error) = before.replaced()
         {
             running.shutdown(Duration::ZERO, pace.1, CancellationToken::new()).await;
-            return Err(failed("the replaced process did not end", error));
+            return Err(hand_over_failure("the replaced process did not end", &error));
         }
         let handover = handover.and_then(HandoverSocket::open);
         service::notify(&service::ready());
-        serve(running, handover, signals, pace).await;
-        Ok(())
+        let mut refusal = None;
+        let refused = async {
+            match &joined {
+                Some(joined) => refusal = Some(joined.refused().await),
+                None => std::future::pending().await,
+            }
+        };
+        serve(running, handover, signals, pace, refused).await;
+        refusal.map_or(Ok(()), |why| Err(joining::failure(JoinError::Refused(why))))
     })
 }
 
-/// Serves until a signal arrives or a new process takes over through `handover`; then drains.
+/// Joins if necessary, takes over the sockets of the process at `path` if there is one, and starts the
+/// node. `passed` are the sockets of the service manager.
+async fn start(
+    options: NodeOptions,
+    admission: Option<Admission>,
+    mut passed: Inherited,
+    path: Option<PathBuf>,
+) -> Result<(Node, Option<OldProcess>, Option<HandoverSocket>), Failure> {
+    if let Some(Admission::Candidate(candidate)) = admission {
+        // Joining may take long and may use the token up, so wrong settings are reported first.
+        options.check().map_err(|error| Failure::configuration(error.to_string()))?;
+        waiting::join(&candidate, &options, &mut passed).await.map_err(joining::failure)?;
+    }
+    let taken = match &path {
+        Some(path) => take_sockets(path.clone(), &options).await?,
+        None => None,
+    };
+    let (before, inherited) = taken.unzip();
+    let mut inherited = inherited.unwrap_or_default();
+    inherited.extend(passed);
+    // A wrong path is reported before the node serves anything.
+    let handover = path.as_deref().map(HandoverSocket::make).transpose().map_err(|error| {
+        Failure::configuration(format!("cannot listen on the socket of --hand-over: {error}"))
+    })?;
+    let data = options.data.clone();
+    let started = Node::start_with(options, inherited, before.as_ref(), async {}).await;
+    let running = started.map_err(|error| match error {
+        NodeError::Settings(_) => Failure::configuration(error.to_string()),
+        NodeError::NoRules => {
+            Failure::configuration(format!("this process does not take over: {error}"))
+                .evidence(format!("--data is {}", data.display()))
+                .next("give it the directory of the running process, which keeps serving")
+        }
+        other => Failure::failed(format!("the node cannot start: {other}")),
+    })?;
+    Ok((running, before, handover))
+}
+
+/// The sockets of the process at `path`; none if no process listens there.
+async fn take_sockets(
+    path: PathBuf,
+    options: &NodeOptions,
+) -> Result<Option<(OldProcess, Inherited)>, Failure> {
+    let (rules, http3) = (options.rules.clone(), options.traffic.http3);
+    let prepare = move || rules.as_deref().map_or(Ok(()), rules_file::check);
+    let taken = tokio::task::spawn_blocking(move || hand_over::take(&path, http3, prepare)).await;
+    taken.unwrap_or_else(|error| Err(TakeError::Io(error.into()))).map_err(|error| match error {
+        TakeError::Unprepared(why) => {
+            let file = options.rules.as_deref().unwrap_or(Path::new("")).display();
+            Failure::configuration(format!("the rules file {file} cannot be loaded"))
+                .evidence(why)
+                .next("correct it and start again; the running process keeps serving")
+        }
+        TakeError::Io(error) => {
+            hand_over_failure("the running process does not hand over its sockets", &error)
+        }
+    })
+}
+
+fn hand_over_failure(what: &str, error: &std::io::Error) -> Failure {
+    Failure::failed(format!("{what}: {error}")).next("check the process that runs already")
+}
+
+/// Serves until a signal arrives, `stop` resolves, or a new process takes over through `handover`; then
+/// drains.
 pub(super) async fn serve(
     running: Node,
     handover: Option<UnixListener>,
     mut signals: Signals,
     pace: (Duration, Duration),
+    stop: impl Future<Output = ()>,
 ) {
     let (leaving, hurry) = (CancellationToken::new(), CancellationToken::new());
     let signalled = async {
         tokio::select! {
             () = signals.ended() => service::notify("STOPPING=1"),
+            () = stop => service::notify("STOPPING=1"),
             () = leaving.cancelled() => {}
         }
         leaving.cancel();
@@ -194,6 +248,7 @@ pub(super) fn node_options(
     let labels = each(&arguments.common.labels, read_label, &mut note, |label| {
         format!("--label {label:?} is not NAME=VALUE")
     });
+    let labels = with_host_label(labels, own.as_ref());
     let advertise = arguments.common.peer_advertise.as_deref().map(PeerAddr::parse);
     if advertise == Some(None) {
         note("--peer-advertise is not http://ADDRESS:PORT with an address literal".to_string());
@@ -231,7 +286,7 @@ pub(super) fn node_options(
     Ok(NodeOptions {
         id,
         region,
-        labels: labels.into_iter().collect(),
+        labels,
         listen: arguments.listen.clone(),
         traffic,
         traffic_threads: if threads == 0 { cores } else { threads },
@@ -269,7 +324,7 @@ fn node_id(
     }
     let id = NodeId::parse(name);
     if certified.is_some() && !given.is_empty() && given != name {
-        note(format!("--id {given}: this node joined as {name}"));
+        note(format!("--id {given}: this node joins as {name}"));
     }
     if id.is_none() {
         note(format!("--id {given:?} is not [a-z0-9-]{{1,63}}"));
@@ -283,60 +338,25 @@ fn peer_listen(arguments: &NodeArguments, has_joined: bool) -> SocketAddr {
     arguments.peer_listen.unwrap_or(SocketAddr::from((ip, 7500)))
 }
 
+/// Those of a membership include the ones of `--orchestrator`.
 fn orchestrators(arguments: &NodeArguments, joined: Option<&Joined>) -> Vec<String> {
-    let given = entries(&arguments.orchestrators);
-    match joined {
-        Some(joined) if given.is_empty() => vec![format!("http://{}", joined.address)],
-        _ => given,
-    }
+    joined.map_or_else(|| entries(&arguments.orchestrators), |it| it.orchestrators.clone())
 }
 
-/// The membership of a node that has joined, or joins now.
-fn membership(arguments: &NodeArguments) -> Result<Option<Joined>, Failure> {
-    let mut joined = None;
-    let token = arguments.join.as_deref().map(join_token);
-    wait_for(async {
-        let opened = Joined::open(&arguments.data, token.as_deref()).await;
-        joined = opened.map_err(|why| {
-            Failure::failed("the node cannot join the cluster")
-                .evidence(why)
-                .next("make another token: tradewind join-token --id NAME --region REGION")
-        })?;
-        Ok(())
-    })?;
-    if let Some(joined) = &joined {
-        warn_of_ignored(arguments, token.as_deref(), &joined.identity);
+/// The name of a node of a group does not show where it runs, so its label `host` does, unless the
+/// operator has set that label.
+fn with_host_label(
+    given: Vec<(String, String)>,
+    own: Option<&Identity>,
+) -> BTreeMap<String, String> {
+    let mut labels: BTreeMap<String, String> = given.into_iter().collect();
+    if own.is_some_and(|own| own.group().is_some())
+        && labels.len() < limits::LABELS
+        && let Some(host) = machine::host_name()
+    {
+        labels.entry("host".to_owned()).or_insert(host);
     }
-    Ok(joined)
-}
-
-/// The token of `--join`: what stands there, in the file of that name, or in standard input. A node that
-/// has joined needs none, so the file may be gone.
-fn join_token(given: &str) -> String {
-    let read = match given {
-        "-" => std::io::read_to_string(std::io::stdin()),
-        path => std::fs::read_to_string(path),
-    };
-    read.map_or_else(|_| given.to_owned(), |text| text.trim().to_owned())
-}
-
-/// A node that has joined keeps its name, region and cluster, whatever its command says.
-fn warn_of_ignored(arguments: &NodeArguments, token: Option<&str>, own: &Identity) {
-    let wanted = token.and_then(Grant::parse).map(|grant| grant.identity);
-    let is_other =
-        |it: &Identity| (it.cluster, &it.name, &it.region) != (own.cluster, &own.name, &own.region);
-    if let Some(wanted) = wanted.filter(is_other) {
-        tracing::warn!(
-            joined = %own.name, region = %own.region, cluster = %own.cluster.short(),
-            token = %wanted.name, token_region = %wanted.region, token_cluster = %wanted.cluster.short(),
-            "the token of --join is ignored: this data directory belongs to a node that has joined; \
-             start a new node with another --data"
-        );
-    }
-    let region = arguments.common.region.trim();
-    if !region.is_empty() && region != own.region {
-        tracing::warn!(region, certified = %own.region, "--region is ignored: the certificate has another");
-    }
+    labels
 }
 
 fn access_log(path: &Path) -> Result<Option<Arc<AccessLog>>, Failure> {

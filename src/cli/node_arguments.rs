@@ -18,8 +18,8 @@ pub(crate) struct NodeArguments {
     #[arg(long, env = "TRADEWIND_ID", default_value = "", hide_default_value = true)]
     pub(crate) id: String,
     /// A token from `tradewind join-token`, a file that contains it, or - for standard input. The
-    /// token gives the node its name, region, certificate and orchestrator. It is ignored once the
-    /// node has joined
+    /// token gives the node its name, region, certificate and orchestrator. A node that has joined
+    /// keeps its name. A node of a group reads the file again to renew its certificate
     #[arg(long, env = "TRADEWIND_JOIN", value_name = "TOKEN", hide_env_values = true)]
     pub(crate) join: Option<String>,
     /// An address for HTTP from clients; :8080 stands for all interfaces (repeatable)
@@ -52,7 +52,8 @@ pub(crate) struct NodeArguments {
         value_delimiter = ','
     )]
     pub(crate) orchestrators: Vec<String>,
-    /// The peer port of another node, through which this node finds the fleet (repeatable)
+    /// The peer port of another node, through which this node finds the fleet. A node of a group gets
+    /// its rules there if it cannot join at an orchestrator (repeatable)
     #[arg(long = "seed", env = "TRADEWIND_SEED", value_name = "URL", value_delimiter = ',')]
     pub(crate) seeds: Vec<String>,
     /// The --relay-listen port of a node in another region, besides those that an orchestrator names

@@ -42,6 +42,8 @@ pub(crate) enum Right {
     Node,
     /// To be a node, also with an expired certificate.
     Renew,
+    /// To have the token of a group, which is no credential elsewhere. The endpoint checks it.
+    GroupToken,
 }
 
 /// A control port that speaks HTTP.
@@ -68,6 +70,7 @@ impl Caller {
                 Right::OperateOwn => matches!(role, Role::Operator | Role::Orchestrator),
                 Right::Operate => self.has(Right::OperateOwn) && !identity.is_limited(),
                 Right::Node | Right::Renew => *role == Role::Node,
+                Right::GroupToken => false,
             },
         }
     }
@@ -234,6 +237,10 @@ const PEER: &[Endpoint] = &[
     ("GET", "/v1/requests", Right::Read),
     ("GET", "/v1/traffic", Right::Read),
     ("GET", "/v1/sealing-keys", Right::Node),
+    ("GET", "/v1/seed/status", Right::GroupToken),
+    ("GET", "/v1/seed/ledger", Right::GroupToken),
+    ("GET", "/v1/seed/overrides", Right::GroupToken),
+    ("GET", "/v1/seed/sealing-keys", Right::GroupToken),
     ("POST", "/v1/drain", Right::Operate),
     ("POST", "/v1/undrain", Right::Operate),
 ];

@@ -1,113 +1,122 @@
-//! The membership of a node in a cluster with a CA: its certificate, and where the
-//! orchestrator is.
+//! The membership of a node in a cluster with a CA: its key, its certificate, and where the
+//! orchestrators are.
 //!
-//! Kept in one file of the data directory, readable for its owner only. A join token is used once: a
-//! node that is a member ignores it, so the command of a unit file need not change. A newer token for
-//! the same node counts: the certificate was revoked.
+//! Kept in one file of the data directory, readable for its owner only. A membership without a
+//! certificate is provisional: the name and the region are known, but no orchestrator has confirmed
+//! them. `joining` decides when a node joins and renews; nothing here uses the network.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use arc_swap::ArcSwap;
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use super::disk::MEMBERSHIP;
-use super::message::Message;
-use super::net::connect::Connector;
-use super::peers::names;
-use super::subscriber::joining;
-use super::subscriber::writes::Orchestrators;
+use super::join_token::{SignedToken, TokenSource};
+use super::machine;
 use super::view::View;
-use crate::identity::grant::Grant;
 use crate::identity::name::Identity;
 use crate::identity::tls::{ControlTls, Credentials};
+use crate::model::group::GroupMembership;
 use crate::model::key::PublicKey;
 use crate::model::marks::retirement_of_key;
 use crate::model::trust::keys_since;
 use crate::storage::private_file;
 
-/// A member of a cluster.
+/// A certificate, and that of its CA.
+pub(crate) type Chain = Vec<CertificateDer<'static>>;
+
+/// A member of a cluster. Clones share the certificate.
 #[derive(Clone)]
 pub(crate) struct Joined {
+    /// As of the start. The cluster, the name and the region never change in a running process.
     pub(crate) identity: Identity,
-    /// Of the orchestrator, `HOST:PORT`.
-    pub(crate) address: String,
+    /// The gRPC URLs of the orchestrators that the flags, the token and the disk name.
+    pub(crate) orchestrators: Vec<String>,
     /// The cluster key.
     pub(crate) key: PublicKey,
+    /// Without a certificate while the membership is provisional.
     pub(crate) tls: Arc<ControlTls>,
+    /// For the peer port. It has a self-signed certificate while the membership is provisional, so
+    /// that browsers and Prometheus can use TLS; no node accepts that certificate.
+    pub(crate) port_tls: Arc<ControlTls>,
+    /// The token of `--join`.
+    pub(crate) token: Option<TokenSource>,
+    /// What that was at the start, if it was a join token.
+    pub(crate) first_token: Option<SignedToken>,
     path: PathBuf,
+    current: Arc<Mutex<Current>>,
+    /// Why a provisional node has to end.
+    refusal: watch::Sender<Option<String>>,
 }
 
-#[derive(Serialize, Deserialize)]
+/// The file of the membership cannot be used; it was not changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError {
+    #[error("{} is damaged: join again with a new token", .0.display())]
+    Damaged(PathBuf),
+    #[error("{} cannot be read: {}", .0.display(), .1)]
+    Unreadable(PathBuf, std::io::Error),
+}
+
+struct Current {
+    stored: Stored,
+    /// What the present certificate says.
+    identity: Identity,
+}
+
+/// The file. Earlier releases ignore the optional fields.
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Stored {
+    /// Of an orchestrator, `HOST:PORT`.
     address: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    other_addresses: Vec<String>,
     cluster_key: String,
     /// PKCS #8 and DER.
     key: Vec<u8>,
+    /// Empty while the membership is provisional.
     chain: Vec<Vec<u8>>,
-}
-
-impl Stored {
-    fn new(
-        address: String,
-        cluster_key: PublicKey,
-        pair: &KeyPair,
-        chain: &[CertificateDer<'_>],
-    ) -> Stored {
-        Stored {
-            address,
-            cluster_key: cluster_key.to_string(),
-            key: pair.serialize_der(),
-            chain: chain.iter().map(|one| one.to_vec()).collect(),
-        }
-    }
+    /// The URI of the identity, while there is no certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    provisional: Option<String>,
+    /// See `machine::id`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    machine: Option<String>,
+    /// An orchestrator has refused the certificate as revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    revoked: bool,
 }
 
 impl Joined {
-    /// The membership in this directory, or a new one with a join token; none without either.
-    pub(crate) async fn open(data: &Path, token: Option<&str>) -> Result<Option<Joined>, String> {
+    /// The membership in this directory, if there is one.
+    pub(crate) fn read(data: &Path) -> Result<Option<Joined>, ReadError> {
         let path = data.join(MEMBERSHIP);
-        match std::fs::read(&path) {
-            Ok(text) => {
-                let stored: Stored = serde_json::from_slice(&text)
-                    .map_err(|error| format!("{} is damaged: {error}", path.display()))?;
-                let joined = Joined::of(stored, path)?;
-                match token.filter(|token| joined.is_older_than(token)) {
-                    Some(token) => Joined::join(data, token).await.map(Some),
-                    None => Ok(Some(joined)),
-                }
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => match token {
-                Some(token) => Joined::join(data, token).await.map(Some),
-                None => Ok(None),
-            },
-            Err(error) => Err(format!("{}: {error}", path.display())),
-        }
+        let text = match std::fs::read(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(ReadError::Unreadable(path, error)),
+        };
+        let joined = serde_json::from_slice(&text).ok().and_then(|it| Joined::of(it, data));
+        joined.map(Some).ok_or(ReadError::Damaged(path))
     }
 
-    /// Whether a token was made for this node after its certificate: the certificate was revoked.
-    fn is_older_than(&self, token: &str) -> bool {
-        let grant = Grant::parse(token).map(|grant| grant.identity);
-        grant.is_some_and(|new| {
-            (new.cluster, &new.name) == (self.identity.cluster, &self.identity.name)
-                && new.issued > self.identity.issued
-        })
-    }
-
-    async fn join(data: &Path, token: &str) -> Result<Joined, String> {
-        let grant = Grant::parse(token).ok_or(NO_TOKEN)?;
-        if !grant.is_for_joining() {
-            return Err(format!("this is the token of {}, and no join token", grant.identity));
-        }
+    /// A provisional membership with a new key, for a node that wants to join with this token. Nothing
+    /// is written until `save` or `certify`.
+    pub(crate) fn candidate(data: &Path, token: &SignedToken) -> Result<Joined, String> {
         let pair = KeyPair::generate().map_err(|error| error.to_string())?;
-        // The token goes only to a server that this cluster key has certified.
-        let tls = ControlTls::new(vec![grant.key], None).map_err(|error| error.to_string())?;
-        let chain = joining::join(&grant.address, tls, token, pair.der_bytes()).await?;
-        Joined::create(data, Stored::new(grant.address, grant.key, &pair, &chain))
+        let mut addresses = token.content.addresses().into_iter();
+        let stored = Stored {
+            address: addresses.next().unwrap_or_default(),
+            other_addresses: addresses.collect(),
+            cluster_key: token.key().to_string(),
+            key: pair.serialize_der(),
+            provisional: Some(token.identity(pair.der_bytes()).uri()),
+            ..Stored::default()
+        };
+        Joined::of(stored, data).ok_or_else(|| "the token names no valid identity".to_owned())
     }
 
     /// Replaces the membership in this directory, without a token: `certify` makes the certificate for a
@@ -116,28 +125,133 @@ impl Joined {
         data: &Path,
         address: String,
         cluster_key: PublicKey,
-        certify: impl FnOnce(&[u8]) -> Result<Vec<CertificateDer<'static>>, String>,
+        certify: impl FnOnce(&[u8]) -> Result<Chain, String>,
     ) -> Result<Joined, String> {
         let pair = KeyPair::generate().map_err(|error| error.to_string())?;
-        let chain = certify(pair.der_bytes())?;
-        Joined::create(data, Stored::new(address, cluster_key, &pair, &chain))
+        let stored = Stored {
+            address,
+            cluster_key: cluster_key.to_string(),
+            key: pair.serialize_der(),
+            chain: certify(pair.der_bytes())?.iter().map(|one| one.to_vec()).collect(),
+            ..Stored::default()
+        };
+        let joined = Joined::of(stored, data).ok_or(INVALID_CERTIFICATE)?;
+        joined.save()?;
+        Ok(joined)
     }
 
-    fn create(data: &Path, stored: Stored) -> Result<Joined, String> {
-        let path = data.join(MEMBERSHIP);
-        store(&path, &stored)?;
-        Joined::of(stored, path)
+    fn of(stored: Stored, data: &Path) -> Option<Joined> {
+        let key = PublicKey::parse(&stored.cluster_key)?;
+        let tls_with = |credentials| ControlTls::new(vec![key], credentials).ok();
+        let (identity, tls, port_tls) = if let Some(uri) = &stored.provisional {
+            let identity = Identity::parse(uri)?;
+            KeyPair::try_from(stored.key.as_slice()).ok()?;
+            let port_tls = tls_with(Some(self_signed(&identity.name)?))?;
+            (identity, tls_with(None)?, port_tls)
+        } else {
+            let chain: Chain = stored.chain.iter().cloned().map(CertificateDer::from).collect();
+            let tls =
+                tls_with(Some(Credentials { chain: chain.clone(), key: stored.key.clone() }))?;
+            (tls.peer(&chain)?.identity, tls.clone(), tls)
+        };
+        let addresses = std::iter::once(&stored.address).chain(&stored.other_addresses);
+        Some(Joined {
+            identity: identity.clone(),
+            orchestrators: addresses.map(|address| format!("http://{address}")).collect(),
+            key,
+            tls,
+            port_tls,
+            token: None,
+            first_token: None,
+            path: data.join(MEMBERSHIP),
+            current: Arc::new(Mutex::new(Current { stored, identity })),
+            refusal: watch::Sender::new(None),
+        })
     }
 
-    fn of(stored: Stored, path: PathBuf) -> Result<Joined, String> {
-        let damaged = || format!("{} is damaged: join again with a new token", path.display());
-        let key = PublicKey::parse(&stored.cluster_key).ok_or_else(damaged)?;
-        let chain: Vec<CertificateDer<'static>> =
-            stored.chain.into_iter().map(CertificateDer::from).collect();
-        let credentials = Credentials { chain: chain.clone(), key: stored.key };
-        let tls = ControlTls::new(vec![key], Some(credentials)).map_err(|_| damaged())?;
-        let identity = tls.peer(&chain).ok_or_else(damaged)?.identity;
-        Ok(Joined { identity, address: stored.address, key, tls, path })
+    /// Whether no orchestrator has certified the node yet.
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.current().stored.provisional.is_some()
+    }
+
+    /// The group of the node, and the token that its present certificate was issued for.
+    pub(crate) fn group(&self) -> Option<GroupMembership> {
+        self.current().identity.group()
+    }
+
+    /// Whether the file was written on a machine with another id. Without both ids it was not.
+    pub(crate) fn is_of_other_machine(&self) -> bool {
+        let stored = self.current().stored.machine.clone();
+        stored.zip(machine::id()).is_some_and(|(stored, own)| stored != own)
+    }
+
+    /// The present key of the node.
+    pub(crate) fn key_pair(&self) -> KeyPair {
+        let pair = KeyPair::try_from(self.current().stored.key.as_slice());
+        pair.expect("`of` has parsed this key, or `certify` has serialized it")
+    }
+
+    /// Stores a certificate for this key, and uses it for new connections. `cluster_key` is the one to
+    /// trust after a restart.
+    pub(crate) fn certify(
+        &self,
+        pair: &KeyPair,
+        chain: Chain,
+        cluster_key: PublicKey,
+    ) -> Result<(), String> {
+        let identity = self.tls.peer(&chain).map(|peer| peer.identity);
+        let identity = identity.filter(|it| it.name == self.identity.name);
+        let identity = identity.ok_or(INVALID_CERTIFICATE)?;
+        let credentials = Credentials { chain, key: pair.serialize_der() };
+        self.update(|stored| {
+            stored.cluster_key = cluster_key.to_string();
+            stored.key.clone_from(&credentials.key);
+            stored.chain = credentials.chain.iter().map(|one| one.to_vec()).collect();
+            stored.provisional = None;
+            stored.revoked = false;
+        })?;
+        self.current().identity = identity;
+        self.port_tls.renew(credentials.clone()).map_err(|error| error.to_string())?;
+        self.tls.renew(credentials).map_err(|error| error.to_string())
+    }
+
+    /// Writes the membership as it is, with the id of this machine.
+    pub(crate) fn save(&self) -> Result<(), String> {
+        self.update(|_| ())
+    }
+
+    /// Whether an orchestrator has refused the certificate as revoked. The ledger of a revoked node
+    /// ends before its revocation, so the node has to remember this by itself.
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.current().stored.revoked
+    }
+
+    /// Stores what an orchestrator has said about the certificate.
+    pub(crate) fn note_revoked(&self, is_revoked: bool) -> Result<(), String> {
+        // It applies to this process also if the disk fails.
+        self.current().stored.revoked = is_revoked;
+        self.save()
+    }
+
+    /// Ends a provisional membership for this reason, so that a restart does not serve with it.
+    pub(crate) fn refuse(&self, why: String) {
+        if let Err(error) = std::fs::remove_file(&self.path) {
+            tracing::warn!(path = %self.path.display(), %error, "cannot delete the membership");
+        }
+        self.refusal.send_replace(Some(why));
+    }
+
+    /// Resolves with the reason when the provisional membership is refused.
+    pub(crate) async fn refused(&self) -> String {
+        let mut refusal = self.refusal.subscribe();
+        let why = refusal.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
+        why.expect("`self` holds the sender")
+    }
+
+    /// From now on these cluster keys are valid, the newest last.
+    pub(crate) fn trust(&self, keys: Vec<PublicKey>) {
+        self.port_tls.trust(keys.clone());
+        self.tls.trust(keys);
     }
 
     /// The cluster keys whose signatures count on credentials, the newest last.
@@ -160,120 +274,34 @@ impl Joined {
         keys
     }
 
-    /// Renews the certificate after two thirds of its life, and after the cluster key was replaced, until
-    /// the node ends.
-    pub(crate) async fn renew(
-        self,
-        orchestrators: Orchestrators,
-        (view, driver): (Arc<ArcSwap<View>>, mpsc::Sender<Message>),
-        mut ended: watch::Receiver<bool>,
-    ) {
-        let mut renewed: Option<Instant> = None;
-        let (mut next, mut key) = (Instant::now(), self.key);
-        loop {
-            let keys = self.counting_keys(&view.load());
-            let newest = keys.last().copied().unwrap_or(key);
-            self.tls.trust(keys);
-            if newest != key {
-                key = newest;
-                // All nodes learn of it at once.
-                next = Instant::now() + RENEWAL_WINDOW.mul_f64(rand::random_range(0.0..1.0));
-            }
-            let pause = KEY_POLL_INTERVAL.min(next.saturating_duration_since(Instant::now()));
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                _ = ended.wait_for(|ended| *ended) => return,
-            }
-            if Instant::now() < next {
-                continue;
-            }
-            next = Instant::now() + EXPIRY_CHECK_INTERVAL;
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            let is_due = self.tls.validity().is_none_or(|(from, to)| {
-                // The orchestrator's clock was ahead, or that of this machine is behind.
-                let is_early =
-                    now < from && renewed.is_none_or(|at| at.elapsed() >= NOT_YET_VALID_DELAY);
-                is_early || now >= from + (to.saturating_sub(from)) * 2 / 3
-            });
-            let is_replaced = !self.tls.is_certified_by(&key);
-            if !is_due && !is_replaced {
-                continue;
-            }
-            match self.renew_at_any(&orchestrators, key).await {
-                Ok(()) => {
-                    renewed = Some(Instant::now());
-                    if is_replaced {
-                        // The driver may have ended.
-                        drop(driver.send(Message::Reconnect).await);
-                    }
-                }
-                Err(why) => {
-                    // Without a valid one it cannot follow.
-                    let has_expired = self.tls.validity().is_some_and(|(_, to)| now >= to);
-                    next = Instant::now()
-                        + if has_expired { EXPIRED_RETRY_INTERVAL } else { EXPIRY_CHECK_INTERVAL };
-                    tracing::warn!(%why, "the certificate of this node cannot be renewed yet");
-                }
-            }
+    /// Writes a changed file. The change takes effect only if that succeeds.
+    fn update(&self, change: impl FnOnce(&mut Stored)) -> Result<(), String> {
+        let mut current = self.current();
+        let mut stored = current.stored.clone();
+        change(&mut stored);
+        stored.machine = machine::id().or(stored.machine);
+        let path = &self.path;
+        let fail = |error: std::io::Error| format!("{} cannot be written: {error}", path.display());
+        if let Some(directory) = path.parent() {
+            std::fs::create_dir_all(directory).map_err(fail)?;
         }
-    }
-
-    /// At the orchestrator that the node joined, or at another one if that is gone.
-    async fn renew_at_any(
-        &self,
-        orchestrators: &Orchestrators,
-        key: PublicKey,
-    ) -> Result<(), String> {
-        let connector = Connector::new(None).with_tls(Some(self.tls.clone()), false);
-        let Err(why) = self.renew_at(&self.address, connector.clone(), key).await else {
-            return Ok(());
-        };
-        let connector = connector.for_named(orchestrators.are_on_loopback());
-        for url in orchestrators.known().iter() {
-            let address = names::authority(url).filter(|address| *address != self.address);
-            if let Some(address) = address
-                && self.renew_at(address, connector.clone(), key).await.is_ok()
-            {
-                return Ok(());
-            }
-        }
-        Err(why)
-    }
-
-    async fn renew_at(
-        &self,
-        address: &str,
-        connector: Connector,
-        key: PublicKey,
-    ) -> Result<(), String> {
-        let pair = KeyPair::generate().map_err(|error| error.to_string())?;
-        let chain = joining::renew(address, connector, pair.der_bytes()).await?;
-        let stored = Stored::new(self.address.clone(), key, &pair, &chain);
-        store(&self.path, &stored)?;
-        let credentials = Credentials { chain, key: stored.key };
-        self.tls.renew(credentials).map_err(|error| error.to_string())?;
-        tracing::info!("renewed the certificate of this node");
+        let text = serde_json::to_vec(&stored).map_err(|error| error.to_string())?;
+        private_file::replace(path, &text).map_err(fail)?;
+        current.stored = stored;
         Ok(())
     }
-}
 
-fn store(path: &Path, stored: &Stored) -> Result<(), String> {
-    let fail = |error: std::io::Error| format!("{} cannot be written: {error}", path.display());
-    if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory).map_err(fail)?;
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    let text = serde_json::to_vec(stored).map_err(|error| error.to_string())?;
-    private_file::replace(path, &text).map_err(fail)
 }
 
-const NO_TOKEN: &str = "this is no join token, and no file with one: copy it as a whole";
-/// How often the keys of the cluster are checked.
-const KEY_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Over how long nodes renew their certificates after the cluster key was replaced.
-const RENEWAL_WINDOW: Duration = Duration::from_secs(10);
-/// How often the node checks whether its certificate is due for renewal.
-const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// How often a renewal is tried while the certificate has expired.
-const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The pause before a certificate is renewed again because it is not valid yet.
-const NOT_YET_VALID_DELAY: Duration = Duration::from_secs(3_600);
+fn self_signed(name: &str) -> Option<Credentials> {
+    let made = rcgen::generate_simple_self_signed([name.to_owned()]).ok()?;
+    Some(Credentials {
+        chain: vec![made.cert.der().clone()],
+        key: made.signing_key.serialize_der(),
+    })
+}
+
+const INVALID_CERTIFICATE: &str = "the orchestrator sent a certificate that is not this node's";

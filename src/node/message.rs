@@ -26,6 +26,8 @@ pub(crate) enum Message {
     RulesFileFailed(Arc<str>),
     /// A problem of the process around the node, for `tradewind check`; none when it is over.
     Alarm(Option<String>),
+    /// Why a provisional node has no certificate yet, and which seed it follows.
+    Provisional(Arc<str>),
     /// The follow stream has ended.
     StreamEnded { ticket: Ticket, failure: FollowFailure },
     /// The time to connect to an orchestrator, or why that failed.
@@ -77,8 +79,9 @@ impl Message {
         let rules = match &**input {
             Input::FileRead { rules, .. } => rules.len(),
             Input::Stream { message: StreamMessage::Delta(delta), .. } => delta.records.len(),
-            Input::PullAnswered { pulled, .. } => {
+            Input::PullAnswered { pulled, .. } | Input::Seeded { pulled, .. } => {
                 pulled.delta.as_ref().map_or(0, |delta| delta.records.len())
+                    + pulled.overrides.len()
             }
             _ => 0,
         };

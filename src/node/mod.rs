@@ -2,7 +2,8 @@
 //!
 //! `lifecycle` starts and ends a node, and `driver` owns the engine. `subscriber` and `peers` send
 //! requests for it, `peer_server` receives them, `disk` stores its state, and `activation` applies
-//! its rules to traffic. There is no global state: tests and the demo run many nodes in one process.
+//! its rules to traffic. `joining` gets its certificate. There is no global state: tests and the demo
+//! run many nodes in one process.
 
 pub(crate) mod lifecycle;
 
@@ -11,6 +12,7 @@ mod auth_loading;
 mod certificates;
 mod disk;
 mod driver;
+pub(crate) mod joining;
 pub(crate) mod net;
 mod peer_server;
 mod peers;
@@ -21,7 +23,9 @@ pub(crate) mod traffic;
 mod blocking;
 mod error;
 mod fleet_addresses;
+pub(crate) mod join_token;
 pub(crate) mod joined;
+pub(crate) mod machine;
 mod message;
 mod options;
 pub(crate) mod rules_file;

@@ -21,6 +21,10 @@ pub(crate) struct View {
     pub(crate) orchestrator: Option<Arc<str>>,
     /// Why the node follows no orchestrator; none while it does, or if none is configured.
     pub(crate) not_following: Option<Arc<str>>,
+    /// Whether the node has no certificate yet, and gets its rules from a seed.
+    pub(crate) is_provisional: bool,
+    /// Whether an orchestrator has refused the certificate as revoked, and none has accepted it since.
+    pub(crate) is_revoked: bool,
     /// Why the rules of the rules file are missing; none once they were loaded, or without a file.
     pub(crate) rules_missing: Option<Arc<str>>,
     /// From one traffic summary to the next, as the orchestrator wants them.
@@ -39,6 +43,8 @@ impl View {
             links: stored.trust.links().to_vec(),
             orchestrator: None,
             not_following: None,
+            is_provisional: engine.is_provisional(),
+            is_revoked: false,
             rules_missing: None,
             summary_interval: Duration::ZERO,
         }

@@ -157,7 +157,7 @@ fn nodes_join_once_and_persons_do_what_their_role_allows() {
 
     // The same token again, another cluster's, and a second node of that name.
     let (mut again, _) = cluster.node("other", &token);
-    assert_eq!(again.ended(wait), Some(1));
+    assert_eq!(again.ended(wait), Some(78));
     let taken = cluster.run(&["join-token", "--id", "fra1"]);
     assert!(said(&taken).contains("there is a node fra1 already"), "{}", said(&taken));
     let elsewhere = Cluster::start();
@@ -206,7 +206,7 @@ fn nodes_join_once_and_persons_do_what_their_role_allows() {
     let (_fra1, _) = cluster.node("fra1", &first);
     eventually(wait, "a newer token lets it in again", || cluster.live("fra1").then_some(()));
     let (mut twin, _) = cluster.node("twin", &second);
-    assert_eq!(twin.ended(wait), Some(1), "one node for one name");
+    assert_eq!(twin.ended(wait), Some(78), "one node for one name");
     assert_private(&cluster.home.path().join("fra1").join("membership"));
     assert_private(&cluster.home.path().join("orchestrator").join("operator.token"));
 }

@@ -46,7 +46,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
         }
         let orchestrator = start_orchestrator(orchestrator).await?;
         let served = async {
-            let (options, identity) = with_membership(node, is_named, &orchestrator, &data).await?;
+            let (options, identity) = with_membership(node, is_named, &orchestrator, &data)?;
             writer.allow_targets(&rules).await?;
             let mut is_written = false;
             let prepared = async {
@@ -63,7 +63,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
             let keeper = Keeper { source, writer, orchestrator: &orchestrator, identity };
             let keeping = keeper.run(rules, is_written, node.alarm());
             tokio::select! {
-                () = serve(node, None, signals, drain) => {}
+                () = serve(node, None, signals, drain, std::future::pending()) => {}
                 () = keeping => {}
             }
             Ok(())
@@ -86,14 +86,14 @@ async fn start_orchestrator(options: OrchestratorOptions) -> Result<Orchestrator
 
 /// The options of the node as a member of the orchestrator's cluster, and who it is there. It gets a
 /// new certificate at each start, so no rotation, revocation or long pause can lock it out.
-async fn with_membership(
+fn with_membership(
     options: NodeOptions,
     is_named: bool,
     orchestrator: &Orchestrator,
     data: &Path,
 ) -> Result<(NodeOptions, Identity), Failure> {
     // Only the name and the region of an earlier membership are used, so a damaged one is replaced.
-    let known = Joined::open(&options.data, None).await.ok().flatten().map(|known| known.identity);
+    let known = Joined::read(&options.data).ok().flatten().map(|known| known.identity);
     let known_id = known.as_ref().and_then(|known| NodeId::parse(&known.name));
     let id = known_id.unwrap_or_else(|| options.id.clone());
     if is_named && id != options.id {

@@ -284,7 +284,8 @@ const MESSAGE_BYTES: usize = 64 << 20;
 mod tests {
     use super::*;
     use crate::console::client::{Client, TokenRequest};
-    use crate::node::joined::Joined;
+    use crate::node::join_token::TokenSource;
+    use crate::node::joining::admission::{Admission, JoinFlags, decide};
     use crate::orchestrator::{Orchestrator, OrchestratorOptions};
 
     /// A node may not say that it is another one, whatever its certificate is good for otherwise.
@@ -308,7 +309,13 @@ mod tests {
             replace: false,
         };
         let (token, _) = client.create_token(request).await.unwrap();
-        let joined = Joined::open(home.path(), Some(&token)).await.unwrap().unwrap();
+        let (data, token) = (home.path().to_owned(), Some(TokenSource::of(&token)));
+        let flags = JoinFlags { data, token, ..JoinFlags::default() };
+        let Ok(Some(Admission::Candidate(node))) = decide(&flags).await else {
+            panic!("no candidate")
+        };
+        node.join_once().await.unwrap();
+        let joined = node.joined;
         let say = async |number: usize| {
             let connector = Connector::new(None).with_tls(Some(joined.tls.clone()), false);
             let mut stream = FollowStream::open(connector, &url, hello(number)).await?;

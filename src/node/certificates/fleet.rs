@@ -2,7 +2,8 @@
 //! ledger, gets the keys that open them, and gives them to the traffic ports.
 //!
 //! Everything that is needed is on the disk, so that a node also serves them after a restart without an
-//! orchestrator. Keys come from an orchestrator, or else from a neighbour.
+//! orchestrator. Keys come from an orchestrator, or else from a neighbour. A provisional node gets
+//! them from its seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -70,6 +71,19 @@ impl SealingKeys {
         self.lock().keys().cloned().collect()
     }
 
+    /// Takes the keys of a seed in place of those that this node has.
+    pub(crate) fn replace(&self, keys: Vec<SealingKey>) {
+        let ids: BTreeSet<SealingKeyId> = keys.iter().map(SealingKey::id).collect();
+        self.update(keys, &ids);
+    }
+
+    /// Adds keys, and forgets all that are not `needed`.
+    fn update(&self, found: Vec<SealingKey>, needed: &BTreeSet<SealingKeyId>) {
+        if let Err(error) = self.lock().update(found, |id| needed.contains(&id)) {
+            tracing::warn!(%error, "the keys of the fleet's certificates cannot be stored");
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, KeyRing> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -111,14 +125,14 @@ impl FleetCertificates {
     ) {
         loop {
             changes.mark_unchanged();
-            if !self.is_current() {
+            if !self.is_current() || self.has_new_keys() {
                 run_blocking(|| self.update());
             }
             if let Some(sources) = sources.as_ref().filter(|_| !self.missing.is_empty()) {
                 let found = sources.ask(&self.view.load_full(), &self.missing).await;
                 if !found.is_empty() {
                     run_blocking(|| {
-                        self.keep(found);
+                        self.keys.update(found, &self.needed());
                         self.update();
                     });
                 }
@@ -138,6 +152,11 @@ impl FleetCertificates {
         let Some(ledger) = &view.status.rule_set.ledger else { return true };
         let found = ledger.certificates().map(|record| (&record.id, record.version));
         found.eq(self.seen.iter().map(|(id, version)| (id, *version)))
+    }
+
+    /// Whether a seed has sent a key that was missing.
+    fn has_new_keys(&self) -> bool {
+        self.missing.iter().any(|id| self.keys.lock().key(*id).is_some())
     }
 
     /// Takes in what the ledger says now.
@@ -239,13 +258,6 @@ impl FleetCertificates {
             CertificateRecord::Name(_) => None,
         };
         self.records.values().filter_map(key).collect()
-    }
-
-    fn keep(&self, found: Vec<SealingKey>) {
-        let needed = self.needed();
-        if let Err(error) = self.keys.lock().update(found, |id| needed.contains(&id)) {
-            tracing::warn!(%error, "the keys of the fleet's certificates cannot be stored");
-        }
     }
 }
 

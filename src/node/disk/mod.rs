@@ -160,6 +160,24 @@ pub(crate) fn open(
     open_with(directory, Files::on_disk(directory.join(DATABASE)), stored)
 }
 
+/// Whether a running process has the database of this directory open.
+pub(crate) fn is_in_use(directory: &Path) -> bool {
+    let open = || redb::Builder::new().open_read_only(directory.join(DATABASE)).map(drop);
+    // A debug build of the database library panics where a file is damaged.
+    matches!(std::panic::catch_unwind(open), Ok(Err(redb::DatabaseError::DatabaseAlreadyOpen)))
+}
+
+/// Removes what belongs to another node from a copied directory: its key, and the database with its
+/// right to write, its writes, its neighbours and its old rules. Files of the operator stay.
+pub(crate) fn reset(directory: &Path) -> std::io::Result<()> {
+    // The key is replaced rather than deleted, because it marks the directory as that of a node.
+    node_key::write(&directory.join(KEY), &rand::random())?;
+    match fs::remove_file(directory.join(DATABASE)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 fn open_with(
     directory: &Path,
     files: Files,

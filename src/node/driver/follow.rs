@@ -25,6 +25,8 @@ pub(crate) struct Follow {
     report: FollowReport,
     /// The last orchestrator that the node followed.
     last: Option<Arc<str>>,
+    /// See `View::is_revoked`.
+    pub(super) is_revoked: bool,
 }
 
 struct Stream {
@@ -107,6 +109,7 @@ impl Follow {
             tracing::info!(orchestrator = %url, "following another orchestrator");
         }
         self.last = Some(url);
+        self.is_revoked = false;
     }
 
     /// The orchestrator that the node follows.
@@ -199,6 +202,7 @@ impl Follow {
     }
 
     fn failed(&mut self, url: &Arc<str>, failure: FollowFailure, now: Moment) {
+        self.is_revoked |= failure == FollowFailure::revoked();
         if self.report.failed(url, failure, now) {
             let why = self.report.text().unwrap_or_default();
             tracing::warn!(%why, "cannot follow an orchestrator; the last known rules stay active");

@@ -108,6 +108,10 @@ impl Driver {
                 self.problems.of_process = alarm;
                 return;
             }
+            Message::Provisional(why) => {
+                self.problems.provisional = Some(why);
+                return self.publish();
+            }
             Message::StreamEnded { ticket, failure } => {
                 self.follow.ended(ticket, failure, self.clock.now());
                 Input::StreamClosed { ticket }
@@ -185,7 +189,12 @@ impl Driver {
 
     fn publish(&self) {
         let mut view = View::of(&self.engine, self.clock.now());
-        view.not_following = self.follow.failure();
+        view.not_following = if view.is_provisional {
+            self.problems.provisional.clone()
+        } else {
+            self.follow.failure()
+        };
+        view.is_revoked = self.follow.is_revoked;
         view.orchestrator = self.follow.followed();
         let known = view.status.orchestrators.iter().map(|(url, _)| url);
         self.clients.orchestrators.know(known);

@@ -55,25 +55,10 @@ impl From<io::Error> for TakeError {
     }
 }
 
-/// Receives the sockets of the process that listens at `path`, if there is one, and those that a
-/// service manager passed (LISTEN_FDS). `prepare` runs only where there is such a process, which
-/// keeps serving if it fails. The sockets of HTTP/3 are received only where that is served here, too.
-pub(crate) fn sockets(
-    path: Option<&Path>,
-    http3: bool,
-    prepare: impl FnOnce() -> Result<(), String>,
-) -> Result<(Option<OldProcess>, Inherited), TakeError> {
-    let taken = path.map(|path| take(path, http3, prepare)).transpose()?.flatten();
-    let (old, mut inherited) = match taken {
-        Some((old, inherited)) => (Some(old), inherited),
-        None => (None, Inherited::default()),
-    };
-    inherited.extend(Inherited::from_service_manager()?);
-    Ok((old, inherited))
-}
-
-/// Receives the listening sockets of the process at `path`; none if no process listens there.
-fn take(
+/// Receives the listening sockets of the process at `path`; none if no process listens there. `prepare`
+/// runs only where there is such a process, which keeps serving if it fails. The sockets of HTTP/3 are
+/// received only where that is served here, too.
+pub(crate) fn take(
     path: &Path,
     mut http3: bool,
     prepare: impl FnOnce() -> Result<(), String>,

@@ -19,7 +19,7 @@ use super::tasks::{read_for_traffic, start_tasks};
 use crate::control_port::background;
 use crate::control_port::own_address::OwnAddress;
 use crate::engine::Engine;
-use crate::engine::config::{EngineConfig, Topology};
+use crate::engine::config::{EngineConfig, StoredState, Topology};
 use crate::engine::port::Input;
 use crate::model::ids::PeerAddr;
 use crate::model::key::PrivateKey;
@@ -31,6 +31,7 @@ use crate::node::driver::control_clients::ControlClients;
 use crate::node::driver::follow::Follow;
 use crate::node::driver::task::{self, Driver};
 use crate::node::error::NodeError;
+use crate::node::joined::Joined;
 use crate::node::message::Message;
 use crate::node::net::address_policy::PeerPolicy;
 use crate::node::options::NodeOptions;
@@ -84,7 +85,7 @@ impl Node {
         let (metrics, (events, _)) = (Arc::<NodeMetrics>::default(), broadcast::channel(EVENTS));
         let config = engine_config(&options, own, opened.key, (seeds, fixed), &sockets);
         let (mut proxy, _served) = serving.proxy(&options, (sockets, http3), clock)?;
-        let engine = Engine::new(config, opened.state, rand::random(), clock.now());
+        let engine = new_engine(&options, config, opened.state, clock);
         let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
         let server = Arc::new(peer_server::PeerState {
@@ -113,6 +114,8 @@ impl Node {
             ended: Arc::new(AtomicBool::new(false)),
             bodies: peer_server::Bodies::default(),
             tls: options.joined.as_ref().map(|joined| joined.tls.clone()),
+            joined: options.joined.clone(),
+            seed_refusal_logged: Default::default(),
             sealing_keys: SealingKeys::open(&options.data),
             shared_limits: clients.shared_limits.clone(),
             relays: clients.relays.clone(),
@@ -200,6 +203,19 @@ async fn has_rules(rules: &ArcSwap<Routes>) -> bool {
         }
     };
     tokio::time::timeout(ARRIVAL, arrive).await.is_ok()
+}
+
+fn new_engine(
+    options: &NodeOptions,
+    config: EngineConfig,
+    state: StoredState,
+    clock: Clock,
+) -> Engine {
+    if options.joined.as_ref().is_some_and(Joined::is_provisional) {
+        Engine::provisional(config, state, rand::random(), clock.now())
+    } else {
+        Engine::new(config, state, rand::random(), clock.now())
+    }
 }
 
 fn engine_config(

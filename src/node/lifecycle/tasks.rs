@@ -13,6 +13,8 @@ use crate::node::certificates::fleet::{FleetCertificates, KeySources};
 use crate::node::driver::control_clients::ControlClients;
 use crate::node::error::NodeError;
 use crate::node::fleet_addresses::FleetAddresses;
+use crate::node::joining::provisional::Provisional;
+use crate::node::joining::renewal::Renewal;
 use crate::node::message::Message;
 use crate::node::options::NodeOptions;
 use crate::node::peer_server;
@@ -140,13 +142,7 @@ pub(super) fn start_tasks(
     background::spawn(addresses.run(over.clone()));
     let (view, routes) = (server.view.clone(), server.routes.clone());
     let active = server.active.clone();
-    if let Some(joined) = options.joined.clone() {
-        background::spawn(joined.renew(
-            server.orchestrators.clone(),
-            (view.clone(), messages.clone()),
-            over.clone(),
-        ));
-    }
+    keep_membership(options, server, &over);
     let (page, orchestrators) = (server.page.clone(), server.orchestrators.clone());
     background::spawn(page.run(orchestrators, peers.clone(), over.clone()));
     let limits = server.shared_limits.clone();
@@ -171,6 +167,32 @@ pub(super) fn start_tasks(
     ));
     background::spawn(count_requests(server.requests.clone(), messages, over));
     file_read
+}
+
+/// Renews the certificate, and gets the first one for a provisional node.
+fn keep_membership(
+    options: &NodeOptions,
+    server: &peer_server::PeerState,
+    over: &watch::Receiver<bool>,
+) {
+    let Some(joined) = &options.joined else { return };
+    let renewal = Renewal {
+        joined: joined.clone(),
+        orchestrators: server.orchestrators.clone(),
+        view: server.view.clone(),
+        driver: server.notes.clone(),
+    };
+    background::spawn(renewal.run(over.clone()));
+    if joined.is_provisional() {
+        let provisional = Provisional {
+            joined: joined.clone(),
+            seeds: options.seeds.clone(),
+            view: server.view.clone(),
+            driver: server.notes.clone(),
+            sealing_keys: server.sealing_keys.clone(),
+        };
+        background::spawn(provisional.run(over.clone()));
+    }
 }
 
 /// Tells the engine periodically how many requests were answered, for its reports.

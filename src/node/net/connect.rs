@@ -18,11 +18,14 @@ use super::any_address;
 use super::observed::{Observed, Seen};
 use crate::http_client::stream::Stream;
 use crate::identity::stream;
-use crate::identity::tls::ControlTls;
+use crate::identity::tls::{ControlTls, Peer};
 use crate::proxy::upstream::distance::Delayed;
 
 /// One-way distance to `host:port`, for demonstrations.
 pub(crate) type ControlDistance = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
+
+/// Says why a server with a certificate of the cluster is not the right one.
+pub(crate) type ServerCheck = fn(&Peer) -> Result<(), &'static str>;
 
 /// Opens control connections.
 #[derive(Clone)]
@@ -34,6 +37,7 @@ pub(crate) struct Connector {
     /// Whether the server was named by another one, and may be on the loopback then.
     named: Option<bool>,
     seen: Option<Seen>,
+    check: ServerCheck,
 }
 
 /// A control connection.
@@ -41,7 +45,14 @@ type Line = Box<dyn Stream>;
 
 impl Connector {
     pub(crate) fn new(distance: Option<ControlDistance>) -> Connector {
-        Connector { distance, tls: None, takes_plain: true, named: None, seen: None }
+        Connector {
+            distance,
+            tls: None,
+            takes_plain: true,
+            named: None,
+            seen: None,
+            check: |_| Ok(()),
+        }
     }
 
     /// Opens connections with TLS. A fleet that migrates has nodes without it: `takes_plain`.
@@ -53,6 +64,11 @@ impl Connector {
     /// address that only an attacker would name. The loopback is a matter of the configuration.
     pub(crate) fn for_named(self, on_loopback: bool) -> Connector {
         Connector { takes_plain: self.tls.is_none(), named: Some(on_loopback), ..self }
+    }
+
+    /// Gives a TLS connection only if the certificate of the server passes this check.
+    pub(crate) fn requiring(self, check: ServerCheck) -> Connector {
+        Connector { check, ..self }
     }
 
     /// Tells what its connection shows.
@@ -72,7 +88,10 @@ impl Connector {
         let line = self.open_plain(uri).await?;
         let Some(tls) = &self.tls else { return Ok(line) };
         match stream::connect(line, tls).await {
-            Ok((stream, _)) => Ok(Box::new(stream)),
+            Ok((stream, server)) => {
+                (self.check)(&server).map_err(io::Error::other)?;
+                Ok(Box::new(stream))
+            }
             // What was sent is no secret: a client's hello.
             Err(_) if self.takes_plain => self.open_plain(uri).await,
             Err(error) => Err(error),

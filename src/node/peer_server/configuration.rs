@@ -164,13 +164,13 @@ impl Selection {
 }
 
 /// `EPOCH:REVISION`; `0:0` asks for everything.
-fn parse_position(text: &str) -> Option<Position> {
+pub(super) fn parse_position(text: &str) -> Option<Position> {
     let (epoch, revision) = text.split_once(':')?;
     let number = |text: &str| text.parse::<u64>().ok().filter(|number| *number < 1 << 53);
     Some(Position { epoch: Epoch(number(epoch)?), revision: Revision(number(revision)?) })
 }
 
-fn since_frames(view: &View, since: Option<Position>) -> Vec<PullFrame> {
+pub(super) fn since_frames(view: &View, since: Option<Position>) -> Vec<PullFrame> {
     let mut frames: Vec<PullFrame> = view.links.iter().copied().map(PullFrame::Link).collect();
     frames.extend(view.beacon.map(PullFrame::Beacon));
     frames.push(match changes(view, since) {
@@ -196,7 +196,7 @@ fn override_frames(view: &View, ids: &[RuleId]) -> Vec<PullFrame> {
 }
 
 /// Streams the frames: each is encoded when the one before was sent.
-fn frames(frames: Vec<PullFrame>) -> Response {
+pub(super) fn frames(frames: Vec<PullFrame>) -> Response {
     let chunks = frames.into_iter().flat_map(|frame| {
         pull_frame_chunks(&frame)
             .map(|chunk| Ok::<_, Infallible>(chunk.freeze()))

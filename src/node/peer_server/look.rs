@@ -53,6 +53,7 @@ pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
         "orchestrators": status.orchestrators.iter().map(|(url, time)| json!({
             "url": &**url, "connectMs": time.map(|time| time.as_secs_f64() * 1e3),
         })).collect::<Vec<_>>(),
+        "provisional": view.is_provisional,
         "confirmed": status.confirmed,
         "trust": status.trust.as_str(),
         "alarm": status.alarm,
@@ -247,7 +248,9 @@ fn write_process(server: &PeerState, text: &mut String) {
     let limit = server.traffic.ceilings.memory_limit();
     let lost = server.access_log.as_ref().map(|log| log.dropped());
     let failing = u64::from(server.disk.trouble().is_some());
+    let provisional = u64::from(server.view.load().is_provisional);
     let metrics = [
+        ("tradewind_provisional", "gauge", Some(provisional), "1 until the node is certified."),
         ("tradewind_memory_bytes", "gauge", limits::resident(), "Resident memory."),
         ("tradewind_memory_limit_bytes", "gauge", limit, "The memory that the node may use."),
         ("tradewind_disk_failing", "gauge", Some(failing), "1 while the state is not stored."),

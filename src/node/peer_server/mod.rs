@@ -13,6 +13,7 @@ mod preconditions;
 mod protection;
 mod refusals;
 mod sealing_keys;
+mod seed;
 mod state;
 mod tap;
 mod write;
@@ -65,6 +66,10 @@ fn router(server: Arc<PeerState>) -> Router {
         .route("/v1/requests", get(tap::requests).with_state(server.access_log.clone()))
         .route("/v1/traffic", get(look::traffic))
         .route("/v1/sealing-keys", get(sealing_keys::all))
+        .route("/v1/seed/status", get(seed::status))
+        .route("/v1/seed/ledger", get(seed::ledger))
+        .route("/v1/seed/overrides", get(seed::overrides))
+        .route("/v1/seed/sealing-keys", get(seed::sealing_keys))
         .route("/v1/drain", post(|server| look::set_draining(server, true)))
         .route("/v1/undrain", post(|server| look::set_draining(server, false)))
         // HAProxy checks with OPTIONS unless its configuration names a method.
@@ -93,7 +98,7 @@ pub(crate) async fn serve(
     server: Arc<PeerState>,
     ended: watch::Receiver<bool>,
 ) {
-    let tls = server.tls.clone();
+    let tls = server.joined.as_ref().map(|joined| joined.port_tls.clone());
     connections::serve(listener, router(server), PortBounds::default(), tls, ended).await;
 }
 
@@ -134,9 +139,13 @@ fn check(
     let (headers, path) = (request.headers(), request.uri().path());
     server.access.check_host(request)?;
     let is_open = matches!(path, "/livez" | "/readyz" | "/healthz" | "/version");
-    let proved = match is_open {
-        true => (Caller::Trusted, None),
-        false => server.access.check_signature_or_token(request, is_digest)?,
+    let proved = if is_open {
+        (Caller::Trusted, None)
+    } else if path.starts_with(seed::PREFIX) {
+        seed::check(server, request)?;
+        (Caller::Nobody, None)
+    } else {
+        server.access.check_signature_or_token(request, is_digest)?
     };
     Access::check_post(request)?;
     if headers.get(CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {

@@ -17,6 +17,11 @@ pub(super) async fn all(State(server): State<Arc<PeerState>>, request: Request) 
         let detail = "only nodes that show their certificate get these keys";
         return problem::response(StatusCode::FORBIDDEN, "forbidden", detail);
     }
+    response(&server)
+}
+
+/// The keys, for a caller that may have them.
+pub(super) fn response(server: &PeerState) -> Response {
     let keys = server.sealing_keys.all().into_iter().map(|key| Value::from(key.to_hex()));
     problem::json(StatusCode::OK, &Value::Array(keys.collect()))
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{Semaphore, broadcast, mpsc, watch};
@@ -20,6 +21,7 @@ use crate::identity::tls::ControlTls;
 use crate::model::head::Position;
 use crate::model::ids::NodeId;
 use crate::node::certificates::fleet::SealingKeys;
+use crate::node::joined::Joined;
 use crate::node::net::address_policy::PeerPolicy;
 use crate::node::peers::names::Unresolved;
 use crate::node::reports::dashboard::FleetPage;
@@ -63,6 +65,9 @@ pub(crate) struct PeerState {
     pub(crate) page: Arc<FleetPage>,
     /// Of a cluster with a CA.
     pub(crate) tls: Option<Arc<ControlTls>>,
+    pub(crate) joined: Option<Joined>,
+    /// When a refusal at the endpoints of a seed was logged last.
+    pub(crate) seed_refusal_logged: Mutex<Option<Instant>>,
     pub(crate) sealing_keys: SealingKeys,
     pub(crate) shared_limits: SharedLimits,
     pub(crate) relays: FleetRelays,
@@ -95,7 +100,7 @@ impl PeerState {
     /// What decides whether this node can use the relays of other regions.
     pub(crate) fn relay_access(&self) -> RelayAccess {
         let (region, relays) = (self.region.clone(), self.relays.clone());
-        RelayAccess { region, has_certificate: self.tls.is_some(), relays }
+        RelayAccess { region, tls: self.tls.clone(), relays }
     }
 
     /// Makes a response that may take long; one at a time.

@@ -242,6 +242,11 @@ async fn respond(
     writes: Vec<OverrideWrite>,
     options: Options,
 ) -> Response {
+    if server.view.load().is_provisional {
+        let detail = "this node is provisional, and takes no writes until an orchestrator has \
+                      certified it: write at another node";
+        return problem::response(StatusCode::SERVICE_UNAVAILABLE, "provisional", detail);
+    }
     if let Some(refused) = writes.iter().find(|write| !options.caller.may_write(write.id.as_str()))
     {
         let detail = format!("{} may not write rule {}", options.caller, refused.id);

@@ -119,42 +119,8 @@ impl PeerClient {
             }
             PullWhat::Plain(ids) => return self.plain(from, ids).await,
         };
-        within(TIMES.pull_request, self.pull_frames(from, &path)).await
-    }
-
-    async fn pull_frames(&self, from: PeerAddr, path: &str) -> Result<Pulled, PeerError> {
-        let response = self.get(from, path, PROTOBUF).await?;
-        let protobuf = response
-            .headers()
-            .get(CONTENT_TYPE)
-            .is_some_and(|kind| kind.as_bytes() == PROTOBUF.as_bytes());
-        if !protobuf {
-            return Err(PeerError::Unreadable("content type"));
-        }
-        let mut body = response.into_body();
-        let mut decoder = PullDecoder::new();
-        let mut pulled = Pulled::default();
-        let mut read = 0;
-        while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|_| PeerError::Unreachable)?;
-            let Some(bytes) = frame.data_ref() else { continue };
-            read += bytes.len();
-            if read > PULL_BYTES {
-                return Err(PeerError::Unreadable("length"));
-            }
-            decoder.feed(bytes);
-            while let Some(frame) = decoder.next()? {
-                match frame {
-                    PullFrame::Link(link) => pulled.links.push(link),
-                    PullFrame::Delta(delta) => pulled.delta = Some(delta),
-                    PullFrame::Beacon(beacon) => pulled.beacon = Some(beacon),
-                    PullFrame::Override(offered) => pulled.overrides.push(offered),
-                    PullFrame::Current => {}
-                }
-            }
-        }
-        decoder.finish()?;
-        Ok(pulled)
+        let call = async { read_pulled(self.get(from, &path, PROTOBUF).await?).await };
+        within(TIMES.pull_request, call).await
     }
 
     /// Rules of a peer that knows only versions, one by one.
@@ -254,13 +220,8 @@ impl PeerClient {
 
     /// GET sealing-keys: what opens the private keys of the fleet's certificates.
     pub(crate) async fn sealing_keys(&self, from: PeerAddr) -> Result<Vec<SealingKey>, PeerError> {
-        let call = async {
-            let response = self.get(from, "/v1/sealing-keys", JSON).await?;
-            let bytes = gather(response, REPLY_BYTES).await?;
-            let keys: Vec<String> =
-                serde_json::from_slice(&bytes).map_err(|_| PeerError::Unreadable("keys"))?;
-            Ok(keys.iter().filter_map(|key| SealingKey::parse(key)).collect())
-        };
+        let call =
+            async { read_sealing_keys(self.get(from, "/v1/sealing-keys", JSON).await?).await };
         within(TIMES.peer_request, call).await
     }
 
@@ -372,17 +333,62 @@ fn request(
     request.body(body).map_err(|_| PeerError::Unreadable("address"))
 }
 
+/// Reads the frames of a pull.
+pub(super) async fn read_pulled(response: Response<Body>) -> Result<Pulled, PeerError> {
+    let protobuf = response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes() == PROTOBUF.as_bytes());
+    if !protobuf {
+        return Err(PeerError::Unreadable("content type"));
+    }
+    let mut body = response.into_body();
+    let mut decoder = PullDecoder::new();
+    let mut pulled = Pulled::default();
+    let mut read = 0;
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| PeerError::Unreachable)?;
+        let Some(bytes) = frame.data_ref() else { continue };
+        read += bytes.len();
+        if read > PULL_BYTES {
+            return Err(PeerError::Unreadable("length"));
+        }
+        decoder.feed(bytes);
+        while let Some(frame) = decoder.next()? {
+            match frame {
+                PullFrame::Link(link) => pulled.links.push(link),
+                PullFrame::Delta(delta) => pulled.delta = Some(delta),
+                PullFrame::Beacon(beacon) => pulled.beacon = Some(beacon),
+                PullFrame::Override(offered) => pulled.overrides.push(offered),
+                PullFrame::Current => {}
+            }
+        }
+    }
+    decoder.finish()?;
+    Ok(pulled)
+}
+
+/// Reads a list of sealing keys.
+pub(super) async fn read_sealing_keys(
+    response: Response<Body>,
+) -> Result<Vec<SealingKey>, PeerError> {
+    let bytes = gather(response, REPLY_BYTES).await?;
+    let keys: Vec<String> =
+        serde_json::from_slice(&bytes).map_err(|_| PeerError::Unreadable("keys"))?;
+    Ok(keys.iter().filter_map(|key| SealingKey::parse(key)).collect())
+}
+
 fn sent_at(response: &Response<Body>) -> Instant {
     response.extensions().get::<SentAt>().map_or_else(Instant::now, |sent| sent.0)
 }
 
-async fn gather(response: Response<Body>, most: usize) -> Result<Bytes, PeerError> {
+pub(super) async fn gather(response: Response<Body>, most: usize) -> Result<Bytes, PeerError> {
     let limited = http_body_util::Limited::new(response.into_body(), most);
     let gathered = limited.collect().await.map_err(|_| PeerError::Unreadable("body"))?;
     Ok(gathered.to_bytes())
 }
 
-async fn within<T>(
+pub(super) async fn within<T>(
     deadline: Duration,
     call: impl Future<Output = Result<T, PeerError>>,
 ) -> Result<T, PeerError> {

@@ -6,3 +6,4 @@ pub(super) mod client;
 pub(super) mod names;
 pub(super) mod priors;
 pub(super) mod relay_hints;
+pub(super) mod seed_client;

@@ -196,7 +196,7 @@ impl FleetPage {
             relay_address: state.relay_address(name),
         };
         let own = NodeRow {
-            state: if view.status.draining { "draining" } else { "live" },
+            state: own_state(view),
             draining: view.status.draining,
             revision: view.status.active.map(|active| active.revision.0),
             program_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -322,10 +322,31 @@ impl State {
     }
 }
 
+fn own_state(view: &View) -> &'static str {
+    if view.status.draining {
+        "draining"
+    } else if view.is_provisional {
+        "provisional"
+    } else {
+        "live"
+    }
+}
+
 /// What this node says of itself.
 fn own_problems(view: &View) -> Vec<Problem> {
     let status = &view.status;
     let mut problems = Vec::new();
+    if view.is_provisional {
+        let text =
+            "this node is provisional: it has no neighbours, uses no relays and takes no writes";
+        let next = "start an orchestrator, or let this node reach one; it then joins by itself";
+        problems.push(Problem::new(
+            Severity::Warning,
+            "provisional",
+            text.to_owned(),
+            next.to_owned(),
+        ));
+    }
     if !status.alarm.is_empty() {
         let text = format!("this node: {}", status.alarm);
         problems.push(Problem::new(Severity::Error, "alarm", text, String::new()));

@@ -11,6 +11,8 @@ pub(crate) struct Problems {
     pub(crate) rules_missing: Option<Arc<str>>,
     /// What the process around the node has reported.
     pub(crate) of_process: Option<String>,
+    /// Why the node has no certificate, while it is provisional.
+    pub(crate) provisional: Option<Arc<str>>,
     logged_alarm: Option<(String, Moment)>,
 }
 
@@ -21,6 +23,7 @@ impl Problems {
         Problems {
             rules_missing: has_rules_file.then(not_loaded),
             of_process: None,
+            provisional: None,
             logged_alarm: None,
         }
     }

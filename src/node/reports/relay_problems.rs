@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use crate::identity::tls::ControlTls;
 use crate::model::ids::RuleId;
 use crate::model::moment::Moment;
 use crate::model::relay_problem::{RelayFault, RelayName, RelayProblem, RelayStatus};
@@ -18,7 +19,8 @@ use crate::proxy::upstream::relays::Relay;
 pub(crate) struct RelayAccess {
     /// The region of this node.
     pub(crate) region: String,
-    pub(crate) has_certificate: bool,
+    /// Has no certificate while the node is provisional.
+    pub(crate) tls: Option<Arc<ControlTls>>,
     pub(crate) relays: FleetRelays,
 }
 
@@ -55,7 +57,8 @@ impl RelayAccess {
         is_refused: bool,
     ) -> Option<RelayProblem> {
         let relays = self.states(region);
-        let fault = RelayFault::of(self.has_certificate, &relays, is_refused)?;
+        let has_certificate = self.tls.as_ref().is_some_and(|tls| tls.server().is_some());
+        let fault = RelayFault::of(has_certificate, &relays, is_refused)?;
         Some(RelayProblem::new(fault, region, rule, &relays))
     }
 }

@@ -66,11 +66,11 @@ impl FollowFailure {
     }
 
     /// The orchestrator no longer accepts this node's certificate.
-    pub(super) fn revoked() -> FollowFailure {
+    pub(crate) fn revoked() -> FollowFailure {
         FollowFailure::lasting(
             "an operator revoked the certificate of this node, or retired its cluster key. To let it \
-             in again, make a token with `tradewind join-token --replace` and start the node with \
-             --join TOKEN; `tradewind serve` only needs a restart",
+             in again, make a token with `tradewind join-token --replace` or `--group`, and restart the \
+             node with --join TOKEN; `tradewind serve` only needs a restart",
         )
     }
 
@@ -104,9 +104,7 @@ pub(crate) fn is_not_grpc(status: &Status) -> bool {
 }
 
 /// The error and its sources.
-pub(super) fn causes<'a>(
-    error: &'a (dyn Error + 'static),
-) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |error| (*error).source())
 }
 

@@ -1,61 +1,138 @@
-//! Gets and renews the certificate of a node.
+//! The calls that get and renew the certificate of a node, and what their failures mean.
 
-use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
 
-use super::failure::causes;
-use crate::identity::tls::ControlTls;
+use super::failure::{NOT_GRPC, is_not_grpc};
+use crate::http_client::client::root_cause;
+use crate::identity::stream::OTHER_CLUSTER;
 use crate::node::net::connect::Connector;
 use crate::wire::proto::identity_service_client::IdentityServiceClient;
 use crate::wire::proto::{JoinRequest, RenewRequest};
 
-/// Exchanges a join token for the certificate of this public key.
-pub(crate) async fn join(
-    address: &str,
-    tls: Arc<ControlTls>,
-    token: &str,
-    public_key: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, String> {
-    let request = JoinRequest {
-        token: token.to_owned(),
-        public_key: bytes::Bytes::copy_from_slice(public_key),
-    };
-    let connector = Connector::new(None).with_tls(Some(tls), false);
-    let answer = connect(address, connector).await?.join(request).await;
-    let answer = answer.map_err(|status| status.message().to_owned())?;
-    Ok(certificates(answer.into_inner().certificates))
+/// For a call that may be repeated at another orchestrator.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a call that uses a token up. It is longer than an orchestrator waits for its store, because a
+/// second call is refused if the first one was committed.
+const SINGLE_USE_TIMEOUT: Duration = Duration::from_secs(30);
+const NO_GROUPS: &str = "this orchestrator is of a release that knows no groups: upgrade it";
+
+/// A connection to an orchestrator.
+pub(crate) struct IdentityClient(IdentityServiceClient<Channel>);
+
+/// Why a call gave no certificate.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CallError {
+    /// The token is refused, and every other orchestrator would refuse it, too.
+    #[error("{0}")]
+    Refused(String),
+    /// The certificate that should be renewed is revoked.
+    #[error("{0}")]
+    Revoked(String),
+    /// This server will never accept the token, but another orchestrator may.
+    #[error("{0}")]
+    Incompatible(String),
+    /// The call may succeed later. It may have been processed.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
-/// The next certificate of this node, for a new public key.
-pub(crate) async fn renew(
-    address: &str,
-    connector: Connector,
-    public_key: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, String> {
-    let request = RenewRequest {
-        public_key: bytes::Bytes::copy_from_slice(public_key),
-        token: String::new(),
-    };
-    let answer = connect(address, connector).await?.renew(request).await;
-    let answer = answer.map_err(|status| status.message().to_owned())?;
-    Ok(certificates(answer.into_inner().certificates))
+impl IdentityClient {
+    /// Connects to the orchestrator at a URL. Sends no token yet.
+    pub(crate) async fn connect(url: &str, connector: Connector) -> Result<Self, CallError> {
+        let endpoint = Endpoint::from_shared(url.to_owned());
+        let endpoint = endpoint.map_err(|_| CallError::Incompatible("not a URL".to_owned()))?;
+        match endpoint.connect_with_connector(connector).await {
+            Ok(channel) => Ok(IdentityClient(IdentityServiceClient::new(channel))),
+            Err(error) => Err(match root_cause(&error) {
+                cause if cause == OTHER_CLUSTER => CallError::Incompatible(cause),
+                cause if cause == "deadline has elapsed" => {
+                    CallError::Unavailable("it accepts connections and does not answer".to_owned())
+                }
+                cause => CallError::Unavailable(cause),
+            }),
+        }
+    }
+
+    /// Exchanges a join token for the certificate of this public key.
+    pub(crate) async fn join(
+        mut self,
+        token: &str,
+        is_of_group: bool,
+        public_key: &[u8],
+    ) -> Result<Vec<CertificateDer<'static>>, CallError> {
+        let public_key = Bytes::copy_from_slice(public_key);
+        let request = JoinRequest { token: token.to_owned(), public_key };
+        let timeout = if is_of_group { CALL_TIMEOUT } else { SINGLE_USE_TIMEOUT };
+        let answer = tokio::time::timeout(timeout, self.0.join(request)).await.map_err(late)?;
+        let answer = answer.map_err(|status| join_error(&status, is_of_group))?;
+        Ok(certificates(&answer.get_ref().certificates))
+    }
+
+    /// The next certificate of this node, for a new public key. Only a node of a group sends a token.
+    pub(crate) async fn renew(
+        mut self,
+        token: &str,
+        public_key: &[u8],
+    ) -> Result<Vec<CertificateDer<'static>>, CallError> {
+        let public_key = Bytes::copy_from_slice(public_key);
+        let request = RenewRequest { public_key, token: token.to_owned() };
+        let answer = tokio::time::timeout(CALL_TIMEOUT, self.0.renew(request)).await;
+        let answer = answer.map_err(late)?.map_err(|status| renewal_error(&status))?;
+        Ok(certificates(&answer.get_ref().certificates))
+    }
 }
 
-async fn connect(
-    address: &str,
-    connector: Connector,
-) -> Result<IdentityServiceClient<Channel>, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"));
-    let endpoint = endpoint.map_err(|_| format!("{address} is not HOST:PORT"))?;
-    let channel = endpoint.connect_with_connector(connector).await.map_err(|error| {
-        let deepest = causes(&error).last().map(ToString::to_string).unwrap_or_default();
-        format!("{address}: {deepest}")
-    })?;
-    Ok(IdentityServiceClient::new(channel))
+fn join_error(status: &Status, is_of_group: bool) -> CallError {
+    let message = status.message().to_owned();
+    match status.code() {
+        _ if is_not_grpc(status) => CallError::Unavailable(NOT_GRPC.to_owned()),
+        Code::Unauthenticated if is_of_group => CallError::Incompatible(NO_GROUPS.to_owned()),
+        Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument => {
+            CallError::Refused(message)
+        }
+        _ => CallError::Unavailable(message),
+    }
 }
 
-fn certificates(sent: Vec<bytes::Bytes>) -> Vec<CertificateDer<'static>> {
+fn renewal_error(status: &Status) -> CallError {
+    let message = status.message().to_owned();
+    match status.code() {
+        _ if is_not_grpc(status) => CallError::Unavailable(NOT_GRPC.to_owned()),
+        Code::Unauthenticated => CallError::Revoked(message),
+        Code::PermissionDenied => CallError::Refused(message),
+        _ => CallError::Unavailable(message),
+    }
+}
+
+fn late(_: tokio::time::error::Elapsed) -> CallError {
+    CallError::Unavailable("it did not answer the request in time".to_owned())
+}
+
+fn certificates(sent: &[Bytes]) -> Vec<CertificateDer<'static>> {
     sent.iter().map(|one| CertificateDer::from(one.to_vec())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_verdict_on_the_token_is_a_refusal() {
+        let refused = CallError::Refused("why".to_owned());
+        assert_eq!(join_error(&Status::unauthenticated("why"), false), refused);
+        assert_eq!(join_error(&Status::permission_denied("why"), true), refused);
+        let of_earlier_release = join_error(&Status::unauthenticated("why"), true);
+        assert_eq!(of_earlier_release, CallError::Incompatible(NO_GROUPS.to_owned()));
+        // A store without a majority, a fence, and the 401 of a server that is no orchestrator.
+        let not_grpc = Status::unauthenticated("grpc-status header missing, mapped from 401");
+        for status in [Status::unavailable(""), Status::failed_precondition(""), not_grpc] {
+            assert!(matches!(join_error(&status, false), CallError::Unavailable(_)), "{status}");
+            assert!(matches!(renewal_error(&status), CallError::Unavailable(_)), "{status}");
+        }
+    }
 }

@@ -56,6 +56,10 @@ impl RelayProber {
 
     fn tick(&mut self) {
         let view = self.view.load();
+        if view.is_provisional {
+            // Without a certificate, every relay would seem unreachable.
+            return;
+        }
         self.relaying.is_draining.store(view.status.draining, Relaxed);
         let due = self.relays.update(|directory, now| {
             if let Some(ledger) = &view.status.rule_set.ledger {

@@ -86,7 +86,9 @@ impl Relaying {
         region: Option<&str>,
         protocols: &[&[u8]],
     ) -> Result<(TlsStream<S>, NodePeer), Failure> {
-        let identity = self.identity.as_deref().ok_or(Failure::TlsCertificate)?;
+        // A provisional node has no certificate yet.
+        let identity = self.identity.as_deref().filter(|identity| identity.server().is_some());
+        let identity = identity.ok_or(Failure::TlsCertificate)?;
         let connector = TlsConnector::from(Arc::new(client_config(identity, protocols)));
         // Certificates tell who their holders are; the name is not compared.
         let name = ServerName::try_from("tradewind").map_err(|_| Failure::Internal)?;

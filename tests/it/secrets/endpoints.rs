@@ -39,9 +39,13 @@ fn question(method: &str, path: &str) -> Question {
         ("GET", "/" | "/login" | "/livez" | "/readyz" | "/healthz" | "/version" | "/metrics")
         | ("GET", "/v1/fleet" | "/v1/rules" | "/v1/nodes" | "/v1/neighbours" | "/v1/status")
         | ("GET", "/v1/latency-info" | "/v1/traffic" | "/v1/sealing-keys" | "/v1/usage")
-        | ("GET", "/v1/relays")
+        | (
+            "GET",
+            "/v1/relays" | "/v1/seed/status" | "/v1/seed/overrides" | "/v1/seed/sealing-keys",
+        )
         | ("POST", "/login" | "/v1/configuration" | "/v1/configuration-update" | "/v1/usage")
         | ("POST", "/v1/drain" | "/v1/undrain") => PLAIN,
+        ("GET", "/v1/seed/ledger") => Question::Urls(&["?since=0:0"]),
         ("GET", "/page/{}") => Question::Urls(&["app.js"]),
         ("GET", "/v1/explain") => Question::Urls(&[
             "?url=http://wiki.wiki.example/",

@@ -1,0 +1,45 @@
+//! `tradewind node --join`: from flags to a membership, and the messages when there is none.
+
+use super::node_arguments::NodeArguments;
+use super::values::entries;
+use crate::console::failure::Failure;
+use crate::console::runtime::wait_for;
+use crate::node::join_token::TokenSource;
+use crate::node::joining::admission::{self, Admission, JoinFlags};
+use crate::node::joining::error::JoinError;
+
+/// How the node starts; none in a cluster without a CA.
+pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, Failure> {
+    let flags = JoinFlags {
+        data: arguments.data.clone(),
+        token: arguments.join.as_deref().map(TokenSource::of),
+        orchestrators: entries(&arguments.orchestrators),
+        id: arguments.id.clone(),
+        region: arguments.common.region.trim().to_owned(),
+    };
+    let mut decided = None;
+    wait_for(async {
+        decided = admission::decide(&flags).await.map_err(failure)?;
+        Ok(())
+    })?;
+    if let Some(admission) = &decided {
+        let (region, certified) = (&flags.region, &admission.joined().identity.region);
+        if !region.is_empty() && region != certified {
+            tracing::warn!(region, %certified, "--region is ignored: the certificate has another");
+        }
+    }
+    Ok(decided)
+}
+
+/// The message and the exit code. A service manager does not restart a node after a refusal.
+pub(super) fn failure(error: JoinError) -> Failure {
+    match error {
+        JoinError::Refused(why) => Failure::configuration(CANNOT_JOIN)
+            .evidence(why)
+            .next("start the node with another token of `tradewind join-token`"),
+        JoinError::Conflict(why) => Failure::configuration(why),
+        JoinError::Failed(why) => Failure::failed(CANNOT_JOIN).evidence(why),
+    }
+}
+
+const CANNOT_JOIN: &str = "the node cannot join the cluster";

@@ -1,0 +1,298 @@
+//! Decides at the start of a node between the membership on its disk and the token of `--join`.
+//!
+//! A membership takes precedence for as long as it is usable, so a unit file need not change and a node
+//! keeps its name. The node joins anew only if its disk is a copy, or if its certificate is no longer
+//! accepted and the token is a different one. Invariant: a member waits for the network only briefly,
+//! and only if it has such a token, so it restarts from its disk during an outage.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::candidate::{Candidate, EXPIRED};
+use super::error::JoinError;
+use super::orchestrators;
+use crate::identity::authority::SKEW;
+use crate::identity::name::Identity;
+use crate::node::disk;
+use crate::node::join_token::{SignedToken, TokenSource};
+use crate::node::joined::{Joined, ReadError};
+use crate::node::subscriber::joining::CallError;
+use crate::telemetry::clock::Clock;
+
+/// How long a member waits to learn whether its certificate is still accepted.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long it then tries to join anew, before it starts with the membership that it has.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
+const COPIED: &str = "the data directory was copied from another machine (/etc/machine-id \
+                      differs), so this node has to join anew";
+const PROVISIONAL: &str = "this node is provisional, and needs its token to get a certificate";
+
+/// The flags that concern the membership.
+#[derive(Default)]
+pub(crate) struct JoinFlags {
+    pub(crate) data: PathBuf,
+    pub(crate) token: Option<TokenSource>,
+    /// The URLs of `--orchestrator`.
+    pub(crate) orchestrators: Vec<String>,
+    /// Empty if it is not given.
+    pub(crate) id: String,
+    /// Empty if it is not given.
+    pub(crate) region: String,
+}
+
+/// How a node starts.
+pub(crate) enum Admission {
+    /// With this membership, which may be provisional.
+    Member(Box<Joined>),
+    /// After it has joined.
+    Candidate(Box<Candidate>),
+}
+
+/// Decides how the node starts; none if it has neither a membership nor a token.
+pub(crate) async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinError> {
+    let token = flags.token.as_ref().map(TokenSource::read);
+    let member = match Joined::read(&flags.data) {
+        Ok(member) => member,
+        Err(ReadError::Damaged(path)) if matches!(token, Some(Ok(_))) => {
+            tracing::warn!(path = %path.display(), "the membership is damaged; joining anew");
+            None
+        }
+        Err(error) => return Err(JoinError::Failed(error.to_string())),
+    };
+    let admission = match (member, token) {
+        (None, None) => return Ok(None),
+        (None, Some(token)) => flags.candidate(token.map_err(JoinError::Refused)?)?.into(),
+        (Some(member), token) => {
+            let token = token.unwrap_or_else(|| Err("--join is missing".to_owned()));
+            flags.with_membership(member, token).await?
+        }
+    };
+    flags.check(&admission.joined().identity)?;
+    Ok(Some(admission))
+}
+
+impl Admission {
+    /// The membership. That of a candidate gets its certificate when the candidate joins.
+    pub(crate) fn joined(&self) -> &Joined {
+        match self {
+            Admission::Member(joined) => joined,
+            Admission::Candidate(candidate) => &candidate.joined,
+        }
+    }
+}
+
+impl From<Joined> for Admission {
+    fn from(member: Joined) -> Admission {
+        Admission::Member(Box::new(member))
+    }
+}
+
+impl From<Candidate> for Admission {
+    fn from(candidate: Candidate) -> Admission {
+        Admission::Candidate(Box::new(candidate))
+    }
+}
+
+impl JoinFlags {
+    async fn with_membership(
+        &self,
+        member: Joined,
+        token: Result<SignedToken, String>,
+    ) -> Result<Admission, JoinError> {
+        let member = self.complete(member, token.as_ref().ok());
+        let required = |reason: &str| match &token {
+            Ok(token) if token.has_expired() => {
+                Err(JoinError::Refused(format!("{reason}: {EXPIRED}")))
+            }
+            Ok(token) => Ok(token.clone()),
+            Err(why) => Err(JoinError::Refused(format!("{reason}: {why}"))),
+        };
+        if member.is_of_other_machine() {
+            if is_copy(&member, token.as_ref().ok()) && !disk::is_in_use(&self.data) {
+                tracing::warn!(original = %member.identity.name, "{COPIED}");
+                return Ok(self.candidate(required(COPIED)?)?.on_copied_disk().into());
+            }
+            // The disk was moved, or a process in another container hands over to this one.
+            if let Err(why) = member.save() {
+                tracing::warn!(%why, "cannot store the id of this machine");
+            }
+        }
+        if member.is_provisional() {
+            let token = required(PROVISIONAL)?;
+            if token.is_for(&member.identity) {
+                return Ok(member.into());
+            }
+            return Ok(self.candidate(token)?.into());
+        }
+        match &token {
+            // The orchestrator makes such a token only after it has revoked the certificate.
+            Ok(token) if is_replacement(token, &member.identity) => {
+                return Ok(self.candidate(token.clone())?.into());
+            }
+            Ok(token) if !token.has_expired() && is_alternative(token, &member) => {
+                if member.is_revoked() {
+                    return Ok(self.candidate(token.clone())?.into());
+                }
+                if let Some(joined) = self.replace_if_unusable(&member, token).await {
+                    return Ok(joined.into());
+                }
+            }
+            _ => {}
+        }
+        warn_of_token(&member, &token);
+        Ok(member.into())
+    }
+
+    /// Joins anew if the orchestrators no longer accept the certificate of the member.
+    async fn replace_if_unusable(&self, member: &Joined, token: &SignedToken) -> Option<Joined> {
+        if !is_unusable(member, token).await {
+            return None;
+        }
+        let join = async {
+            let candidate = self.candidate(token.clone())?;
+            let identity = &candidate.joined.identity;
+            if !self.id.is_empty() && self.id != identity.name {
+                return Err(JoinError::Conflict(format!("the token is not for --id {}", self.id)));
+            }
+            self.check(identity)?;
+            candidate.join_once().await?;
+            Ok(candidate.joined)
+        };
+        let late = |_| Err(JoinError::Failed("no orchestrator answered in time".to_owned()));
+        match tokio::time::timeout(REJOIN_TIMEOUT, join).await.unwrap_or_else(late) {
+            Ok(joined) => {
+                tracing::warn!(
+                    before = %member.identity.name, now = %joined.identity.name,
+                    "no orchestrator accepts the previous certificate; this node has joined anew"
+                );
+                Some(joined)
+            }
+            Err(why) => {
+                tracing::warn!(%why, "cannot join anew; starting with the certificate on the disk");
+                None
+            }
+        }
+    }
+
+    fn candidate(&self, token: SignedToken) -> Result<Candidate, JoinError> {
+        let joined = Joined::candidate(&self.data, &token).map_err(JoinError::Failed)?;
+        Ok(Candidate::new(self.complete(joined, Some(&token)), token, self.data.clone()))
+    }
+
+    /// Adds the token, and the orchestrators that the flags and the token name.
+    fn complete(&self, mut joined: Joined, token: Option<&SignedToken>) -> Joined {
+        joined.token.clone_from(&self.token);
+        joined.first_token = token.cloned();
+        // A node with a certificate uses TLS, whatever the scheme.
+        let given = self.orchestrators.iter().map(|url| url.replacen("https://", "http://", 1));
+        let token = token.filter(|token| token.cluster() == joined.identity.cluster);
+        let of_token = token.into_iter().flat_map(|token| token.content.addresses());
+        let of_token = of_token.map(|address| format!("http://{address}"));
+        let stored = std::mem::take(&mut joined.orchestrators);
+        for url in given.chain(stored).chain(of_token) {
+            if !joined.orchestrators.contains(&url) {
+                joined.orchestrators.push(url);
+            }
+        }
+        joined
+    }
+
+    /// Refuses flags that contradict the token of a group.
+    fn check(&self, node: &Identity) -> Result<(), JoinError> {
+        let Some(group) = node.group() else { return Ok(()) };
+        let JoinFlags { id, region, .. } = self;
+        if !id.is_empty() && *id != node.name {
+            return Err(JoinError::Conflict(format!(
+                "--id {id}: a node of group {} gets its name from its key; remove --id, or use a \
+                 token of `tradewind join-token --id {id}`",
+                group.name
+            )));
+        }
+        if !region.is_empty() && *region != node.region {
+            let fixed = match node.region.as_str() {
+                "" => "has no region".to_owned(),
+                fixed => format!("is for region {fixed}"),
+            };
+            return Err(JoinError::Conflict(format!(
+                "--region {region}: the token of group {} {fixed}; remove --region, or use a token \
+                 that was made with --region {region}",
+                group.name
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Whether a membership from another machine is a copy. A node with a name of its own may have been
+/// moved with its disk, unless it is given the token of another node.
+fn is_copy(member: &Joined, token: Option<&SignedToken>) -> bool {
+    let is_for_another = |token: &SignedToken| {
+        !token.has_expired() && token.identity(&[]).name != member.identity.name
+    };
+    member.identity.group().is_some() || token.is_some_and(is_for_another)
+}
+
+/// Whether a token was made for the name of this node after its certificate.
+fn is_replacement(token: &SignedToken, node: &Identity) -> bool {
+    let new = token.identity(&[]);
+    new.cluster == node.cluster && new.name == node.name && new.issued > node.issued
+}
+
+/// Whether the node could join anew with this token. The token that it has joined with is no
+/// alternative: `revoke NODE` would otherwise end with the next restart.
+fn is_alternative(token: &SignedToken, member: &Joined) -> bool {
+    let own = &member.identity;
+    if token.cluster() != own.cluster {
+        // Certificates are valid from `SKEW` before they are issued. An older token is a leftover of
+        // the cluster that the node has left.
+        let certified = member.tls.validity().map_or(0, |(from, _)| from + SKEW.as_secs());
+        return token.created().0 / 1_000 >= certified;
+    }
+    let is_of_other_group = token.group().is_some() && !token.is_for(own);
+    is_of_other_group || token.identity(&[]).issued > own.issued
+}
+
+/// Asks the orchestrators by renewing the certificate. If that succeeds, the next start need not ask.
+async fn is_unusable(member: &Joined, token: &SignedToken) -> bool {
+    let is_other_cluster = token.cluster() != member.identity.cluster;
+    let shown = if member.group().is_some() && !is_other_cluster { &token.text } else { "" };
+    let targets = orchestrators::configured(member);
+    let renewal = orchestrators::renew(member, &targets, shown, member.key);
+    match tokio::time::timeout(VERDICT_TIMEOUT, renewal).await {
+        Ok(Ok(())) => false,
+        Ok(Err(CallError::Revoked(_))) => true,
+        // The certificate is accepted, but it cannot be renewed with this token.
+        Ok(Err(CallError::Refused(_))) => {
+            member.tls.validity().is_some_and(|(_, to)| to <= Clock::new().wall().0 / 1_000)
+        }
+        // The certificate of a lost or retired cluster key is refused in the TLS handshake.
+        Ok(Err(_)) => token.key() != member.key,
+        Err(_) => is_other_cluster,
+    }
+}
+
+/// Logs that the token of a member is of no use.
+fn warn_of_token(member: &Joined, token: &Result<SignedToken, String>) {
+    let own = &member.identity;
+    match token {
+        Ok(token) if !token.is_for(own) => {
+            let wanted = token.identity(&[]);
+            let name = token.group().map_or(wanted.name, |group| format!("group {}", group.name));
+            tracing::warn!(
+                joined = %own.name, region = %own.region, cluster = %own.cluster.short(),
+                token = %name, token_region = %wanted.region, token_cluster = %wanted.cluster.short(),
+                "the token of --join is ignored: this data directory belongs to a node that has joined; \
+                 start a new node with another --data"
+            );
+        }
+        _ if own.group().is_none() => {}
+        Ok(token) if !token.has_expired() => {}
+        _ => {
+            let why = token.as_ref().err().map_or(EXPIRED, String::as_str);
+            tracing::warn!(
+                why,
+                "this node renews its certificate only with a valid token of its group"
+            );
+        }
+    }
+}

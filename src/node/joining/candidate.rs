@@ -1,0 +1,121 @@
+//! A node that has a token and has not started yet: it joins at an orchestrator, or at a seed.
+//!
+//! Invariant: the data directory is not changed before the token was accepted.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::current_token::CurrentToken;
+use super::error::JoinError;
+use super::progress::Progress;
+use super::{orchestrators, seeds};
+use crate::node::disk;
+use crate::node::join_token::SignedToken;
+use crate::node::joined::{Chain, Joined};
+use crate::node::peers::seed_client::{SeedClient, SeedError};
+use crate::node::subscriber::joining::CallError;
+
+/// For how long a node of a group tries the orchestrators alone.
+const SEED_DELAY: Duration = Duration::from_secs(5);
+/// Between two searches for a seed.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the node compares the token with its own clock. An orchestrator has this long to answer
+/// first, because its clock takes precedence.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const EXPIRED: &str = "the token has expired by the clock of this machine";
+
+/// A node that wants to join.
+pub(crate) struct Candidate {
+    /// Provisional and not on the disk, until the node has joined.
+    pub(crate) joined: Joined,
+    token: CurrentToken,
+    data: PathBuf,
+    /// Whether the directory has the state of another machine.
+    is_copy: bool,
+}
+
+impl Candidate {
+    pub(super) fn new(joined: Joined, token: SignedToken, data: PathBuf) -> Candidate {
+        Candidate { token: CurrentToken::new(&joined, token), joined, data, is_copy: false }
+    }
+
+    /// The same for a directory that was copied from another machine.
+    pub(super) fn on_copied_disk(self) -> Candidate {
+        Candidate { is_copy: true, ..self }
+    }
+
+    /// Tries each orchestrator once.
+    pub(crate) async fn join_once(&self) -> Result<(), JoinError> {
+        self.finish(orchestrators::join(&self.joined, &self.token, None).await)
+    }
+
+    /// Tries until an orchestrator has certified the node, a seed has admitted it, or the token is
+    /// refused.
+    pub(super) async fn join(
+        &self,
+        seeds: &[String],
+        progress: &Progress,
+    ) -> Result<(), JoinError> {
+        tokio::select! {
+            answer = orchestrators::join(&self.joined, &self.token, Some(progress)) => {
+                self.finish(answer)
+            }
+            admitted = self.ask_seeds(seeds, progress) => {
+                admitted?;
+                self.prepare_directory()?;
+                self.joined.save().map_err(JoinError::Failed)
+            }
+            () = self.expired() => Err(JoinError::Refused(EXPIRED.to_owned())),
+        }
+    }
+
+    fn finish(&self, answer: Result<Chain, CallError>) -> Result<(), JoinError> {
+        let chain = answer.map_err(|error| match error {
+            CallError::Unavailable(why) => JoinError::Failed(why),
+            refusal => JoinError::Refused(refusal.to_string()),
+        })?;
+        self.prepare_directory()?;
+        let joined = &self.joined;
+        joined.certify(&joined.key_pair(), chain, joined.key).map_err(JoinError::Failed)?;
+        tracing::info!(node = %joined.identity.name, "joined the cluster");
+        Ok(())
+    }
+
+    /// Resolves when a seed has accepted or refused the token; never for a node without a group.
+    async fn ask_seeds(&self, urls: &[String], progress: &Progress) -> Result<(), JoinError> {
+        if urls.is_empty() || self.joined.group().is_none() {
+            return std::future::pending().await;
+        }
+        tokio::time::sleep(SEED_DELAY).await;
+        let client = SeedClient::new(self.joined.tls.clone());
+        loop {
+            match seeds::find(urls, &client, &self.token.read().text, None).await {
+                Ok(_) => return Ok(()),
+                Err(SeedError::Unavailable(why)) => progress.at_seeds(why),
+                Err(refusal) => return Err(JoinError::Refused(refusal.to_string())),
+            }
+            tokio::time::sleep(SEARCH_INTERVAL).await;
+        }
+    }
+
+    async fn expired(&self) {
+        loop {
+            tokio::time::sleep(EXPIRY_CHECK_INTERVAL).await;
+            if self.token.read().has_expired() {
+                return;
+            }
+        }
+    }
+
+    /// Comes before the new membership is written: after a crash in between, the directory is still
+    /// recognized as a copy.
+    fn prepare_directory(&self) -> Result<(), JoinError> {
+        if !self.is_copy {
+            return Ok(());
+        }
+        disk::reset(&self.data).map_err(|error| {
+            let data = self.data.display();
+            JoinError::Failed(format!("cannot delete the copied state in {data}: {error}"))
+        })
+    }
+}

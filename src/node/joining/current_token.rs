@@ -1,0 +1,36 @@
+//! The token of a node that has no certificate yet. An operator may replace its file meanwhile.
+
+use std::sync::{Mutex, PoisonError};
+
+use crate::identity::name::Identity;
+use crate::node::join_token::{SignedToken, TokenSource};
+use crate::node::joined::Joined;
+
+/// The latest token that is meant for a node.
+pub(super) struct CurrentToken {
+    source: Option<TokenSource>,
+    node: Identity,
+    last: Mutex<SignedToken>,
+}
+
+impl CurrentToken {
+    /// Begins with `first`, which was read at the start of the node.
+    pub(super) fn new(joined: &Joined, first: SignedToken) -> CurrentToken {
+        let (source, node) = (joined.token.clone(), joined.identity.clone());
+        CurrentToken { source, node, last: Mutex::new(first) }
+    }
+
+    /// Reads the source again. Gives the previous token while the file is missing or half written, or
+    /// if it has a token that would give the node another name or region.
+    pub(super) fn read(&self) -> SignedToken {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(source) = &self.source
+            && source.text().is_ok_and(|text| text != last.text)
+            && let Ok(token) = source.read()
+            && token.is_for(&self.node)
+        {
+            *last = token;
+        }
+        last.clone()
+    }
+}

@@ -1,0 +1,15 @@
+//! Why a node does not join.
+
+/// A node has not joined. Its data directory was not changed, except after `Failed`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum JoinError {
+    /// The token is missing, malformed or refused. Another attempt would end in the same way.
+    #[error("{0}")]
+    Refused(String),
+    /// A flag contradicts the token.
+    #[error("{0}")]
+    Conflict(String),
+    /// Another attempt may succeed, for example after the disk was repaired.
+    #[error("{0}")]
+    Failed(String),
+}

@@ -1,0 +1,128 @@
+//! Asks several orchestrators for a certificate, so that none which is dead or frozen delays the others.
+//!
+//! Connections are opened to all of them at once. Requests are sent one at a time, in the order in
+//! which the TLS handshakes end, because the token of one node works only once. Invariant: a token is
+//! sent only to a server with the certificate of an orchestrator of its cluster.
+
+use std::time::Duration;
+
+use rcgen::{KeyPair, PublicKeyData};
+use tokio::task::JoinSet;
+
+use super::current_token::CurrentToken;
+use super::progress::Progress;
+use crate::identity::name::Role;
+use crate::identity::tls::Peer;
+use crate::model::key::PublicKey;
+use crate::node::joined::{Chain, Joined};
+use crate::node::net::connect::Connector;
+use crate::node::subscriber::joining::{CallError, IdentityClient};
+
+/// The shortest and the longest pause before an orchestrator is tried again. The random pause spreads
+/// the requests of many nodes when an orchestrator comes back.
+const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
+
+/// The URL of an orchestrator, and what connects to it.
+pub(super) type Target = (String, Connector);
+
+enum Request<'a> {
+    Join(&'a CurrentToken),
+    Renew { token: &'a str },
+}
+
+/// Connects to orchestrators of this node's cluster only.
+pub(super) fn connector(joined: &Joined) -> Connector {
+    Connector::new(None).with_tls(Some(joined.tls.clone()), false).requiring(is_orchestrator)
+}
+
+/// The orchestrators that the flags, the token and the disk name.
+pub(super) fn configured(joined: &Joined) -> Vec<Target> {
+    joined.orchestrators.iter().map(|url| (url.clone(), connector(joined))).collect()
+}
+
+/// Gets the first certificate for the key of a provisional membership. With `progress` it tries until
+/// it has a verdict, and notes the failures there; otherwise it tries each orchestrator once.
+pub(super) async fn join(
+    joined: &Joined,
+    token: &CurrentToken,
+    progress: Option<&Progress>,
+) -> Result<Chain, CallError> {
+    ask(&configured(joined), Request::Join(token), joined.key_pair().der_bytes(), progress).await
+}
+
+/// Renews the certificate for a new key, and stores both. Tries each of `targets` once.
+pub(super) async fn renew(
+    joined: &Joined,
+    targets: &[Target],
+    token: &str,
+    cluster_key: PublicKey,
+) -> Result<(), CallError> {
+    let pair = KeyPair::generate().map_err(|error| CallError::Unavailable(error.to_string()))?;
+    let chain = ask(targets, Request::Renew { token }, pair.der_bytes(), None).await?;
+    joined.certify(&pair, chain, cluster_key).map_err(CallError::Unavailable)?;
+    tracing::info!("renewed the certificate of this node");
+    Ok(())
+}
+
+async fn ask(
+    targets: &[Target],
+    request: Request<'_>,
+    public_key: &[u8],
+    progress: Option<&Progress>,
+) -> Result<Chain, CallError> {
+    let connect = |index: usize, pause: Duration| {
+        let (url, connector) = targets[index].clone();
+        async move {
+            tokio::time::sleep(pause).await;
+            (index, IdentityClient::connect(&url, connector).await)
+        }
+    };
+    let mut connecting: JoinSet<_> =
+        (0..targets.len()).map(|index| connect(index, Duration::ZERO)).collect();
+    let mut failures: Vec<Option<CallError>> = vec![None; targets.len()];
+    while let Some(Ok((index, connected))) = connecting.join_next().await {
+        let answer = match connected {
+            Ok(client) => request.send(client, public_key).await,
+            Err(error) => Err(error),
+        };
+        match answer {
+            Ok(_) | Err(CallError::Refused(_) | CallError::Revoked(_)) => return answer,
+            Err(error) => failures[index] = Some(error),
+        }
+        if failures.iter().all(|failure| matches!(failure, Some(CallError::Incompatible(_)))) {
+            return Err(CallError::Incompatible(summary(targets, &failures)));
+        }
+        if let Some(progress) = progress {
+            progress.at_orchestrators(summary(targets, &failures));
+            connecting.spawn(connect(index, rand::random_range(RETRY_PAUSE.0..RETRY_PAUSE.1)));
+        }
+    }
+    Err(CallError::Unavailable(summary(targets, &failures)))
+}
+
+impl Request<'_> {
+    async fn send(&self, client: IdentityClient, public_key: &[u8]) -> Result<Chain, CallError> {
+        match self {
+            Request::Join(token) => {
+                let token = token.read();
+                client.join(&token.text, token.group().is_some(), public_key).await
+            }
+            Request::Renew { token } => client.renew(token, public_key).await,
+        }
+    }
+}
+
+fn summary(targets: &[Target], failures: &[Option<CallError>]) -> String {
+    let line = |((url, _), failure): (&Target, &Option<CallError>)| match failure {
+        Some(failure) => format!("{url}: {failure}"),
+        None => format!("{url}: no answer yet"),
+    };
+    targets.iter().zip(failures).map(line).collect::<Vec<_>>().join("; ")
+}
+
+fn is_orchestrator(server: &Peer) -> Result<(), &'static str> {
+    if server.identity.role == Role::Orchestrator {
+        return Ok(());
+    }
+    Err("the server is a node of the cluster, not an orchestrator")
+}

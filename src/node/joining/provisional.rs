@@ -1,0 +1,223 @@
+//! The task of a provisional node: it follows a seed, and joins as soon as an orchestrator answers.
+//!
+//! The engine verifies what a seed sends like anything else from a peer. Cost: two small requests a
+//! second to one seed, and about one connection attempt a second to each orchestrator.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::current_token::CurrentToken;
+use super::progress::Progress;
+use super::{orchestrators, seeds};
+use crate::engine::port::{Input, Pulled};
+use crate::identity::grant::BadToken;
+use crate::model::head::Position;
+use crate::model::ids::PeerAddr;
+use crate::node::blocking::run_blocking;
+use crate::node::certificates::fleet::SealingKeys;
+use crate::node::joined::Joined;
+use crate::node::message::Message;
+use crate::node::peers::seed_client::{SeedClient, SeedError, SeedStatus};
+use crate::node::subscriber::joining::CallError;
+use crate::node::view::View;
+use crate::telemetry::service;
+
+/// How often the seed is asked for changes: as often as neighbours compare during an outage.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Between two searches for a seed.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a failure that the next attempt is likely to meet again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What the task works with.
+pub(crate) struct Provisional {
+    pub(crate) joined: Joined,
+    /// The URLs of `--seed`.
+    pub(crate) seeds: Vec<String>,
+    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) driver: mpsc::Sender<Message>,
+    pub(crate) sealing_keys: SealingKeys,
+}
+
+/// The running task.
+struct Task {
+    node: Provisional,
+    token: CurrentToken,
+    client: SeedClient,
+    progress: Progress,
+}
+
+impl Provisional {
+    /// Runs until the node has a certificate, is refused, or ends.
+    pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
+        let Some(token) = self.joined.first_token.clone() else { return };
+        tracing::warn!(
+            node = %self.joined.identity.name,
+            "this node is provisional: it serves clients with the rules of a seed, but has no \
+             neighbours, uses no relays and takes no writes until an orchestrator has certified it"
+        );
+        service::notify("STATUS=provisional: no orchestrator has certified this node yet");
+        let task = Task {
+            token: CurrentToken::new(&self.joined, token),
+            client: SeedClient::new(self.joined.tls.clone()),
+            progress: Progress::default(),
+            node: self,
+        };
+        let outcome = tokio::select! {
+            outcome = task.join() => outcome,
+            why = task.follow_seeds() => Err(why),
+            never = task.report() => match never {},
+            _ = ended.wait_for(|ended| *ended) => return,
+        };
+        match outcome {
+            Ok(()) => {
+                task.send(Message::input(Input::Certified)).await;
+                service::notify("STATUS=");
+                tracing::info!("an orchestrator has certified this node; it is a full member now");
+            }
+            Err(why) => task.node.joined.refuse(why),
+        }
+    }
+}
+
+impl Task {
+    /// Resolves when the node has a certificate, or with the reason why it will never get one.
+    async fn join(&self) -> Result<(), String> {
+        let joined = &self.node.joined;
+        let mut logged = String::new();
+        loop {
+            let why = match orchestrators::join(joined, &self.token, Some(&self.progress)).await {
+                Ok(chain) => match joined.certify(&joined.key_pair(), chain, joined.key) {
+                    Ok(()) => return Ok(()),
+                    Err(why) => why,
+                },
+                // A running node whose token has expired serves on, and waits for the next one.
+                Err(CallError::Refused(why)) if !why.starts_with(BadToken::Expired.as_str()) => {
+                    return Err(why);
+                }
+                Err(error) => error.to_string(),
+            };
+            if why != logged {
+                tracing::warn!(%why, "this node gets no certificate; it stays provisional");
+                logged.clone_from(&why);
+            }
+            self.progress.at_orchestrators(why);
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Follows one seed after the other. Resolves only if a seed knows that the token is revoked.
+    async fn follow_seeds(&self) -> String {
+        if self.node.seeds.is_empty() {
+            self.progress.at_seeds("there is no --seed to get rule changes from".to_owned());
+            return std::future::pending().await;
+        }
+        let mut has_warned = false;
+        loop {
+            let token = self.token.read().text;
+            let found = seeds::find(&self.node.seeds, &self.client, &token, self.position()).await;
+            let why = match found {
+                Ok(seed) => {
+                    tracing::info!(%seed, "following a seed");
+                    self.progress.at_seeds(format!("it follows the seed {seed}"));
+                    has_warned = false;
+                    match self.follow(seed).await {
+                        SeedError::Revoked(why) => return format!("seed {seed}: {why}"),
+                        why => format!("seed {seed}: {why}"),
+                    }
+                }
+                Err(SeedError::Revoked(why)) => return why,
+                Err(why) => why.to_string(),
+            };
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(%why, "cannot follow a seed; the last known rules stay active");
+            }
+            self.progress.at_seeds(format!("it follows no seed ({why})"));
+            tokio::time::sleep(SEARCH_INTERVAL).await;
+        }
+    }
+
+    /// Takes over the changes of one seed, until that fails.
+    async fn follow(&self, seed: PeerAddr) -> SeedError {
+        let mut known = None;
+        loop {
+            match self.update(seed, known.as_ref()).await {
+                Ok(status) => known = Some(status),
+                Err(error) => return error,
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Reads what has changed at the seed since it had the status `known`.
+    async fn update(
+        &self,
+        seed: PeerAddr,
+        known: Option<&SeedStatus>,
+    ) -> Result<SeedStatus, SeedError> {
+        let token = self.token.read().text;
+        let status = self.client.status(seed, &token, self.position()).await?;
+        // The keys come first, so that certificates are served as soon as their records arrive.
+        if known.is_none_or(|known| known.sealing_keys != status.sealing_keys) {
+            let keys = self.client.sealing_keys(seed, &token).await?;
+            run_blocking(|| self.node.sealing_keys.replace(keys));
+        }
+        let is_behind = || self.position() < Some(status.position());
+        if is_behind() || known.is_none_or(|known| known.overrides != status.overrides) {
+            self.pull(seed, &token, self.position()).await?;
+        }
+        if is_behind() {
+            // The engine has refused the changes. It may accept the whole ledger.
+            self.pull(seed, &token, None).await?;
+        }
+        if is_behind() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            return Err(SeedError::Unavailable("its ledger fails verification".to_owned()));
+        }
+        Ok(status)
+    }
+
+    /// Gives the engine the ledger and the overrides together, because an override may protect a rule
+    /// of the ledger. Returns when the rules are active.
+    async fn pull(
+        &self,
+        from: PeerAddr,
+        token: &str,
+        since: Option<Position>,
+    ) -> Result<(), SeedError> {
+        let ledger = self.client.ledger(from, token, since).await?;
+        let pulled = Pulled { overrides: self.client.overrides(from, token).await?, ..ledger };
+        self.send(Message::input(Input::Seeded { from, pulled })).await;
+        let (done, settled) = oneshot::channel();
+        self.send(Message::Settled(done)).await;
+        // Fails only while the node ends.
+        let _ = settled.await;
+        Ok(())
+    }
+
+    /// Keeps the status of the node up to date.
+    async fn report(&self) -> Infallible {
+        let mut reported = String::new();
+        loop {
+            let text = format!("provisional: {}", self.progress.text());
+            if text != reported {
+                self.send(Message::Provisional(text.as_str().into())).await;
+                reported = text;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn position(&self) -> Option<Position> {
+        self.node.view.load().status.accepted
+    }
+
+    async fn send(&self, message: Message) {
+        // The driver may have ended.
+        let _ = self.node.driver.send(message).await;
+    }
+}

@@ -1,0 +1,225 @@
+//! Renews the certificate of a running node: after two thirds of its life, after the cluster key was
+//! replaced, and when a node of a group has been given a newer token.
+//!
+//! A failure never ends the node. It serves on and tries again.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use tokio::sync::{mpsc, watch};
+
+use super::orchestrators;
+use crate::model::group::GroupMembership;
+use crate::model::key::PublicKey;
+use crate::node::join_token::{SignedToken, TokenSource};
+use crate::node::joined::Joined;
+use crate::node::message::Message;
+use crate::node::subscriber::writes::Orchestrators;
+use crate::node::view::View;
+use crate::telemetry::clock::Clock;
+
+/// How often the keys of the cluster and the file of the token are checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Over how long nodes renew their certificates after the cluster key was replaced.
+const RENEWAL_WINDOW: Duration = Duration::from_secs(10);
+/// How often the node checks whether its certificate is due for renewal.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a renewal is tried while the certificate has expired.
+const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause before a certificate is renewed again because it is not valid yet.
+const NOT_YET_VALID_DELAY: Duration = Duration::from_secs(3_600);
+/// Between two warnings about the same failure.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+/// What the task works with.
+pub(crate) struct Renewal {
+    pub(crate) joined: Joined,
+    pub(crate) orchestrators: Orchestrators,
+    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) driver: mpsc::Sender<Message>,
+}
+
+/// What the task remembers between its checks.
+struct Schedule {
+    next: Instant,
+    /// The newest cluster key.
+    key: PublicKey,
+    /// The content of the token's file.
+    token: Option<String>,
+    renewed: Option<Instant>,
+    warned: Option<(String, Instant)>,
+}
+
+impl Renewal {
+    /// Runs until the node ends.
+    pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
+        let (next, key) = (Instant::now(), self.joined.key);
+        let mut schedule = Schedule { next, key, token: None, renewed: None, warned: None };
+        loop {
+            self.observe(&mut schedule);
+            let pause = POLL_INTERVAL.min(schedule.next.saturating_duration_since(Instant::now()));
+            let check = async {
+                tokio::time::sleep(pause).await;
+                if Instant::now() >= schedule.next {
+                    self.renew_if_due(&mut schedule).await;
+                }
+            };
+            tokio::select! {
+                // First, because the membership belongs to the next process after a hand-over.
+                biased;
+                _ = ended.wait_for(|ended| *ended) => return,
+                () = check => {}
+            }
+        }
+    }
+
+    /// Notices a new cluster key, a new token, and a revocation.
+    fn observe(&self, schedule: &mut Schedule) {
+        let (joined, view) = (&self.joined, self.view.load());
+        let keys = joined.counting_keys(&view);
+        let newest = keys.last().copied().unwrap_or(schedule.key);
+        joined.trust(keys);
+        if newest != schedule.key {
+            schedule.key = newest;
+            // All nodes learn of it at once.
+            schedule.next = Instant::now() + RENEWAL_WINDOW.mul_f64(rand::random_range(0.0..1.0));
+        }
+        if joined.group().is_some() {
+            let token = joined.token.as_ref().and_then(|source| source.text().ok());
+            if token != schedule.token {
+                schedule.token = token;
+                schedule.next = Instant::now();
+            }
+        }
+        let has_verdict = view.is_revoked || view.orchestrator.is_some();
+        if has_verdict
+            && view.is_revoked != joined.is_revoked()
+            && let Err(why) = joined.note_revoked(view.is_revoked)
+        {
+            tracing::warn!(%why, "cannot store whether the certificate of this node is revoked");
+        }
+    }
+
+    async fn renew_if_due(&self, schedule: &mut Schedule) {
+        schedule.next = Instant::now() + EXPIRY_CHECK_INTERVAL;
+        // A provisional node has no certificate to renew.
+        let Some(validity) = self.joined.tls.validity() else { return };
+        let now = Clock::new().wall().0 / 1_000;
+        let token = self.group_token();
+        let offered = token.as_ref().ok().and_then(|token| token.as_ref()?.group());
+        let has_newer_token =
+            offered.zip(self.joined.group()).is_some_and(|(offered, own)| is_newer(offered, &own));
+        // The orchestrator has to see these two changes, for `tradewind check`.
+        let is_outdated = has_newer_token || !self.joined.tls.is_certified_by(&schedule.key);
+        if !is_outdated && !is_due(validity, now, schedule.renewed.map(|at| at.elapsed())) {
+            return;
+        }
+        let renewed = match token {
+            Ok(token) => self.renew(token.as_ref(), schedule.key).await,
+            Err(why) => Err(why),
+        };
+        match renewed {
+            Ok(()) => {
+                schedule.renewed = Some(Instant::now());
+                schedule.warned = None;
+                if is_outdated {
+                    // The driver may have ended.
+                    drop(self.driver.send(Message::Reconnect).await);
+                }
+            }
+            Err(why) => {
+                // Without a valid certificate the node cannot follow.
+                let has_expired = now >= validity.1;
+                let pause =
+                    if has_expired { EXPIRED_RETRY_INTERVAL } else { EXPIRY_CHECK_INTERVAL };
+                schedule.next = Instant::now() + pause;
+                schedule.warn(why);
+            }
+        }
+    }
+
+    /// The token that the renewal needs; none for a node without a group.
+    fn group_token(&self) -> Result<Option<SignedToken>, String> {
+        let Some(group) = self.joined.group() else { return Ok(None) };
+        let token = self.joined.token.as_ref().map(TokenSource::read);
+        let why = match token {
+            Some(Ok(token)) if token.is_for(&self.joined.identity) => return Ok(Some(token)),
+            Some(Ok(_)) => "the token is for another cluster, group or region".to_owned(),
+            Some(Err(why)) => why,
+            None => "--join is missing".to_owned(),
+        };
+        Err(format!("it needs a valid token of group {}: {why}", group.name))
+    }
+
+    /// At the configured orchestrators, and at those that they or the token have named since.
+    async fn renew(&self, token: Option<&SignedToken>, key: PublicKey) -> Result<(), String> {
+        let mut targets = orchestrators::configured(&self.joined);
+        let connector =
+            orchestrators::connector(&self.joined).for_named(self.orchestrators.are_on_loopback());
+        let mut named: Vec<String> =
+            self.orchestrators.known().iter().map(ToString::to_string).collect();
+        let of_token = token.map(|token| token.content.addresses()).unwrap_or_default();
+        named.extend(of_token.iter().map(|address| format!("http://{address}")));
+        for url in named {
+            if targets.iter().all(|(known, _)| *known != url) {
+                targets.push((url, connector.clone()));
+            }
+        }
+        let token = token.map_or("", |token| &token.text);
+        let renewed = orchestrators::renew(&self.joined, &targets, token, key).await;
+        renewed.map_err(|error| error.to_string())
+    }
+}
+
+impl Schedule {
+    fn warn(&mut self, why: String) {
+        let is_repeated =
+            |(text, at): &(String, Instant)| *text == why && at.elapsed() < WARNING_INTERVAL;
+        if !self.warned.as_ref().is_some_and(is_repeated) {
+            tracing::warn!(%why, "the certificate of this node cannot be renewed yet");
+            self.warned = Some((why, Instant::now()));
+        }
+    }
+}
+
+/// Whether a certificate that is valid `from` and `to` these seconds since 1970 should be renewed.
+fn is_due((from, to): (u64, u64), now: u64, since_renewal: Option<Duration>) -> bool {
+    // The orchestrator's clock was ahead, or that of this machine is behind.
+    let is_early = now < from && since_renewal.is_none_or(|ago| ago >= NOT_YET_VALID_DELAY);
+    is_early || now >= from + to.saturating_sub(from) * 2 / 3
+}
+
+/// Whether a token should replace the one that the certificate was issued for.
+fn is_newer(offered: &GroupMembership, own: &GroupMembership) -> bool {
+    offered.token_issued > own.token_issued || offered.token_expires > own.token_expires
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::group::GroupName;
+    use crate::model::moment::WallTime;
+
+    #[test]
+    fn a_certificate_is_due_after_two_thirds_of_its_life_and_hourly_before_it() {
+        let validity = (1_000, 1_900);
+        assert!(!is_due(validity, 1_000, None) && !is_due(validity, 1_599, None));
+        assert!(is_due(validity, 1_600, Some(Duration::ZERO)));
+        assert!(is_due(validity, 999, None) && is_due(validity, 999, Some(NOT_YET_VALID_DELAY)));
+        assert!(!is_due(validity, 999, Some(NOT_YET_VALID_DELAY - POLL_INTERVAL)));
+    }
+
+    #[test]
+    fn a_token_is_newer_if_it_was_issued_later_or_expires_later() {
+        let token = |issued, expires| GroupMembership {
+            name: GroupName::parse("edge").unwrap(),
+            token_issued: WallTime(issued),
+            token_expires: WallTime(expires),
+            token_valid: Duration::ZERO,
+        };
+        let own = token(10, 100);
+        assert!(is_newer(&token(11, 50), &own) && is_newer(&token(10, 101), &own));
+        assert!(!is_newer(&own, &own) && !is_newer(&token(9, 99), &own));
+    }
+}

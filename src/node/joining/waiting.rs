@@ -1,0 +1,121 @@
+//! What a node shows while it waits to join: health checks, its log, and its state for systemd.
+//!
+//! The node has no rules and no certificate yet, so its traffic ports are closed and its peer port
+//! answers nothing but health checks.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::candidate::Candidate;
+use super::error::JoinError;
+use super::progress::Progress;
+use crate::control_port::access::Access;
+use crate::control_port::connections::{self, PortBounds};
+use crate::control_port::token::Token;
+use crate::control_port::{background, problem};
+use crate::node::disk;
+use crate::node::options::NodeOptions;
+use crate::proxy::listener::sockets::Inherited;
+use crate::telemetry::service;
+
+/// Between two notifications of systemd, and before the first warning.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+/// Between two warnings in the log.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// By how much each notification extends the start timeout of systemd.
+const START_EXTENSION: Duration = Duration::from_secs(30);
+/// How long a process tries that is to replace a running one: a reload has to end.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Lets the candidate join, however long that takes. The peer port is taken from `sockets` or opened,
+/// and left there for the node, so that it refuses no connection in between.
+pub(crate) async fn join(
+    candidate: &Candidate,
+    options: &NodeOptions,
+    sockets: &mut Inherited,
+) -> Result<(), JoinError> {
+    let progress = Progress::default();
+    if disk::is_in_use(&options.data) {
+        // The running process answers health checks, and can do more than a provisional node.
+        let joined = tokio::time::timeout(HAND_OVER_TIMEOUT, candidate.join(&[], &progress)).await;
+        return joined.unwrap_or_else(|_| Err(JoinError::Failed(progress.text())));
+    }
+    let (_waiting, ended) = watch::channel(false);
+    // If the port cannot be opened, the start of the node reports that.
+    if let Ok(listener) = open_peer_port(options, sockets) {
+        let names = vec![options.id.to_string()];
+        let access = Access::new(Token::new(None), options.peer_listen.ip(), names);
+        let router =
+            Router::new().fallback(answer).with_state(Arc::new((access, progress.clone())));
+        background::spawn(connections::serve(listener, router, PortBounds::default(), None, ended));
+    }
+    let began = Instant::now();
+    let joined = tokio::select! {
+        joined = candidate.join(&options.seeds, &progress) => joined,
+        never = report(&progress) => match never {},
+    };
+    if began.elapsed() >= REPORT_INTERVAL {
+        service::notify("STATUS=");
+    }
+    joined
+}
+
+fn open_peer_port(
+    options: &NodeOptions,
+    sockets: &mut Inherited,
+) -> std::io::Result<tokio::net::TcpListener> {
+    let address = options.peer_listen;
+    if address.port() == 0 {
+        // Nobody could find the port.
+        return Err(std::io::ErrorKind::AddrNotAvailable.into());
+    }
+    let socket = match sockets.take(address)?.pop() {
+        Some(socket) => socket,
+        None => TcpListener::bind(address)?,
+    };
+    let second = socket.try_clone();
+    sockets.extend(Inherited::new(vec![socket]));
+    let second = second?;
+    second.set_nonblocking(true)?;
+    tokio::net::TcpListener::from_std(second)
+}
+
+async fn answer(State(state): State<Arc<(Access, Progress)>>, request: Request) -> Response {
+    let (access, progress) = &*state;
+    if let Err(refusal) = access.check_host(&request) {
+        return problem::answer(&refusal);
+    }
+    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
+    match request.uri().path() {
+        "/livez" => "ok\n".into_response(),
+        "/readyz" | "/healthz" => {
+            (unavailable, format!("[-] membership: {}\nnot ready\n", progress.text()))
+                .into_response()
+        }
+        _ => problem::response(unavailable, "joining", "this node has not joined its cluster yet"),
+    }
+}
+
+async fn report(progress: &Progress) -> std::convert::Infallible {
+    let mut warned: Option<Instant> = None;
+    loop {
+        tokio::time::sleep(REPORT_INTERVAL).await;
+        let why = progress.text();
+        // A server's message must not add a line to the notification.
+        let status = why.replace('\n', " ");
+        let extension = START_EXTENSION.as_micros();
+        service::notify(&format!("STATUS={status}\nEXTEND_TIMEOUT_USEC={extension}"));
+        if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            warned = Some(Instant::now());
+            tracing::warn!(%why, "cannot join the cluster yet; retrying");
+        }
+    }
+}

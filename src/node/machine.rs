@@ -1,0 +1,43 @@
+//! What identifies the machine that a node runs on.
+
+/// The file of systemd and D-Bus (machine-id(5)). Most containers have none, or an empty one.
+const MACHINE_ID_FILE: &str = "/etc/machine-id";
+
+/// An id that differs between the machines that were started from one image; none where the system
+/// has no id.
+pub(super) fn id() -> Option<String> {
+    derive_id(&std::fs::read_to_string(MACHINE_ID_FILE).ok()?)
+}
+
+/// The host name of the machine, or the name of the pod; none where it is not set.
+pub(crate) fn host_name() -> Option<String> {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    if name.is_empty() || name == "(none)" { None } else { Some(name) }
+}
+
+/// machine-id(5) asks programs to store a keyed hash instead of the id. In an image that was prepared
+/// for copying, the file is empty or says "uninitialized".
+fn derive_id(content: &str) -> Option<String> {
+    let id = content.trim();
+    if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    let hash = blake3::derive_key("tradewind/machine-id/v1", id.as_bytes());
+    Some(blake3::Hash::from(hash).to_hex()[..32].to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_initialized_id_identifies_a_machine() {
+        let [one, other] = ["0f", "1f"].map(|digits| digits.repeat(16));
+        assert_eq!(derive_id(&format!("{one}\n")), derive_id(&one));
+        assert_ne!(derive_id(&one).unwrap(), derive_id(&other).unwrap());
+        assert_ne!(derive_id(&one).unwrap(), one, "the id itself is not stored");
+        for content in ["", "\n", "uninitialized\n", &one[1..]] {
+            assert_eq!(derive_id(content), None, "{content:?}");
+        }
+    }
+}

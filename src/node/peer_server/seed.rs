@@ -1,0 +1,142 @@
+//! The endpoints under /v1/seed/: what a provisional node reads with the token of its group.
+//!
+//! The token opens these endpoints and no others, and it is checked with every request. The seed keeps
+//! no state about its readers, so they are not its neighbours. Refusing a token costs one signature
+//! check, as refusing any other token does.
+
+use std::net::IpAddr;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::Extension;
+use axum::extract::{RawQuery, Request, State};
+use axum::response::Response;
+use http::StatusCode;
+use http::header::AUTHORIZATION;
+
+use super::configuration::{frames, parse_position, since_frames};
+use super::sealing_keys;
+use super::state::PeerState;
+use crate::control_port::connections::Addresses;
+use crate::control_port::problem;
+use crate::identity::grant::BadToken;
+use crate::identity::group_token::{GroupRefusal, GroupToken};
+use crate::model::exchange::PullFrame;
+use crate::model::ids::RuleId;
+use crate::model::limits;
+use crate::model::overrides::OverrideSet;
+use crate::node::peers::seed_client::{
+    NO_SEED, SeedStatus, TOKEN_REFUSED, TOKEN_REVOKED, TOKEN_UNKNOWN,
+};
+use crate::wire::problem_document::ProblemDocument;
+
+/// What the paths of these endpoints begin with.
+pub(super) const PREFIX: &str = "/v1/seed/";
+/// Between two log messages about refused tokens.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Refuses a request unless it has a valid token of a group, and this node can judge that.
+pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<ProblemDocument>> {
+    let refuse = |status, code, detail: &str| Box::new(problem::of(status, code, detail));
+    let unknown = |detail| refuse(StatusCode::UNAUTHORIZED, TOKEN_UNKNOWN, detail);
+    let ends = request.extensions().get::<Addresses>().filter(|ends| ends.is_tls);
+    let (Some(joined), Some(ends)) = (&server.joined, ends) else {
+        return Err(unknown("this endpoint requires TLS, and the token of a group"));
+    };
+    let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let token = authorization.and_then(|value| GroupToken::parse(value.strip_prefix("Bearer ")?));
+    let token = token.ok_or_else(|| unknown("this endpoint requires the token of a group"))?;
+    let view = server.view.load();
+    let ledger = view.status.rule_set.ledger.as_ref();
+    let written = |id: &RuleId| Some(ledger?.record(id)?.created);
+    let cluster = (joined.identity.cluster, &joined.counting_keys(&view)[..]);
+    if let Err(refusal) = token.check(cluster, written, ends.remote.ip(), server.clock.wall()) {
+        log_refusal(server, ends.remote.ip(), &refusal);
+        let detail = refusal.to_string();
+        return Err(match refusal {
+            GroupRefusal::Token(BadToken::Revoked) => {
+                refuse(StatusCode::FORBIDDEN, TOKEN_REVOKED, &detail)
+            }
+            GroupRefusal::Token(BadToken::Expired) | GroupRefusal::Address(_) => {
+                refuse(StatusCode::FORBIDDEN, TOKEN_REFUSED, &detail)
+            }
+            GroupRefusal::Token(_) => refuse(StatusCode::UNAUTHORIZED, TOKEN_UNKNOWN, &detail),
+        });
+    }
+    // In each of these cases the token may be revoked without this node knowing it.
+    let why = if view.is_revoked || joined.is_revoked() {
+        "the certificate of this seed was revoked, so it no longer learns of revocations"
+    } else if view.is_provisional {
+        "this node is provisional itself"
+    } else if ledger.is_none() {
+        "this node has no rules yet"
+    } else {
+        return Ok(());
+    };
+    Err(refuse(StatusCode::SERVICE_UNAVAILABLE, NO_SEED, why))
+}
+
+/// GET /v1/seed/status: a provisional node polls this, and reads what has changed.
+pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
+    let view = server.view.load();
+    let position = view.status.accepted;
+    let mut keys = blake3::Hasher::new();
+    for key in server.sealing_keys.all() {
+        keys.update(&key.id().0);
+    }
+    let overrides = blake3::Hash::from(view.status.rule_set.overrides.summary().hash);
+    let status = SeedStatus {
+        epoch: position.map_or(0, |at| at.epoch.0),
+        revision: position.map_or(0, |at| at.revision.0),
+        overrides: overrides.to_string(),
+        sealing_keys: keys.finalize().to_string(),
+    };
+    problem::json(StatusCode::OK, &serde_json::json!(status))
+}
+
+/// GET /v1/seed/ledger?since=EPOCH:REVISION: the frames of a pull.
+pub(super) async fn ledger(
+    State(server): State<Arc<PeerState>>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let since = query.as_deref().and_then(|query| parse_position(query.strip_prefix("since=")?));
+    let Some(since) = since else { return problem::bad_query("expected ?since=EPOCH:REVISION") };
+    let since = if since.epoch.0 == 0 { None } else { Some(since) };
+    frames(since_frames(&server.view.load(), since))
+}
+
+/// GET /v1/seed/overrides?after=ID: one page of the overrides, in the order of their ids.
+pub(super) async fn overrides(
+    State(server): State<Arc<PeerState>>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let after = query.map(|query| RuleId::parse(query.strip_prefix("after=")?));
+    if after == Some(None) {
+        return problem::bad_query("expected ?after=ID, or no query");
+    }
+    frames(page(&server.view.load().status.rule_set.overrides, after.flatten().as_ref()))
+}
+
+/// GET /v1/seed/sealing-keys. The log is the only trace that these keys were handed out.
+pub(super) async fn sealing_keys(
+    State(server): State<Arc<PeerState>>,
+    Extension(ends): Extension<Addresses>,
+) -> Response {
+    let to = ends.remote.ip().to_canonical();
+    tracing::info!(%to, "sent the keys of the fleet's certificates to a provisional node");
+    sealing_keys::response(&server)
+}
+
+fn page(all: &OverrideSet, after: Option<&RuleId>) -> Vec<PullFrame> {
+    let held = all.iter().skip_while(|held| Some(&held.id) <= after).take(limits::PULL_RULES);
+    held.map(|held| PullFrame::Override((**held).clone())).collect()
+}
+
+fn log_refusal(server: &PeerState, from: IpAddr, why: &GroupRefusal) {
+    let mut logged = server.seed_refusal_logged.lock().unwrap_or_else(PoisonError::into_inner);
+    if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
+        *logged = Some(Instant::now());
+        let from = from.to_canonical();
+        tracing::warn!(%from, %why, "refused a node that wants to join provisionally");
+    }
+}

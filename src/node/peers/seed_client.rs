@@ -1,0 +1,220 @@
+//! The requests of a provisional node to its seed, which `peer_server::seed` answers.
+//!
+//! Invariant: the token is sent only over TLS, to a server with an unexpired certificate of the
+//! token's cluster. An expired one could come from a discarded disk, and renewing it needs the token.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{Request, Response};
+use serde::{Deserialize, Serialize};
+
+use super::client::{PeerError, gather, read_pulled, read_sealing_keys};
+use crate::engine::port::Pulled;
+use crate::engine::times::TIMES;
+use crate::http_client::client::{HttpClient, Options};
+use crate::identity::sealing::SealingKey;
+use crate::identity::stream::OTHER_CLUSTER;
+use crate::identity::tls::{ControlTls, Peer};
+use crate::model::head::Position;
+use crate::model::ids::{Epoch, PeerAddr, Revision};
+use crate::model::limits;
+use crate::model::overrides::Override;
+use crate::node::net::connect::Connector;
+
+/// The code of the problem with which a seed refuses a revoked token.
+pub(crate) const TOKEN_REVOKED: &str = "token_revoked";
+/// The code for a token that has expired, or that was sent from outside its networks.
+pub(crate) const TOKEN_REFUSED: &str = "token_refused";
+/// The code for a token that the seed cannot verify.
+pub(crate) const TOKEN_UNKNOWN: &str = "token_unknown";
+/// The code of a node that cannot be a seed at present.
+pub(crate) const NO_SEED: &str = "no_seed";
+/// The largest status and the largest problem document.
+const MAX_DOCUMENT_BYTES: usize = 16 << 10;
+
+/// Sends requests to seeds.
+#[derive(Clone)]
+pub(crate) struct SeedClient(HttpClient<Connector>);
+
+/// The body of `GET /v1/seed/status`: what a seed has.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SeedStatus {
+    pub(crate) epoch: u64,
+    pub(crate) revision: u64,
+    /// Changes when the overrides do.
+    pub(crate) overrides: String,
+    /// Changes when the sealing keys do.
+    pub(crate) sealing_keys: String,
+}
+
+/// Why a request to a seed failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SeedError {
+    /// The ledger of the seed revokes the token.
+    #[error("{0}")]
+    Revoked(String),
+    /// The token has expired, or may not be used from this address.
+    #[error("{0}")]
+    Refused(String),
+    /// No verdict on the token: another seed or a later request may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl SeedClient {
+    /// For seeds of the cluster that `tls` trusts.
+    pub(crate) fn new(tls: Arc<ControlTls>) -> SeedClient {
+        let connector = Connector::new(None).with_tls(Some(tls), false).requiring(is_unexpired);
+        let options = Options { idle_connections: 1, ..Options::new(TIMES.peer_request) };
+        SeedClient(HttpClient::new(connector, options))
+    }
+
+    /// What the seed has. Fails if its ledger is behind `position`.
+    pub(crate) async fn status(
+        &self,
+        seed: PeerAddr,
+        token: &str,
+        position: Option<Position>,
+    ) -> Result<SeedStatus, SeedError> {
+        let response = self.get(seed, "status", token).await?;
+        let body = within(TIMES.peer_request, gather(response, MAX_DOCUMENT_BYTES)).await?;
+        let status: SeedStatus =
+            serde_json::from_slice(&body).map_err(|_| PeerError::Unreadable("status"))?;
+        if Some(status.position()) < position {
+            return Err(SeedError::Unavailable("its rules are older than this node's".to_owned()));
+        }
+        Ok(status)
+    }
+
+    /// The changes of the ledger since a position; the whole ledger without one.
+    pub(crate) async fn ledger(
+        &self,
+        seed: PeerAddr,
+        token: &str,
+        since: Option<Position>,
+    ) -> Result<Pulled, SeedError> {
+        let (epoch, revision) = since.map_or((0, 0), |at| (at.epoch.0, at.revision.0));
+        let response = self.get(seed, &format!("ledger?since={epoch}:{revision}"), token).await?;
+        within(TIMES.pull_request, read_pulled(response)).await
+    }
+
+    /// All rules that were written at nodes and are not in the ledger yet.
+    pub(crate) async fn overrides(
+        &self,
+        seed: PeerAddr,
+        token: &str,
+    ) -> Result<Vec<Override>, SeedError> {
+        let mut all: Vec<Override> = Vec::new();
+        loop {
+            let after = all.last().map(|last| format!("?after={}", last.id)).unwrap_or_default();
+            let response = self.get(seed, &format!("overrides{after}"), token).await?;
+            let page = within(TIMES.pull_request, read_pulled(response)).await?.overrides;
+            let is_last = page.len() < limits::PULL_RULES;
+            all.extend(page);
+            if is_last || all.len() >= limits::OVERRIDES {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// The keys that open the private keys of the fleet's certificates.
+    pub(crate) async fn sealing_keys(
+        &self,
+        seed: PeerAddr,
+        token: &str,
+    ) -> Result<Vec<SealingKey>, SeedError> {
+        let response = self.get(seed, "sealing-keys", token).await?;
+        within(TIMES.peer_request, read_sealing_keys(response)).await
+    }
+
+    async fn get(
+        &self,
+        seed: PeerAddr,
+        path: &str,
+        token: &str,
+    ) -> Result<Response<Body>, SeedError> {
+        let request = Request::get(format!("{seed}/v1/seed/{path}"));
+        let request = request.header(AUTHORIZATION, format!("Bearer {token}")).body(Bytes::new());
+        let request = request.map_err(|_| PeerError::Unreadable("address"))?;
+        let response = self.0.send(request).await.map_err(|error| {
+            SeedError::Unavailable(match error.to_string() {
+                cause if cause == OTHER_CLUSTER => {
+                    "it has no certificate of this cluster; it may be provisional itself".to_owned()
+                }
+                cause => cause,
+            })
+        })?;
+        let response = response.map(Body::new);
+        if response.status().is_success() {
+            return Ok(response);
+        }
+        let status = response.status().as_u16();
+        let body = within(TIMES.peer_request, gather(response, MAX_DOCUMENT_BYTES)).await?;
+        Err(refusal(status, &body))
+    }
+}
+
+impl SeedStatus {
+    /// Of the seed's ledger.
+    pub(crate) fn position(&self) -> Position {
+        Position { epoch: Epoch(self.epoch), revision: Revision(self.revision) }
+    }
+}
+
+impl From<PeerError> for SeedError {
+    fn from(error: PeerError) -> SeedError {
+        SeedError::Unavailable(error.to_string())
+    }
+}
+
+/// What a problem document means.
+fn refusal(status: u16, body: &[u8]) -> SeedError {
+    let problem: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let detail = problem["detail"].as_str().unwrap_or_default().to_owned();
+    match problem["code"].as_str().unwrap_or_default() {
+        TOKEN_REVOKED => SeedError::Revoked(detail),
+        TOKEN_REFUSED => SeedError::Refused(detail),
+        TOKEN_UNKNOWN | NO_SEED => SeedError::Unavailable(detail),
+        "unauthorized" => SeedError::Unavailable(
+            "it is of a release that admits no provisional nodes: upgrade it".to_owned(),
+        ),
+        _ => SeedError::Unavailable(format!("it responded {status}: {detail}")),
+    }
+}
+
+async fn within<T>(
+    timeout: Duration,
+    read: impl Future<Output = Result<T, PeerError>>,
+) -> Result<T, SeedError> {
+    Ok(super::client::within(timeout, read).await?)
+}
+
+fn is_unexpired(server: &Peer) -> Result<(), &'static str> {
+    match server.expired {
+        None => Ok(()),
+        Some(_) => Err("its certificate has expired"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_401_of_an_earlier_release_is_no_verdict_on_the_token() {
+        let of =
+            |code: &str| refusal(401, format!(r#"{{"code":"{code}","detail":"x"}}"#).as_bytes());
+        assert!(
+            matches!(of("unauthorized"), SeedError::Unavailable(why) if why.contains("upgrade"))
+        );
+        assert!(matches!(of(TOKEN_UNKNOWN), SeedError::Unavailable(_)));
+        assert!(matches!(of(TOKEN_REVOKED), SeedError::Revoked(_)));
+        assert!(matches!(of(TOKEN_REFUSED), SeedError::Refused(_)));
+        assert!(matches!(refusal(502, b"<html>"), SeedError::Unavailable(_)));
+    }
+}
