@@ -21,6 +21,7 @@ mod groups;
 mod harness;
 mod health;
 mod identity;
+mod joining;
 mod key_rotation;
 mod leaving;
 mod limited_tokens;
