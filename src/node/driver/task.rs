@@ -152,6 +152,10 @@ impl Driver {
             Message::Settled(done) => return self.activator.notify_settled(done),
             Message::End(..) => return,
         };
+        self.process_input(input);
+    }
+
+    fn process_input(&mut self, input: Input) {
         let mut answered = None;
         match &input {
             Input::StreamOpened { ticket, welcome } => {

@@ -50,9 +50,6 @@ impl IdentityClient {
             Ok(channel) => Ok(IdentityClient(IdentityServiceClient::new(channel))),
             Err(error) => Err(match root_cause(&error) {
                 cause if cause == OTHER_CLUSTER => CallError::Incompatible(cause),
-                cause if cause == "deadline has elapsed" => {
-                    CallError::Unavailable("it accepts connections and does not answer".to_owned())
-                }
                 cause => CallError::Unavailable(cause),
             }),
         }
