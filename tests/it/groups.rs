@@ -70,11 +70,15 @@ fn refusal(cluster: &Cluster, directory: &str, token: &str) -> String {
 
 /// The response to an operator's write at a node.
 fn write_at(cluster: &Cluster, node: SocketAddr, id: &str) -> Answer {
+    call(cluster, node, "POST", &format!("/v1/configuration/{id}"), Some(&respond_rule(id)))
+}
+
+/// The response to an operator's request at the peer port of a node.
+fn call(cluster: &Cluster, at: SocketAddr, method: &str, path: &str, body: Option<&str>) -> Answer {
     let operator = cluster.home.path().join("orchestrator").join("operator.token");
     let operator = format!("Bearer {}", std::fs::read_to_string(operator).unwrap());
     let headers = [("authorization", &*operator), ("content-type", "application/json")];
-    let (path, rule) = (format!("/v1/configuration/{id}"), respond_rule(id));
-    eventually(TIMEOUT, "an answer", || http_with(node, "POST", &path, &headers, Some(&rule)))
+    eventually(TIMEOUT, "an answer", || http_with(at, method, path, &headers, body))
 }
 
 #[test]
@@ -168,6 +172,22 @@ fn a_revoked_group_loses_its_tokens_and_then_its_nodes() {
     assert_eq!(check(&cluster).0, Some(0));
     let next = start(&cluster, "d", &group_token(&cluster, &[]));
     assert_eq!(known(&cluster), [next.name]);
+}
+
+#[test]
+fn the_neighbours_of_a_revoked_group_drop_its_nodes_and_give_them_no_rules() {
+    let cluster = Cluster::start();
+    let revoked = start(&cluster, "a", &group_token(&cluster, &[]));
+    let other = start(&cluster, "b", &cluster.ok(&["join-token", "--id", "fra1"]));
+    let is_neighbour =
+        || call(&cluster, other.peer, "GET", "/v1/neighbours", None).body.contains(&revoked.name);
+    eventually(TIMEOUT, "they are neighbours", || is_neighbour().then_some(()));
+    cluster.ok(&["revoke", "--group", "edge"]);
+    eventually(TIMEOUT, "it is cut off", || (!cluster.live(&revoked.name)).then_some(()));
+    cluster.ok(&["apply", "-f", &cluster.file("a.json", &rule("a")), "--wait"]);
+    eventually(TIMEOUT, "it is dropped", || (!is_neighbour()).then_some(()));
+    let status = |node: &Member| http(node.traffic, "GET", "/a", None).unwrap().status;
+    assert_eq!((status(&other), status(&revoked)), (200, 404));
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl ControlClients {
         let own_relay = proxy.relaying.listen.first();
         ControlClients {
             peers: PeerClient::new(
-                connector.clone(),
+                connector.clone().until_revoked(options.port_token(view, clock)),
                 Signer::new(header, options.peer_auth),
                 own,
                 metrics.peer_bytes.clone(),

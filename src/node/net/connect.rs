@@ -16,6 +16,8 @@ use tower::Service;
 
 use super::any_address;
 use super::observed::{Observed, Seen};
+use super::revocable::Revocable;
+use crate::control_port::token::Token;
 use crate::http_client::stream::Stream;
 use crate::identity::stream;
 use crate::identity::tls::{ControlTls, Peer};
@@ -38,6 +40,8 @@ pub(crate) struct Connector {
     named: Option<bool>,
     seen: Option<Seen>,
     check: ServerCheck,
+    /// Knows which certificates are revoked.
+    revocations: Option<Token>,
 }
 
 /// A control connection.
@@ -52,6 +56,7 @@ impl Connector {
             named: None,
             seen: None,
             check: |_| Ok(()),
+            revocations: None,
         }
     }
 
@@ -69,6 +74,11 @@ impl Connector {
     /// Gives a TLS connection only if the certificate of the server passes this check.
     pub(crate) fn requiring(self, check: ServerCheck) -> Connector {
         Connector { check, ..self }
+    }
+
+    /// Makes a TLS connection fail once the certificate of its server is revoked.
+    pub(crate) fn until_revoked(self, token: Token) -> Connector {
+        Connector { revocations: Some(token), ..self }
     }
 
     /// Tells what its connection shows.
@@ -90,7 +100,10 @@ impl Connector {
         match stream::connect(line, tls).await {
             Ok((stream, server)) => {
                 (self.check)(&server).map_err(io::Error::other)?;
-                Ok(Box::new(stream))
+                match self.revocations.clone() {
+                    Some(token) => Ok(Box::new(Revocable { stream, server, token })),
+                    None => Ok(Box::new(stream)),
+                }
             }
             // What was sent is no secret: a client's hello.
             Err(_) if self.takes_plain => self.open_plain(uri).await,

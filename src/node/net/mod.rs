@@ -5,3 +5,4 @@ pub(super) mod announced_address;
 mod any_address;
 pub(crate) mod connect;
 pub(super) mod observed;
+mod revocable;
