@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use tonic::Status;
 
-use super::identity::{Identities, check_key, lifetime};
+use super::identity::{Identities, check_key, check_lengths, lifetime};
 use crate::engine::fence::Fence;
 use crate::identity::group_token::GroupToken;
 use crate::identity::name::Identity;
@@ -99,6 +99,7 @@ impl Identities {
     ) -> Result<CreateTokenResponse, Status> {
         self.authority()?;
         let CreateGroupTokenRequest { group, region, from, write, valid_ms } = request;
+        check_lengths(&region, &write)?;
         let expires = WallTime(self.records.clock.wall().0.saturating_add(valid_ms));
         let token = GroupToken {
             cluster: self.cluster.id,

@@ -234,6 +234,7 @@ impl IdentityService for Identities {
             let detail = format!("a token names at most {most} prefixes and {most} hosts");
             return Err(Status::invalid_argument(detail));
         }
+        check_lengths(&request.get_ref().region, write)?;
         check_prefixes(caller, write)?;
         let hosts = hosts(caller, request.get_ref())?;
         check_holder(caller, request.get_ref())?;
@@ -310,6 +311,16 @@ pub(super) fn lifetime(valid_ms: u64) -> Result<Duration, Status> {
         return Err(Status::invalid_argument("a token is valid for 1 ms to a year"));
     }
     Ok(valid)
+}
+
+/// Refuses a region or a prefix that the table of nodes could store, but not read again.
+pub(super) fn check_lengths(region: &str, prefixes: &[String]) -> Result<(), Status> {
+    let most = limits::WORD_BYTES;
+    if region.len() > most || prefixes.iter().any(|prefix| prefix.len() > most) {
+        let detail = format!("a region and a prefix have at most {most} bytes");
+        return Err(Status::invalid_argument(detail));
+    }
+    Ok(())
 }
 
 fn caller_address<T>(request: &Request<T>) -> Result<IpAddr, Status> {

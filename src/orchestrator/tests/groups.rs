@@ -180,11 +180,17 @@ async fn one_record_revokes_the_tokens_or_the_whole_group_until_now() {
 async fn no_token_is_made_of_invalid_arguments() {
     let cluster = Cluster::start().await;
     let texts = |text: &str, count: usize| vec![text.to_owned(); count];
-    let most =
-        CreateGroupTokenRequest { from: texts("::1", 64), write: texts("a", 63), ..group("a") };
+    let most = CreateGroupTokenRequest {
+        from: texts("::1", 64),
+        write: texts("a", 63),
+        region: "a".repeat(256),
+        ..group("a")
+    };
     assert!(cluster.token(most).await.is_ok());
     for wrong in [
         group("Edge"),
+        CreateGroupTokenRequest { region: "a".repeat(257), ..group("a") },
+        CreateGroupTokenRequest { write: texts(&"a".repeat(257), 1), ..group("a") },
         CreateGroupTokenRequest { valid_ms: 0, ..group("a") },
         CreateGroupTokenRequest { from: texts("10.0.0.0/33", 1), ..group("a") },
         CreateGroupTokenRequest { from: texts("::1", 65), ..group("a") },
