@@ -118,7 +118,8 @@ pub fn group_problems(
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     for group in groups {
-        let found = [group.loss(now), group.ending_token(wall), group.revoked_token(&written)];
+        let found =
+            [group.loss(now, wall), group.ending_token(wall), group.revoked_token(&written)];
         let region = Some(group.region.to_owned()).filter(|region| !region.is_empty());
         let located = |problem| Problem { region: region.clone(), ..problem };
         problems.extend(found.into_iter().flatten().map(located));
@@ -132,12 +133,18 @@ impl Group<'_> {
         self.running.iter().map(|(_, token)| token).min_by_key(|token| token.token_expires)
     }
 
-    fn loss(&self, now: Moment) -> Option<Problem> {
+    fn loss(&self, now: Moment, wall: WallTime) -> Option<Problem> {
         let since = self.lost.iter().map(|node| lost_since(node)).max()?;
         let name = &self.name;
         let is_empty = self.running.is_empty() && !self.is_leaving;
         let problem = if is_empty && now.since(since) >= RECONNECT_GRACE {
-            let text = format!("group {name} has lost all its nodes without a goodbye");
+            let mut text = format!("group {name} has lost all its nodes without a goodbye");
+            let tokens = self.lost.iter().filter_map(|node| node.hello.group());
+            if let Some(at) = tokens.map(|token| token.token_expires).max()
+                && at <= wall
+            {
+                text.push_str(&format!("; their token {}", expires(at, wall)));
+            }
             let next = format!(
                 "check its autoscaler, its machines and their network; if it was removed: tradewind \
                  forget --group {name}"

@@ -153,6 +153,11 @@ fn a_group_that_lost_all_nodes_stays_an_error_also_after_a_restart() {
     assert_eq!(fleet.sweep(100 * RETENTION), ["c"]);
     assert_eq!(fleet.problems(100 * RETENTION), [ALL_LOST]);
 
+    let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(RETENTION));
+    let group = groups(&fleet.followers, &seen).remove(0);
+    let text = |day: u64| group.loss(seen.now, WallTime(day * DAY)).unwrap().text;
+    assert!(!text(89).contains("token") && text(93).ends_with("their token expired 3 days ago"));
+
     let mut fleet = fleet.restarted();
     assert_eq!(fleet.sweep(2 * RETENTION), ["c"]);
     assert_eq!(fleet.problems(2 * RETENTION), [ALL_LOST]);
