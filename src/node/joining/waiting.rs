@@ -26,6 +26,9 @@ use crate::node::options::NodeOptions;
 use crate::proxy::listener::sockets::Inherited;
 use crate::telemetry::service;
 
+/// When the peer port begins to answer. A node usually has its verdict by then, so scripts that take the
+/// first answer of `/livez` for a node that has joined keep working.
+const HEALTH_DELAY: Duration = Duration::from_secs(1);
 /// Between two notifications of systemd, and before the first warning.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// Between two warnings in the log.
@@ -48,6 +51,10 @@ pub(crate) async fn join(
         let joined = tokio::time::timeout(HAND_OVER_TIMEOUT, candidate.join(&[], &progress)).await;
         return joined.unwrap_or_else(|_| Err(JoinError::Failed(progress.text())));
     }
+    let mut joining = std::pin::pin!(candidate.join(&options.seeds, &progress));
+    if let Ok(joined) = tokio::time::timeout(HEALTH_DELAY, &mut joining).await {
+        return joined;
+    }
     let (_waiting, ended) = watch::channel(false);
     // If the port cannot be opened, the start of the node reports that.
     if let Ok(listener) = open_peer_port(options, sockets) {
@@ -59,7 +66,7 @@ pub(crate) async fn join(
     }
     let began = Instant::now();
     let joined = tokio::select! {
-        joined = candidate.join(&options.seeds, &progress) => joined,
+        joined = joining => joined,
         never = report(&progress) => match never {},
     };
     if began.elapsed() >= REPORT_INTERVAL {
