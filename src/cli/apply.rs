@@ -17,10 +17,14 @@ use crate::console::output::{self, Format, say};
 use crate::model::plural::plural;
 use crate::schema::quantity::parse_duration;
 use crate::wire::rules::document::{ParsedRule, rule_data_to_json};
+use crate::wire::rules::readiness::check_health_checks;
 
 /// `tradewind validate PATH…`.
 pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
     let rules = read(&paths.all()?)?;
+    let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data))).collect();
+    check_health_checks(&written, &[], |_| None)
+        .map_err(|why| Failure::configuration(why.to_string()))?;
     warn(&rules);
     warn_of_protected_auth_services(&rules);
     match rules.len() {

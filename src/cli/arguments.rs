@@ -12,6 +12,7 @@ use super::clusters::{ClusterCommand, LoginArguments};
 use super::completion;
 use super::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
 use super::differences::PruneArguments;
+use super::drain_arguments::{DrainArguments, SubjectArguments};
 use super::fleet::StatusArguments;
 use super::identity::{JoinTokenArguments, RevokeArguments, TokenArguments};
 use super::import::ImportArguments;
@@ -108,10 +109,10 @@ pub(crate) enum Command {
     Top(ClientArguments),
     /// Show a live sample of requests, without their queries, cookies and credentials
     Tap(TapArguments),
-    /// Take a node out of service: it keeps serving, but reports that it is not ready
-    Drain(NodeNameArguments),
-    /// Put a drained node back in service
-    Undrain(NodeNameArguments),
+    /// Take a node or a region out of service: it keeps serving, but reports that it is not ready
+    Drain(DrainArguments),
+    /// Put a drained node or region back in service
+    Undrain(SubjectArguments),
     /// Remove a node or a group that is gone for good from the list of nodes
     Forget(ForgetArguments),
     /// Run benchmarks, also against other proxies

@@ -280,6 +280,11 @@ impl ClientArguments {
         Ok(nodes)
     }
 
+    /// Whether `--node` names another node than the environment does.
+    pub(crate) fn has_node_flag(&self) -> bool {
+        self.node.is_some() && self.node != std::env::var("TRADEWIND_NODE").ok()
+    }
+
     /// The node given by `--node`.
     pub(crate) async fn node(&self) -> Result<Option<Http>, Failure> {
         match &self.node {

@@ -9,13 +9,14 @@ use serde_json::{Value, json};
 use super::arguments::DiffArguments;
 use super::connection::ClientArguments;
 use super::{never_matching, rule_files};
-use crate::console::client::Write;
+use crate::console::client::{Client, Write};
 use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
 use crate::model::plural::plural;
+use crate::model::readiness::is_drain_rule_id;
 use crate::wire::rules::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 use crate::wire::rules::secrets::{hide_json, is_hidden};
 use crate::wire::rules::yaml::to_yaml;
@@ -81,7 +82,11 @@ impl HeldRules {
             prune.refuse_at_node()?;
             return HeldRules::of_node(&node).await;
         }
-        let listed = client.connect().await?.list("").await?;
+        HeldRules::of_orchestrator(&client.connect().await?).await
+    }
+
+    pub(super) async fn of_orchestrator(client: &Client) -> Result<HeldRules, Failure> {
+        let listed = client.list("").await?;
         let rules = listed.into_iter().filter_map(|one| {
             let (version, created) = (one.version, Some(WallTime(one.created_ms)));
             Some((RuleId::parse(&one.id)?, HeldRule { version, data: one.data?, created }))
@@ -102,14 +107,20 @@ impl HeldRules {
         Ok(HeldRules(held))
     }
 
-    /// The rules that no file has, as writes that delete them unless they change meanwhile.
+    /// The id and the data of each rule.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&RuleId, &Bytes)> {
+        self.0.iter().map(|(id, held)| (id, &held.data))
+    }
+
+    /// The rules that no file has, as writes that delete them unless they change meanwhile. Drains stay:
+    /// a deployment must not send clients back to a region that an operator has taken out.
     pub(super) fn surplus(&self, rules: &[ParsedRule], prune: &PruneArguments) -> Vec<Write> {
         if !prune.prune {
             return Vec::new();
         }
         let kept: BTreeSet<&RuleId> = rules.iter().map(|rule| &rule.id).collect();
         let held = self.0.iter().filter(|(id, _)| id.as_str().starts_with(&prune.prefix));
-        held.filter(|(id, _)| !kept.contains(id))
+        held.filter(|(id, _)| !kept.contains(id) && !is_drain_rule_id(id.as_str()))
             .map(|(id, held)| Write {
                 expected: Some(held.version),
                 ..Write::new(id.clone(), None)

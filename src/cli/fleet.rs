@@ -38,7 +38,8 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
             known.unwrap_or_default() + &text
         });
     }
-    let fleet = client.connect_or_name_nodes("status").await?.nodes().await?;
+    let orchestrator = client.connect_or_name_nodes("status").await?;
+    let fleet = orchestrator.nodes().await?;
     let value = json!({
         "epoch": fleet.epoch,
         "revision": fleet.revision,
@@ -46,6 +47,7 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
         "nodes": fleet.nodes,
         "groups": fleet.groups,
         "problems": fleet.problems,
+        "drainedRegions": super::drain::status(&orchestrator, &fleet).await?,
     });
     output::print(client.fleet.output, &value, || fleet_text(&fleet, *all))
 }

@@ -155,6 +155,10 @@ fn own_response(explained: &Value) -> Option<String> {
         "access" => format!("a filter refuses the request with status {status}"),
         "close" => "a filter closes the connection without a response".to_owned(),
         "preflight" => format!("a filter responds to the preflight with status {status}"),
+        "ready" => {
+            let word = explained["notReady"].as_str().unwrap_or("ready");
+            format!("the node reports its readiness: status {status}, {}", one_line(word))
+        }
         "maintenance" if status == 503 => {
             "the host is in maintenance: the proxy responds with status 503".to_owned()
         }

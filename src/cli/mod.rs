@@ -29,6 +29,8 @@ mod serve;
 mod apply;
 mod certificate;
 mod differences;
+mod drain;
+mod drain_arguments;
 mod entrances;
 mod fleet;
 mod groups;
@@ -118,8 +120,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Check(client) => wait_for(fleet::check(&client)),
         Command::Tap(arguments) => wait_for(tap::run(&arguments)),
         Command::Top(client) => wait_for(top::run(&client)),
-        Command::Drain(node) => wait_for(nodes::drain(&node, true)),
-        Command::Undrain(node) => wait_for(nodes::drain(&node, false)),
+        Command::Drain(arguments) => wait_for(drain::drain(&arguments)),
+        Command::Undrain(arguments) => wait_for(drain::undrain(&arguments)),
         Command::Forget(arguments) => wait_for(nodes::forget(&arguments)),
         Command::Bench(command) => bench::command::run(command),
         Command::Token(arguments) => wait_for(identity::token(arguments)),

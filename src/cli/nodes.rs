@@ -4,15 +4,19 @@ use serde_json::json;
 
 use super::arguments::{ForgetArguments, NodeNameArguments};
 use super::groups;
+use super::connection::FleetArguments;
 use crate::console::failure::Failure;
 use crate::console::output;
 
 /// `tradewind drain NODE` and `tradewind undrain NODE`.
-pub(crate) async fn drain(node: &NodeNameArguments, draining: bool) -> Result<(), Failure> {
-    let name = &node.name;
-    node.client.connect_to_write().await?.set_draining(name, draining).await?;
+pub(crate) async fn drain(
+    name: &str,
+    client: &FleetArguments,
+    draining: bool,
+) -> Result<(), Failure> {
+    client.connect_to_write().await?.set_draining(name, draining).await?;
     let value = json!({ "node": name, "draining": draining });
-    output::print(node.client.output, &value, || match draining {
+    output::print(client.output, &value, || match draining {
         true => format!(
             "{name} is out of service: its readiness probe fails, and it serves on; to put it back: \
              tradewind undrain {name}"

@@ -18,6 +18,7 @@ use crate::console::client::{Earlier, Stored, Write};
 use crate::console::confirm::confirm;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
+use crate::model::readiness::is_drain_rule_id;
 
 /// `tradewind rollback REVISION`.
 #[derive(Debug, Args)]
@@ -55,7 +56,9 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
         Some(revision) => (revision - 1, true),
         None => (to.unwrap_or(0), false),
     };
-    let changed = client.changed_since(before, prefix, next_only).await?;
+    let mut changed = client.changed_since(before, prefix, next_only).await?;
+    // A return to earlier rules neither ends a drain nor brings back a former one.
+    changed.retain(|rule| next_only || !is_drain_rule_id(&rule.id));
     let held = client.list(prefix).await?.into_iter().map(|rule| (rule.id.clone(), rule));
     let held: BTreeMap<String, Stored> = held.collect();
     if let Some(revision) = revision {

@@ -157,8 +157,9 @@ fn summary(data: &Value) -> (String, String) {
         Some(status) => format!("{action} {status}"),
         None => action.to_owned(),
     };
-    let own =
-        ["redirect", "respond", "maintenance", "site"].into_iter().find(|it| !data[it].is_null());
+    let own = ["redirect", "respond", "maintenance", "site", "ready", "drain"]
+        .into_iter()
+        .find(|it| !data[it].is_null());
     let requests = format!("{}{}", first(hosts), path.unwrap_or_default());
     (requests, own.map_or_else(|| first(targets.collect()), status))
 }

@@ -9,6 +9,7 @@ use http::Method;
 use super::host_rights::has_hosts_of;
 use crate::identity::name::{Identity, Role};
 use crate::model::commit_note::CommitNote;
+use crate::model::readiness::is_drain_rule_id;
 use crate::model::record_kind::RecordKind;
 
 /// Who sent a request.
@@ -91,6 +92,10 @@ impl Caller {
         match self {
             _ if RecordKind::of(id) != RecordKind::Rule => false,
             Caller::Trusted => true,
+            // A node passes on the drains of operators, whose right it has checked.
+            _ if is_drain_rule_id(id) && !self.has(Right::Operate) && !self.has(Right::Node) => {
+                false
+            }
             Caller::Known(identity) => self.has(Right::Write) && identity.may_write(id),
             Caller::Expired(_) | Caller::Nobody => false,
         }
@@ -380,6 +385,14 @@ mod tests {
         } else {
             assert_eq!(shown, table);
         }
+    }
+
+    #[test]
+    fn only_operators_without_limits_drain_regions() {
+        let id = "tradewind.drain.sin";
+        assert!(known(Role::Operator).may_write(id) && known(Role::Node).may_write(id));
+        let limited = with_prefixes(Role::Operator, vec!["tradewind.".to_owned()]);
+        assert!(!known(Role::Writer).may_write(id) && !limited.may_write(id));
     }
 
     #[test]

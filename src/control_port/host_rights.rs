@@ -32,10 +32,10 @@ pub(crate) fn refuse_changes(
     for data in changes.iter().filter_map(|(_, data)| data.as_ref()) {
         // The old version of a rollout is in force already.
         let newest = NamedHosts::of_versions(data).pop().unwrap_or_default();
-        if newest.patterns.is_empty() || newest.is_maintenance {
+        if newest.patterns.is_empty() || newest.takes_precedence {
             return Some(format!(
-                "{identity} may write no maintenance, and no rule without hosts: a token with \
-                 --host '*' allows that"
+                "{identity} may write no maintenance or ready rule, and no rule without hosts: a \
+                 token with --host '*' allows that"
             ));
         }
         hosts.extend(newest.patterns);
@@ -146,6 +146,7 @@ mod tests {
 
     #[test]
     fn rules_take_only_the_hosts_that_their_author_may_have() {
+        let ready = "ready: {}, match: { hosts: [a.example], any: [{ path: { exact: /ready } }] }";
         for (hosts, rule, expected) in [
             (&[][..], for_host("bank.example"), false),
             (&[], "respond: {}".to_owned(), false),
@@ -163,6 +164,7 @@ mod tests {
             (&[UNCLAIMED], for_host("mail2.test"), false),
             (&[UNCLAIMED], for_host("mail.test"), false),
             (&[UNCLAIMED], "maintenance: {}, match: { hosts: [a.example] }".to_owned(), true),
+            (&["a.example"], ready.to_owned(), true),
             (&[UNCLAIMED, "bank.example"], for_host("bank.example"), false),
         ] {
             assert_eq!(is_refused(hosts, "shop-a", Some(&rule)), expected, "{hosts:?}: {rule}");

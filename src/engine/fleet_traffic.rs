@@ -14,6 +14,7 @@ use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::latencies::Latencies;
 use crate::model::login::AuthProblem;
 use crate::model::moment::Moment;
+use crate::model::readiness::NotReady;
 use crate::model::relay_problem::RelayProblem;
 use crate::model::traffic::{
     Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
@@ -89,6 +90,8 @@ pub struct NodeTraffic {
     pub auth_problems: Vec<AuthProblem>,
     /// Its problems with the relays of other regions.
     pub relay_problems: Vec<RelayProblem>,
+    /// A `ready` rule that answers 503 there, if there is one.
+    pub not_ready: Option<NotReady>,
 }
 
 /// One target of one version of a rule.
@@ -176,6 +179,7 @@ impl FleetTraffic {
             refused: summary.refused.clone(),
             auth_problems: summary.auth_problems.clone(),
             relay_problems: summary.relay_problems.clone(),
+            not_ready: summary.not_ready.clone(),
         };
         self.nodes.insert(node.clone(), traffic);
     }

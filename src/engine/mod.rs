@@ -32,6 +32,7 @@ pub mod overview;
 pub mod problems;
 pub mod propagation;
 pub mod protection;
+pub mod readiness;
 pub mod recovery;
 pub mod refused_clients;
 pub mod relay_problems;

@@ -51,6 +51,13 @@ impl ActiveFilters {
         }
     }
 
+    /// The `access` filters, without the others.
+    pub(crate) fn only_access(self) -> ActiveFilters {
+        let ActiveFilters { conditions, mut answer, .. } = self;
+        answer.0.retain(|step| step.does.protects());
+        ActiveFilters { conditions, answer, ..ActiveFilters::default() }
+    }
+
     /// The filters that protect, without the others.
     fn protection(&self) -> ActiveFilters {
         let own = [Level { filters: self, moved: 0 }];

@@ -12,6 +12,7 @@ pub mod login;
 pub mod marks;
 pub mod moment;
 pub mod network;
+pub mod readiness;
 pub mod rule;
 pub mod template;
 

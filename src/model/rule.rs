@@ -5,6 +5,8 @@
 
 use crate::model::condition::FurtherConditions;
 use crate::model::given::Given;
+use crate::model::ids::RuleId;
+use crate::model::readiness::Drain;
 pub use crate::model::template::{RequestValue, TemplatePart, UrlTemplates};
 use crate::model::words::words;
 use std::any::Any;
@@ -16,7 +18,7 @@ use std::time::Duration;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `wire/rules/format.rs` has the format of each field.
-pub const RULE_FORMAT: u32 = 4;
+pub const RULE_FORMAT: u32 = 5;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
 #[derive(Clone, Debug, PartialEq)]
@@ -246,6 +248,10 @@ pub enum Action {
     Maintenance(Respond),
     /// Nothing: what it says besides applies to every request of its hosts, whichever rule takes it.
     Site,
+    /// The readiness of the node, which needs a usable target for each of these rules.
+    Ready(Vec<RuleId>),
+    /// Nothing: the `ready` rules in a region answer 503.
+    Drain(Drain),
 }
 
 /// An upstream address that a rule forwards to.
@@ -546,6 +552,7 @@ impl Rule {
         match &self.action {
             Action::Forward(targets) => targets,
             Action::Redirect(_) | Action::Respond(_) | Action::Maintenance(_) | Action::Site => &[],
+            Action::Ready(_) | Action::Drain(_) => &[],
         }
     }
 

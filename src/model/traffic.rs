@@ -9,6 +9,7 @@ use super::ids::{RuleId, Version};
 use super::latencies::{BUCKETS, Latencies};
 use super::login::AuthProblem;
 use super::moment::WallTime;
+use super::readiness::NotReady;
 use super::relay_problem::RelayProblem;
 use super::responses::{PLACES, Responses};
 use crate::model::words::words;
@@ -40,6 +41,8 @@ pub struct TrafficSummary {
     pub auth_problems: Vec<AuthProblem>,
     /// Problems with the relays of the regions that the node's rules need, the worst first.
     pub relay_problems: Vec<RelayProblem>,
+    /// A `ready` rule that answers 503 at the node, if there is one.
+    pub not_ready: Option<NotReady>,
 }
 
 /// A client that has reached a rate limit.

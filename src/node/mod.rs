@@ -28,6 +28,7 @@ pub(crate) mod joined;
 pub(crate) mod machine;
 mod message;
 mod options;
+mod readiness;
 pub(crate) mod rules_file;
 mod view;
 

@@ -13,6 +13,7 @@ use crate::model::follow::{Hello, Settled};
 use crate::model::head::{Head, Position, SignedHead};
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::overrides::Override;
+use crate::wire::rules::readiness::NoHealthCheck;
 
 /// What the driver is asked for.
 pub(crate) enum Command {
@@ -92,6 +93,9 @@ pub(crate) enum DriverError {
     /// Known nodes do not understand a protecting rule; nothing was touched.
     #[error("{0}")]
     NodesTooOld(NodesTooOld),
+    /// A `ready` rule would name a rule without health checks; nothing was touched.
+    #[error("{0}")]
+    NoHealthCheck(NoHealthCheck),
     /// Too many writes wait already; nothing was touched.
     #[error("too many writes wait for the fleet to report")]
     Busy,

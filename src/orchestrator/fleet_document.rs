@@ -16,6 +16,7 @@ use crate::model::ledger::Ledger;
 use crate::model::moment::Moment;
 use crate::wire::fleet_document::{FleetFacts, NodeRow, fleet_document};
 use crate::wire::groups_proto::{group_json, group_rows};
+use crate::wire::readiness_document::add_readiness;
 
 /// The document as JSON text.
 pub(crate) fn text(shared: &Shared) -> Bytes {
@@ -36,6 +37,7 @@ fn make(shared: &Shared, now: Moment) -> Value {
         (node_rows(&followers, &seen), changes)
     };
     let never_matching = shared.records.never_matching.found();
+    let drains = shared.records.drained_regions();
     let traffic = shared.fleet.traffic();
     let mut document = fleet_document(FleetFacts {
         source: ("orchestrator", &shared.cluster.name),
@@ -52,6 +54,7 @@ fn make(shared: &Shared, now: Moment) -> Value {
         nodes,
         changes,
     });
+    add_readiness(&mut document, &drains, &traffic, now);
     // For the commands that start a fleet.
     document["source"]["grpcPort"] = shared.cluster.grpc_addr.port().into();
     document["rollouts"] = shared.records.rollouts.documents().into();

@@ -20,11 +20,15 @@ use crate::engine::groups::{group_problems, groups};
 use crate::engine::node_state::Severity;
 use crate::engine::overview::{Overview, Rules};
 use crate::engine::problems::{Problem, node_problems};
+use crate::engine::readiness::{
+    drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
+};
 use crate::engine::refused_clients::refused_clients;
 use crate::engine::relay_problems::relay_problems;
 use crate::engine::traffic_problems::traffic_problems;
-use crate::model::ids::NodeId;
+use crate::model::ids::{NodeId, RuleId};
 use crate::model::moment::Moment;
+use crate::wire::rules::readiness::required_rule;
 
 /// Everything that needs attention now, the worst first; at most `PROBLEMS`.
 pub(crate) fn problems(shared: &Shared) -> Vec<Problem> {
@@ -85,6 +89,7 @@ pub(crate) fn problems_with(
     problems.extend(fleet_certificates(shared));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
+    problems.extend(readiness(shared, overview, now));
     problems.extend(shared.fleet.refusals.recent(now));
     let has_authority = shared.cluster.authority.is_some();
     problems.extend(
@@ -177,6 +182,19 @@ fn without_token(from: Option<IpAddr>, has_authority: bool) -> Problem {
         "if it is a node of this fleet, give it the cluster's token: --token-file FILE"
     };
     Problem::new(Severity::Notice, "call_refused", text, next.to_owned())
+}
+
+/// Regions that are drained or not ready, and `ready` rules that do less than they seem to.
+fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Problem> {
+    let (view, drains) = (shared.records.view(), shared.records.drained_regions());
+    let ready = shared.records.readiness.ready_rules(&view.ledger);
+    let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
+    let mut problems = not_ready_problems(&shared.fleet.traffic(), now);
+    problems.extend(drain_notices(&drains, overview, now, shared.clock.wall()));
+    let followers = shared.fleet.followers();
+    problems.extend(drain_problems(&drains, &ready, &followers));
+    problems.extend(ignored_rule_problems(&ready, required, &followers));
+    problems
 }
 
 /// Hosts whose rules do not serve.

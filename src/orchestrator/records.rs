@@ -10,10 +10,12 @@ use super::indexes::certificate_records::{CertificateRecords, HeldCertificates};
 use super::indexes::maintenance::Maintenance;
 use super::indexes::never_matching::NeverMatching;
 use super::indexes::protection::ProtectionIndex;
+use super::indexes::readiness::ReadinessIndex;
 use super::indexes::staged_rules::{Group, Rollouts};
 use super::store::Store;
 use super::store::recent_changes::{RecentChange, RecentChanges};
 use super::view::{Published, View};
+use crate::engine::readiness::DrainedRegion;
 use crate::engine::write::{Answer, Write};
 use crate::model::moment::WallTime;
 use crate::telemetry::clock::Clock;
@@ -29,6 +31,7 @@ pub(crate) struct Records {
     pub(crate) certificate_records: CertificateRecords,
     pub(crate) never_matching: Arc<NeverMatching>,
     pub(crate) protection: ProtectionIndex,
+    pub(crate) readiness: ReadinessIndex,
     /// Why the store takes no writes now, although nothing is wrong with the rules.
     pub(crate) trouble: Mutex<Option<String>>,
     pub(crate) clock: Clock,
@@ -72,6 +75,11 @@ impl Records {
     /// Each host in maintenance, `*` for all, and since when.
     pub(crate) fn hosts_in_maintenance(&self) -> Vec<(String, WallTime)> {
         self.maintenance.hosts(&self.view().ledger)
+    }
+
+    /// The regions that operators have drained.
+    pub(crate) fn drained_regions(&self) -> Vec<DrainedRegion> {
+        self.readiness.drained_regions(&self.view().ledger, &self.store)
     }
 
     /// The fleet's certificates, as the newest commit has them.

@@ -33,6 +33,7 @@ use super::identity::{self, ClusterIdentity, OwnIdentity, Verifier};
 use super::indexes::certificate_records::CertificateRecords;
 use super::indexes::maintenance::Maintenance;
 use super::indexes::protection::ProtectionIndex;
+use super::indexes::readiness::ReadinessIndex;
 use super::indexes::rollout_settings::RolloutSetting;
 use super::indexes::staged_rules::Rollouts;
 use super::metrics::Metrics;
@@ -337,6 +338,7 @@ fn share(
         certificate_records: CertificateRecords::default(),
         never_matching: Arc::default(),
         protection: ProtectionIndex::default(),
+        readiness: ReadinessIndex::default(),
         trouble: Mutex::default(),
         clock,
     };

@@ -23,7 +23,7 @@ use crate::proxy::phases::auth::{self, state::AuthState};
 use crate::proxy::phases::rate_limit::{self, limiter::RateLimiter};
 use crate::proxy::phases::{
     access, admission, affinity, compress, edit_response, error_page, keep_alive, local, observe,
-    preconditions, redirect, relayed, rewrite, route,
+    preconditions, ready, redirect, relayed, rewrite, route,
 };
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::failure::Failure;
@@ -76,8 +76,9 @@ impl Pipeline {
         // These apply whichever rule would take the request.
         acme::answer_challenge(&self.challenges, exchange)?;
         admission::admit(exchange)?;
-        redirect::require_https(self.https_port, exchange)?;
-        local::answer_last_hop(exchange)?;
+        redirect::require_https(self.https_port, exchange)
+            .or_else(|reply| ready::exempt(exchange, reply))?;
+        local::answer_last_hop(exchange).or_else(|reply| ready::exempt(exchange, reply))?;
 
         // The rule and the sites of the host are read once, from one snapshot.
         route::find(exchange)?;

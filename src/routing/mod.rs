@@ -24,6 +24,7 @@ pub(crate) mod path_prefix;
 pub mod pick;
 pub mod prior;
 pub mod rate_limit;
+pub mod readiness;
 pub mod readings;
 pub mod regex_sizes;
 pub mod rejected;

@@ -51,7 +51,7 @@ pub fn rejected<'t, 'h, T: 't>(
 ) -> Vec<Rejected> {
     let others = routes.filter(|route| {
         Some(&route.id) != taken
-            && !matches!(route.rule.action, Action::Site)
+            && !matches!(route.rule.action, Action::Site | Action::Drain(_))
             && is_for_host(&route.rule, request.host)
     });
     let mut rejected: Vec<Rejected> = others

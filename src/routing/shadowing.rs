@@ -56,6 +56,10 @@ impl Shadowing {
             // Maintenance hides other rules on purpose, and for a time; a site hides none.
             return;
         }
+        if matches!(rule.action, Action::Ready(_) | Action::Drain(_)) {
+            // No ordinary rule hides a `ready` rule, and a drain takes no request.
+            return;
+        }
         let hosts: Vec<Option<&HostPattern>> = match rule.hosts.as_slice() {
             [] => vec![None],
             hosts => hosts.iter().map(Some).collect(),

@@ -32,6 +32,7 @@ mod branch;
 mod bucket;
 pub(crate) mod guards;
 mod hosts;
+mod readiness;
 mod trie;
 
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use regex_automata::meta::Regex;
 
 use self::branch::Branch;
 use self::hosts::Hosts;
+use self::readiness::ReadinessRules;
 use self::trie::Seed;
 use super::captures::{Captured, Capturing};
 use super::condition::{FurtherMatcher, Unmet};
@@ -58,6 +60,8 @@ pub struct Table<T> {
     routes: OrdMap<RuleId, Arc<Route<T>>>,
     hosts: Hosts<T>,
     seed: Seed,
+    // Rules that take precedence over all others.
+    readiness: ReadinessRules<T>,
     // How many rules `maintenance` has: as a rule none, and then it costs no look-up.
     maintained: usize,
     // Rules that take precedence over all in `hosts`.
@@ -122,6 +126,11 @@ impl<T> Route<T> {
     /// Whether it takes precedence over all rules of its hosts that are not for maintenance.
     pub fn is_maintenance(&self) -> bool {
         matches!(self.rule.action, Action::Maintenance(_))
+    }
+
+    /// Whether it answers readiness checks, before all other rules.
+    pub fn is_ready_rule(&self) -> bool {
+        matches!(self.rule.action, Action::Ready(_))
     }
 
     /// Whether it settles what other rules have in common.
@@ -196,6 +205,7 @@ impl<T> Table<T> {
             routes: OrdMap::new(),
             hosts: Hosts::default(),
             seed: Seed::new(seed),
+            readiness: ReadinessRules::default(),
             maintained: 0,
             maintenance: Hosts::default(),
             sited: 0,
@@ -226,6 +236,7 @@ impl<T> Table<T> {
         self.remove(&route.id);
         self.regex_sizes.set(&route.id, route.regex_bytes());
         self.each_branch(&route, Branch::insert);
+        self.readiness.insert(&route);
         self.maintained += usize::from(route.is_maintenance());
         self.sited += usize::from(route.is_site());
         self.routes.insert(route.id.clone(), route);
@@ -236,6 +247,7 @@ impl<T> Table<T> {
         let route = self.routes.remove(id)?;
         self.regex_sizes.set(id, 0);
         self.each_branch(&route, Branch::remove);
+        self.readiness.remove(id);
         self.maintained -= usize::from(route.is_maintenance());
         self.sited -= usize::from(route.is_site());
         Some(route)
@@ -251,6 +263,16 @@ impl<T> Table<T> {
         self.routes.values()
     }
 
+    /// The `ready` rules and the drains, by id.
+    pub fn readiness_rules(&self) -> impl Iterator<Item = &Arc<Route<T>>> {
+        self.readiness.routes.values()
+    }
+
+    /// Whether a `ready` rule may match this path. It is never wrong where it says no.
+    pub fn may_be_readiness_check(&self, path: &str) -> bool {
+        self.readiness.may_match(path)
+    }
+
     /// How many rules there are.
     pub fn len(&self) -> usize {
         self.routes.len()
@@ -261,8 +283,8 @@ impl<T> Table<T> {
         self.routes.is_empty()
     }
 
-    /// The rule that takes a request: one for maintenance, then the first in the order of host, path, method, scheme,
-    /// headers, query, age and id (Gateway API, HTTPRoute precedence).
+    /// The rule that takes a request: a `ready` rule, one for maintenance, then the first in the order of
+    /// host, path, method, scheme, headers, query, age and id (Gateway API, HTTPRoute precedence).
     pub fn find<'t, 'h>(
         &'t self,
         request: &MatchInput<'_>,
@@ -303,6 +325,12 @@ impl<T> Table<T> {
         meets: &impl Fn(&Route<T>, usize) -> bool,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
     ) -> Option<Matched<'t, T>> {
+        if self.readiness.may_match(request.path) {
+            let found = self.readiness.hosts.find(self.seed, request, meets, wanted);
+            if found.is_some() {
+                return found;
+            }
+        }
         if self.maintained > 0 {
             let found = self.maintenance.find(self.seed, request, meets, wanted);
             if found.is_some() {
@@ -321,7 +349,7 @@ impl<T> Table<T> {
     /// Pairs of rules that only age and id tell apart where both match.
     pub fn conflicts(&self) -> Vec<(RuleId, RuleId)> {
         let ties = self.maintenance.ties().chain(self.sites.ties()).chain(self.hosts.ties());
-        let mut pairs: Vec<_> = ties.collect();
+        let mut pairs: Vec<_> = ties.chain(self.readiness.hosts.ties()).collect();
         pairs.sort();
         pairs.dedup();
         pairs
@@ -335,13 +363,25 @@ impl<T> Table<T> {
         let hosts = match route.rule.action {
             Action::Maintenance(_) => &mut self.maintenance,
             Action::Site => &mut self.sites,
+            Action::Ready(_) => &mut self.readiness.hosts,
+            Action::Drain(_) => return,
             _ => &mut self.hosts,
         };
         hosts.change(self.seed, route, change);
     }
 }
 
-impl_clone!(Table { routes, hosts, seed, maintained, maintenance, sited, sites, regex_sizes });
+impl_clone!(Table {
+    routes,
+    hosts,
+    seed,
+    readiness,
+    maintained,
+    maintenance,
+    sited,
+    sites,
+    regex_sizes
+});
 
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,7 @@ use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::import::translation::Import;
 use crate::model::ids::RuleId;
+use crate::model::readiness::is_drain_rule_id;
 use crate::wire::rules::document::{ParsedRule, rules_from_yaml_or_json};
 
 /// Where rules come from.
@@ -113,7 +114,9 @@ impl Prefix {
     }
 
     async fn write(&mut self, import: &Import) -> Result<(), NotWritten> {
-        let held = self.client.list(&self.prefix).await.map_err(NotWritten::Failed)?;
+        let mut held = self.client.list(&self.prefix).await.map_err(NotWritten::Failed)?;
+        // Drains belong to operators, whatever the prefix is.
+        held.retain(|rule| !is_drain_rule_id(&rule.id));
         let marked = self.check_mark(&held)?;
         let held: BTreeMap<&str, &Stored> =
             held.iter().map(|rule| (rule.id.as_str(), rule)).collect();

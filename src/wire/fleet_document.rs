@@ -320,9 +320,11 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
             row
         });
         let mut labels = Vec::new();
+        // Readiness checks are not counted, and a drain takes no requests.
+        let is_counted = !matches!(rule.action, Action::Ready(_) | Action::Drain(_));
         if let Some(by) = never.get(id) {
             labels.push(json!({ "kind": "never_matches", "by": by.to_string() }));
-        } else if is_complete && own.is_none_or(|own| own.requests.answered == 0) {
+        } else if is_counted && is_complete && own.is_none_or(|own| own.requests.answered == 0) {
             labels.push(json!({ "kind": "no_traffic" }));
         }
         labels.extend(canary(id, rule, facts.overview, targets));
@@ -411,6 +413,8 @@ fn action(rule: &Rule) -> &'static str {
         Action::Respond(_) => "respond",
         Action::Maintenance(_) => "maintenance",
         Action::Site => "site",
+        Action::Ready(_) => "ready",
+        Action::Drain(_) => "drain",
     }
 }
 

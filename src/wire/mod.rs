@@ -18,6 +18,7 @@ pub(crate) mod log_proto;
 pub(crate) mod node_reports_proto;
 pub(crate) mod otlp_proto;
 pub(crate) mod problem_document;
+pub(crate) mod readiness_document;
 
 pub mod error;
 pub(crate) mod field;

@@ -33,6 +33,7 @@ mod peer_auth;
 mod priors;
 mod protected_writes;
 mod proxy;
+mod readiness;
 mod regex_memory;
 mod relay_discovery;
 mod relay_problems;

@@ -121,6 +121,7 @@ impl Node {
             relays: clients.relays.clone(),
         });
         read_for_traffic(&options, &server, &proxy, &clients, &_served, &over)?;
+        crate::node::readiness::start(&server, &over);
         let peers = peer_server::serve(listener, server.clone(), over.clone());
         let file_read = start_tasks(&options, &server, &serving.policy, &clients.peers, over);
         let driver = Driver {

@@ -64,6 +64,11 @@ pub(super) async fn explain(
         if response.action == "maintenance" {
             body["why"] = json!("maintenance takes precedence over all other rules of the host");
         }
+        if response.action == "ready" {
+            body["why"] = json!("a ready rule takes precedence over all other rules");
+            let answer = table.route(&found.rule).and_then(|it| table.readiness.answer(&table, it));
+            body["notReady"] = json!(answer.map(|answer| answer.cause.as_str()));
+        }
         if response.action == "rejected" {
             body["why"] = json!("it would protect the request, and this node rejects it");
         }

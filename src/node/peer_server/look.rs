@@ -22,7 +22,9 @@ use crate::control_port::problem;
 use crate::engine::port::{Event, Input};
 use crate::model::head::Position;
 use crate::model::moment::millis;
+use crate::model::readiness::NotReadyCause;
 use crate::node::peers::client::{PROTOBUF, SUMMARY_HEADER};
+use crate::node::reports::readiness;
 use crate::node::traffic::limits;
 use crate::telemetry::metric_text::{own_expiry, samples, value};
 use crate::wire::stream::traffic_proto;
@@ -148,19 +150,7 @@ pub(super) async fn readyz(
     RawQuery(query): RawQuery,
 ) -> Response {
     let view = server.view.load();
-    let status = &view.status;
-    let stalled = server.clock.now().since(view.at) > STALLED;
-    let waits = !status.rule_set.has_ledger() && !server.orchestrators.is_empty();
-    let missing = view.rules_missing.as_deref();
-    let loaded = !waits && (status.active.is_some() || status.rule_set.ledger.is_none());
-    let has_rules = loaded && missing.is_none();
-    let has_sources = !has_rules || server.auth_sources.has_started();
-    let checks = [
-        ("rules", has_rules, missing.unwrap_or("a first rule set is active")),
-        ("authentication", has_sources, "the first load of password files and keys has ended"),
-        ("service", !status.draining && !server.ended.load(Relaxed), "not draining"),
-        ("control", !stalled, "the engine processes its inputs"),
-    ];
+    let checks = readiness_checks(&server, &view);
     let ready = checks.iter().all(|(_, fine, _)| *fine);
     let mut text = String::new();
     if query.as_deref().is_some_and(|query| query.contains("verbose")) || !ready {
@@ -173,6 +163,35 @@ pub(super) async fn readyz(
     text.push_str(if ready { "ready\n" } else { "not ready\n" });
     let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, text).into_response()
+}
+
+/// The conditions of `/readyz`: the name of each, whether it holds, and its description.
+fn readiness_checks<'v>(server: &PeerState, view: &'v View) -> [(&'static str, bool, &'v str); 4] {
+    let status = &view.status;
+    let stalled = server.clock.now().since(view.at) > STALLED;
+    let waits = !status.rule_set.has_ledger() && !server.orchestrators.is_empty();
+    let missing = view.rules_missing.as_deref();
+    let loaded = !waits && (status.active.is_some() || status.rule_set.ledger.is_none());
+    let has_rules = loaded && missing.is_none();
+    let has_sources = !has_rules || server.auth_sources.has_started();
+    [
+        ("rules", has_rules, missing.unwrap_or("a first rule set is active")),
+        ("authentication", has_sources, "the first load of password files and keys has ended"),
+        ("service", !status.draining && !server.ended.load(Relaxed), "not draining"),
+        ("control", !stalled, "the engine processes its inputs"),
+    ]
+}
+
+/// Why `/readyz` fails, if it does.
+pub(crate) fn not_ready_cause(server: &PeerState) -> Option<NotReadyCause> {
+    let view = server.view.load();
+    let failed = readiness_checks(server, &view).into_iter().filter(|(_, holds, _)| !holds);
+    let causes = failed.map(|(name, ..)| match name {
+        "service" => NotReadyCause::Draining,
+        "control" => NotReadyCause::Stalled,
+        _ => NotReadyCause::Starting,
+    });
+    causes.max()
 }
 
 /// What is wrong with a node and does not make it unready.
@@ -225,6 +244,7 @@ fn scrape(server: &PeerState) -> String {
     write_process(server, &mut text);
     server.requests.write(&mut text);
     server.shared_limits.write_metrics(&mut text);
+    readiness::write_metrics(&server.published.load(), &mut text);
     let verdicts = verdicts.into_iter().map(|(target, check, well)| {
         (format!("target=\"{target}\",check={check:?}"), u8::from(well))
     });

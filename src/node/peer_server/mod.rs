@@ -41,7 +41,7 @@ use crate::control_port::connections::{self, PortBounds};
 use crate::control_port::signature::ContentDigest;
 use crate::control_port::{page, problem};
 use crate::wire::problem_document::ProblemDocument;
-pub(crate) use look::event_json;
+pub(crate) use look::{event_json, not_ready_cause};
 pub(crate) use state::{Bodies, PeerState};
 
 use state::{CONFIGURATION_BYTES, DIGEST_BYTES};

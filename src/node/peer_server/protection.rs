@@ -1,4 +1,4 @@
-//! What a node checks about protection when it writes rules itself, without an orchestrator.
+//! What a node checks about protection and readiness when it writes rules itself, without an orchestrator.
 
 use bytes::Bytes;
 
@@ -10,7 +10,9 @@ use crate::engine::protection::warnings::{Warning, removed_protection};
 use crate::model::ids::RuleId;
 use crate::model::rule_set::RuleSet;
 use crate::node::blocking::run_blocking;
+use crate::proxy::routes::sites::Routes;
 use crate::wire::rules::protection::{StoredRules, is_site, newest};
+use crate::wire::rules::readiness::{NoHealthCheck, check_health_checks, ready_rule};
 
 /// Fills in which overrides each write requires, and returns the warnings for the writer.
 pub(super) fn prepare_overrides(
@@ -30,6 +32,18 @@ pub(super) fn prepare_overrides(
     }
     // It may look at all rules.
     Ok(run_blocking(|| warnings(&relevant, writes, set)))
+}
+
+/// Checks that the writes make none of this node's `ready` rules depend on a rule without health checks.
+pub(super) fn check_ready_rules(
+    writes: &[OverrideWrite],
+    set: &RuleSet,
+    routes: &Routes,
+) -> Result<(), NoHealthCheck> {
+    let held = routes.readiness_rules();
+    let held: Vec<_> = held.filter_map(|it| ready_rule(&it.id, &data(set, &it.id)?)).collect();
+    let written = writes.iter().map(|write| (&write.id, write.body.data())).collect();
+    check_health_checks(&written, &held, |id| data(set, id))
 }
 
 /// `writes` are those of `all` that change protection.

@@ -23,7 +23,7 @@ use super::super::message::Message;
 use super::super::subscriber::writes::{Forwarded, RefusalKind};
 use super::answers::{self, Lookup};
 use super::preconditions::Condition;
-use super::protection::prepare_overrides;
+use super::protection::{check_ready_rules, prepare_overrides};
 use super::refusals::{not_json, refuse, refused_by_orchestrator, unreadable};
 use super::state::PeerState;
 use crate::control_port::caller::Caller;
@@ -363,6 +363,12 @@ async fn write(
         Forwarded::Unreachable => {
             // The attempt to connect may have taken seconds.
             let set = server.view.load().status.rule_set.clone();
+            if !options.note.is_forced() {
+                check_ready_rules(&writes, &set, &server.published.load()).map_err(|why| {
+                    let (status, detail) = (StatusCode::UNPROCESSABLE_ENTITY, why.to_string());
+                    NotMade::Refused(problem::response(status, "no_health_check", &detail))
+                })?;
+            }
             let warnings = prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?;
             let written = write_overrides(server, writes, options.writer()).await;
             let rules = written.map_err(|refused| refusal(&refused))?;

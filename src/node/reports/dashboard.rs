@@ -20,6 +20,7 @@ use crate::engine::fleet_traffic::FleetTraffic;
 use crate::engine::node_state::{Severity, correct};
 use crate::engine::overview::{Overview, Rules};
 use crate::engine::problems::Problem;
+use crate::engine::readiness::{drain_notices, not_ready_problems};
 use crate::engine::refused_clients::refused_clients;
 use crate::engine::relay_problems::relay_problems;
 use crate::engine::traffic_problems::traffic_problems;
@@ -31,11 +32,13 @@ use crate::model::rule::RULE_FORMAT;
 use crate::model::traffic::TrafficSummary;
 use crate::node::options::NodeOptions;
 use crate::node::peers::client::{PeerClient, PeerError};
+use crate::node::reports::readiness::drained_regions;
 use crate::node::subscriber::writes::Orchestrators;
 use crate::node::view::View;
 use crate::proxy::routes::sites::Routes;
 use crate::telemetry::clock::Clock;
 use crate::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
+use crate::wire::readiness_document::add_readiness;
 
 /// The state behind the dashboard.
 pub(crate) struct FleetPage {
@@ -158,10 +161,13 @@ impl FleetPage {
         problems.extend(refused_clients(&state.traffic, now));
         problems.extend(auth_problems(&state.traffic, now));
         problems.extend(own_problems(&view));
+        let drains = drained_regions(&routes, &view.status.rule_set);
+        problems.extend(not_ready_problems(&state.traffic, now));
+        problems.extend(drain_notices(&drains, &overview, now, self.clock.wall()));
         problems.sort_by_key(|problem| problem.severity);
         let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };
-        fleet_document(FleetFacts {
+        let mut document = fleet_document(FleetFacts {
             source: ("node", self.node.as_str()),
             cluster: head.map(|head| head.cluster.to_string()).unwrap_or_default(),
             position: view.status.active.unwrap_or(nowhere),
@@ -175,7 +181,9 @@ impl FleetPage {
             problems: &problems,
             nodes: self.node_rows(&view, state, now),
             changes: Vec::new(),
-        })
+        });
+        add_readiness(&mut document, &drains, &state.traffic, now);
+        document
     }
 
     /// This node, its neighbours, and the others that the orchestrator knew.

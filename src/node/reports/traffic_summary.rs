@@ -184,6 +184,7 @@ impl Summarizer {
             refused: self.limiter.refused(),
             auth_problems: self.auth_sources.problems(&routes),
             relay_problems,
+            not_ready: routes.readiness.answers(&routes).find_map(|(_, answer)| answer),
         }
     }
 

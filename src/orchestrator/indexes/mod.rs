@@ -6,5 +6,6 @@ pub(super) mod ledger_index;
 pub(super) mod maintenance;
 pub(super) mod never_matching;
 pub(super) mod protection;
+pub(super) mod readiness;
 pub(super) mod rollout_settings;
 pub(super) mod staged_rules;

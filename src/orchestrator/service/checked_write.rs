@@ -21,11 +21,15 @@ pub(crate) async fn write_and_warn(
     let (reading, fleet) = (records.clone(), fleet.clone());
     // A whole configuration takes long to compare, and so does the first look at a large ledger.
     let comparing = tokio::task::spawn_blocking(move || {
+        if !write.note.is_forced() {
+            let checked = reading.readiness.check(&reading.view().ledger, &write.intents);
+            checked.map_err(DriverError::NoHealthCheck)?;
+        }
         let warnings = warnings(&reading, &fleet, &write);
-        (write, warnings)
+        Ok::<_, DriverError>((write, warnings))
     });
     let failed = |_| DriverError::Unavailable("the rules cannot be compared".to_owned());
-    let (write, warnings) = comparing.await.map_err(failed)?;
+    let (write, warnings) = comparing.await.map_err(failed)??;
     let (author, is_dry_run) = (write.note.author().to_owned(), write.dry_run);
     let answer = records.write(write).await?;
     if !is_dry_run {

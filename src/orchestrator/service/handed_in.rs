@@ -11,6 +11,7 @@ use crate::model::follow::{Settled, SettledOutcome};
 use crate::model::group::GroupName;
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::overrides::Override;
+use crate::model::readiness::is_drain_rule_id;
 use crate::model::record_kind::RecordKind;
 use crate::model::writer::may_write;
 use crate::orchestrator::records::Records;
@@ -40,7 +41,12 @@ pub(super) async fn refused_hosts(
     offered: &Override,
 ) -> Result<Option<String>, Status> {
     let Some(writer) = &offered.writer else { return Ok(None) };
-    let rights = Rights::new(Some(Caller::Known(Identity::from(&writer.certificate))));
+    let identity = Identity::from(&writer.certificate);
+    // A writer's certificate has no role. The node that signed a drain has checked for an operator.
+    if is_drain_rule_id(offered.id.as_str()) && !identity.is_limited() {
+        return Ok(None);
+    }
+    let rights = Rights::new(Some(Caller::Known(identity)));
     let change = (offered.id.clone(), offered.body.data().cloned());
     match rights.check_changes(records, vec![change]).await {
         Ok(()) => Ok(None),

@@ -75,10 +75,12 @@ impl OpenStream {
         OpenStream { streams: streams.clone(), answered: false, opened: Instant::now() }
     }
 
-    /// There is a response. Where the connection is to be closed, that begins with the last one.
+    /// There is a response. Where the connection is to be closed, that begins with the last one, but
+    /// in a drain at once: a busy connection may never be down to one stream.
     pub(crate) fn answered(&mut self) {
         self.answered = true;
-        if self.streams.activity.take_closing() && self.streams.active.get() == 1 {
+        let activity = &self.streams.activity;
+        if activity.take_closing() && self.streams.active.get() == 1 || activity.goes_away() {
             self.streams.shutdown.notify_one();
         }
     }

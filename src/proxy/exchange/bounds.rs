@@ -28,6 +28,9 @@ pub(crate) struct Bounds {
     pub(crate) lingering: Duration,
     /// Interval and timeout of the pings to a silent client of HTTP/2.
     pub(crate) asked: (Duration, Duration),
+    /// While a `ready` rule reports a drain, each connection ends at a random moment within this time,
+    /// so that its clients do not all arrive at the next region together.
+    pub(crate) drain_spread: Duration,
 }
 
 /// Longer than the minute for which many load balancers keep a connection: the side that sends
@@ -47,6 +50,7 @@ impl Default for Bounds {
             handshake: Duration::from_secs(10),
             lingering: Duration::from_secs(30),
             asked: (Duration::from_secs(30), Duration::from_secs(20)),
+            drain_spread: Duration::from_secs(60),
         }
     }
 }

@@ -52,6 +52,8 @@ pub(crate) struct RequestRecorder {
     relay: Cell<Option<Arc<Relay>>>,
     /// The node that relayed the request to this one, and counts it.
     from: OnceCell<Box<str>>,
+    /// Whether the request is left out of metrics, logs and traces.
+    is_omitted: Cell<bool>,
 }
 
 impl RequestRecorder {
@@ -80,6 +82,7 @@ impl RequestRecorder {
             trace: OnceCell::new(),
             relay: Cell::new(None),
             from: OnceCell::new(),
+            is_omitted: Cell::new(false),
         })
     }
 
@@ -123,6 +126,11 @@ impl RequestRecorder {
     /// Another node has sent the request, and counts it.
     pub(crate) fn relayed_from(&self, node: &str) {
         self.from.get_or_init(|| node.into());
+    }
+
+    /// Leaves the request out of metrics, logs and traces, because it is a readiness check.
+    pub(crate) fn omit(&self) {
+        self.is_omitted.set(true);
     }
 
     /// The request belongs to this trace.
@@ -201,6 +209,9 @@ impl RequestRecorder {
     pub(crate) fn respond(&self, status: StatusCode) {
         let mut record = self.record.borrow_mut();
         record.status = status.as_u16();
+        if self.is_omitted.get() {
+            return;
+        }
         if self.from.get().is_some() {
             self.worker.metrics.relayed.fetch_add(1, Relaxed);
             return;
@@ -296,7 +307,9 @@ impl Drop for RequestRecorder {
         let record = self.record.get_mut();
         record.received += uploaded;
         record.duration = now - self.begun;
-        self.finish();
+        if !self.is_omitted.get() {
+            self.finish();
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use crate::model::network::Network;
 use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::exchange::shedding::Shedding;
+use crate::proxy::routes::readiness_state::Readiness;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::pool::Pool;
 use crate::proxy::upstream::relays::Relaying;
@@ -29,6 +30,8 @@ pub(crate) struct Worker {
     /// The entries for Via of requests received in HTTP/1.1, HTTP/1.0, HTTP/2 and HTTP/3.
     pub(crate) via: [HeaderValue; 4],
     pub(crate) routes: Arc<ArcSwap<Routes>>,
+    /// That of `routes`, which each response reads without loading a snapshot.
+    pub(crate) readiness: Arc<Readiness>,
     pub(crate) pool: Rc<Pool>,
     pub(crate) rng: RefCell<SmallRng>,
     pub(crate) clock: Clock,

@@ -298,6 +298,7 @@ pub(crate) fn pipeline(config: &ProxyConfig, connections: Arc<Semaphore>) -> Rc<
         ],
         own: HeaderValue::from_str(&own).unwrap_or(HeaderValue::from_static("tradewind")),
         routes: config.routes.clone(),
+        readiness: config.routes.load().readiness.clone(),
         pool: Pool::new(Dialer {
             resolver: Resolver::new(config.policy.clone()),
             distance: config.distance.clone(),

@@ -6,6 +6,7 @@ use http::{Method, Version};
 
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::url::{self, BadRequest, StoredUrl};
+use crate::proxy::phases::ready;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::{headers, loops};
 
@@ -13,7 +14,8 @@ use crate::proxy::transport::{headers, loops};
 pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
     let Exchange { worker, client, parts, .. } = &*exchange;
     let presence = exchange.presence;
-    if worker.shedding.refuses(&worker.metrics.in_flight) {
+    // An overloaded node stays ready: otherwise its load would overload the next region.
+    if worker.shedding.refuses(&worker.metrics.in_flight) && !ready::is_check(exchange) {
         worker.metrics.shed.fetch_add(1, Relaxed);
         return Err(Failure::Overloaded);
     }
@@ -30,7 +32,7 @@ pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
     let authority = url::authority(&parts.uri, &parts.headers, parts.version).map_err(bad)?;
     // A trusted proxy sends requests for the hosts of all its clients over one connection.
     let may_use = client.may_use_host(&authority.host) || client.gateway().is_trusted;
-    if !may_use || !client.may_use_scheme(&parts.uri) {
+    if (!may_use || !client.may_use_scheme(&parts.uri)) && !ready::is_check(exchange) {
         return Err(Failure::Misdirected);
     }
     let path = url::path(&parts.uri, &parts.method).map_err(bad)?;

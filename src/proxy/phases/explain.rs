@@ -95,7 +95,7 @@ pub(crate) fn explain(
     let mut held = None;
     let matched = routes.with_sites(&sites, &further.routes, matched, &mut held);
     let Some(matched) = matched else { return Ok(None) };
-    let response = response(&matched, &url, &asked, request.method());
+    let response = response(routes, &matched, &url, &asked, request.method());
     if !is_taken && response.is_none() {
         return Ok(None);
     }
@@ -160,6 +160,7 @@ fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> {
 }
 
 fn response(
+    routes: &Routes,
     matched: &Matched<'_, ActiveRule>,
     url: &RequestUrl<'_>,
     asked: &MatchInput<'_>,
@@ -188,7 +189,11 @@ fn response(
         None => {}
     }
     match &matched.route.rule.action {
-        Action::Forward(_) | Action::Site => None,
+        Action::Forward(_) | Action::Site | Action::Drain(_) => None,
+        Action::Ready(_) => {
+            let is_ready = routes.readiness.answer(routes, matched.route).is_none();
+            Some(fixed("ready", if is_ready { 200 } else { 503 }))
+        }
         Action::Respond(respond) => Some(fixed("respond", respond.status)),
         Action::Maintenance(respond) => Some(fixed("maintenance", respond.status)),
         Action::Redirect(rule) => {

@@ -5,6 +5,7 @@
 use http::header::{CONNECTION, HeaderValue};
 use http::{Response, StatusCode, Version};
 use http_body::Body;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use crate::proxy::exchange::Exchange;
@@ -44,13 +45,18 @@ pub(crate) fn decide(
         return;
     }
     let crowded = is_crowded(&exchange.worker);
+    let is_drained = ends_for_drain(exchange, response.status());
     if version >= Version::HTTP_2 {
+        if is_drained {
+            activity.set_goes_away();
+        }
         if crowded || failure == Some(Failure::Overloaded) {
             activity.set_closing();
         }
         return;
     }
-    let ends = is_local && activity.is_unread() || must_close(&exchange.worker, failure);
+    let ends =
+        is_local && activity.is_unread() || must_close(&exchange.worker, failure) || is_drained;
     if ends && !crowded {
         activity.set_closing();
     }
@@ -73,6 +79,24 @@ fn must_close(worker: &Worker, failure: Option<Failure>) -> bool {
     let always =
         matches!(failure, Some(Failure::Overloaded | Failure::BadRequest(_) | Failure::Closed));
     always || worker.draining.get()
+}
+
+/// Whether this response ends its connection because a `ready` rule reports a drain. A client that keeps
+/// its connection would never ask DNS again.
+#[inline]
+fn ends_for_drain(exchange: &Exchange, status: StatusCode) -> bool {
+    let Exchange { worker, client, .. } = exchange;
+    let Some(since) = worker.readiness.draining_since() else { return false };
+    // The handshake of connection-bound authentication (NTLM, Negotiate) needs its connection.
+    let is_in_handshake =
+        status == StatusCode::UNAUTHORIZED && client.known_bound_connections().is_some();
+    // Other nodes find a relay without DNS.
+    if client.node().is_some() || is_in_handshake {
+        return false;
+    }
+    let (since, spread) = (worker.clock.instant(since).into(), worker.bounds.drain_spread);
+    let draw = || worker.rng.borrow_mut().random();
+    client.activity.drain_deadline(since, spread, draw) <= Instant::now()
 }
 
 /// Whether few places for connections are left: then none waits for another request.

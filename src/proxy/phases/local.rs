@@ -8,8 +8,8 @@ use crate::model::rule::Action;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::reply::{self, Reply};
-use crate::proxy::phases::redirect;
 use crate::proxy::phases::url_template::Filler;
+use crate::proxy::phases::{ready, redirect};
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::headers::max_forwards;
 use crate::telemetry::request_record::Outcome;
@@ -25,7 +25,7 @@ pub(crate) fn answer_last_hop(exchange: &Exchange) -> Result<(), Reply> {
     Ok(())
 }
 
-/// Answers for a rule that redirects or has a fixed response.
+/// Answers for a rule that redirects, has a fixed response or reports readiness.
 pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
     let Some(route) = &exchange.route else { return Ok(()) };
     if !route.payload.upstreams.is_empty() {
@@ -43,8 +43,10 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
             response.into()
         }
         Action::Respond(respond) | Action::Maintenance(respond) => reply::fixed(respond).into(),
-        // `wire` rejects a rule that forwards without targets, and `route` has refused a site.
-        Action::Forward(_) | Action::Site => Failure::NoTarget.into(),
+        Action::Ready(_) => ready::respond(exchange, route).into(),
+        // `wire` rejects a rule that forwards without targets, `route` has refused a site, and a drain
+        // matches nothing.
+        Action::Forward(_) | Action::Site | Action::Drain(_) => Failure::NoTarget.into(),
     })
 }
 

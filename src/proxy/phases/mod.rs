@@ -15,6 +15,7 @@ pub(super) mod local;
 pub(super) mod observe;
 pub(super) mod preconditions;
 pub(crate) mod rate_limit;
+pub(super) mod ready;
 pub(super) mod redirect;
 pub(super) mod relayed;
 pub(super) mod rewrite;

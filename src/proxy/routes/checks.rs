@@ -24,6 +24,7 @@ use crate::proxy::routes::relay_verdicts::RelayVerdicts;
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::proxy::upstream::known_addresses::FailingCheck;
 use crate::routing::hash;
+use crate::routing::readiness::Usability;
 
 /// A health check of one target, and its results.
 #[derive(Debug)]
@@ -80,6 +81,20 @@ impl Check {
     /// Whether the target gets no requests.
     pub(crate) fn is_down(&self) -> bool {
         self.results.down.load(Relaxed)
+    }
+
+    /// What is known about the target at a node of this region. Unlike for requests, a target is usable
+    /// only if a probe or a relay has shown that it is.
+    pub(crate) fn usability(&self, region: &str, now: Moment) -> Usability {
+        if self.is_down() {
+            return Usability::Down;
+        }
+        let passes = if self.endpoint.address.is_reached_from(region) {
+            self.results.streak.load(Acquire) != 0 && !self.is_down()
+        } else {
+            self.relay_verdicts().passes_anywhere(now)
+        };
+        if passes { Usability::Usable } else { Usability::Unknown }
     }
 
     /// Records the result of a probe; returns whether the target's state changed.

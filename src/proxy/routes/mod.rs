@@ -8,6 +8,8 @@ pub(in crate::proxy) mod health_report;
 pub(in crate::proxy) mod policy;
 pub(crate) mod prober;
 pub(crate) mod protection;
+pub(crate) mod readiness;
+pub(crate) mod readiness_state;
 pub(crate) mod relay_routes;
 pub(in crate::proxy) mod relay_verdicts;
 mod report_poller;

@@ -100,6 +100,15 @@ impl RulePolicy {
         let auth_sources = RuleSources::combined(all.map(|policy| &policy.auth_sources));
         let protecting: Vec<&ActiveFilters> = protecting.map(|policy| &policy.filters).collect();
         let is_maintenance = rule.is_some_and(ActiveRoute::is_maintenance);
+        let mut filters = ActiveFilters::combined(
+            of_rule.first().copied(),
+            of_sites,
+            &protecting,
+            is_maintenance,
+        );
+        if rule.is_some_and(ActiveRoute::is_ready_rule) {
+            filters = filters.only_access();
+        }
         let site_limits = sites.iter().filter_map(|site| {
             let most = site.payload.policy.limits.max_in_flight?;
             Some(SiteLimit { most, stats: site.payload.stats.clone() })
@@ -114,12 +123,7 @@ impl RulePolicy {
                 max_request_body: levels.iter().find_map(|level| level.limits.max_request_body),
             },
             buffering: first.buffering.clone(),
-            filters: ActiveFilters::combined(
-                of_rule.first().copied(),
-                of_sites,
-                &protecting,
-                is_maintenance,
-            ),
+            filters,
             auth_sources,
             site_limits: site_limits.collect(),
             given: None,

@@ -173,7 +173,9 @@ impl Protection {
         if let Some(taken) = taken.filter(|taken| self.withdrawn.contains(&taken.id)) {
             return FurtherProtection { routes, rejected: Some(taken.id.clone()) };
         }
-        if self.rejected.is_empty() || taken.is_some_and(|route| route.is_maintenance()) {
+        // These rules give no access to a target. A rejected site must not take all nodes out of DNS.
+        let is_exempt = |route: &Arc<ActiveRoute>| route.is_maintenance() || route.is_ready_rule();
+        if self.rejected.is_empty() || taken.is_some_and(is_exempt) {
             return FurtherProtection { routes, rejected: None };
         }
         let is_missing = |guard: &Guard<Rejected>| {

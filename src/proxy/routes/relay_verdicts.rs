@@ -23,6 +23,8 @@ pub(crate) struct RelayVerdicts {
     failing_at: Vec<(RelayAddress, Moment)>,
     /// The target counts as down until this moment, unless a report says otherwise.
     down_until: Moment,
+    /// The check passes at a relay until this moment, unless the next round of reports lacks that.
+    passes_until: Moment,
 }
 
 impl RelayVerdicts {
@@ -34,6 +36,18 @@ impl RelayVerdicts {
     /// Whether the check fails at any relay.
     pub(crate) fn fails_anywhere(&self, now: Moment) -> bool {
         self.failing_at.iter().any(|(_, until)| now < *until)
+    }
+
+    /// Whether a relay has said in the last round of reports that the check passes.
+    pub(crate) fn passes_anywhere(&self, now: Moment) -> bool {
+        now < self.passes_until
+    }
+
+    /// A reachable relay is too old to send reports: the check passes there unless it refuses requests.
+    pub(crate) fn unreported_by(&mut self, relay: &RelayAddress, now: Moment) {
+        if !self.fails_at(relay, now) {
+            self.passes_until = now + VERDICT_TTL;
+        }
     }
 
     /// Whether the target gets no requests.
@@ -63,6 +77,7 @@ impl RelayVerdicts {
             self.set(relay, fails.then_some(until), now);
             all_fail = Some(fails && all_fail.unwrap_or(true));
         }
+        self.passes_until = if all_fail == Some(false) { until } else { now };
         if let Some(all_fail) = all_fail {
             self.down_until = if all_fail { until } else { now };
         }
@@ -109,6 +124,25 @@ mod tests {
         verdicts.reported(std::iter::empty(), now + SECOND);
         assert!(verdicts.is_down(now + (VERDICT_TTL - SECOND)));
         assert!(!verdicts.is_down(now + VERDICT_TTL));
+    }
+
+    #[test]
+    fn a_check_passes_only_while_a_relay_says_so() {
+        let (relays, now) = (relays(), Moment::default());
+        let mut verdicts = RelayVerdicts::default();
+        assert!(!verdicts.passes_anywhere(now));
+        for (fails, passes) in [(&[true, false][..], true), (&[true], false), (&[false], true)] {
+            verdicts.reported(relays.iter().zip(fails.iter().copied()), now);
+            assert_eq!(verdicts.passes_anywhere(now), passes, "{fails:?}");
+        }
+        assert!(!verdicts.passes_anywhere(now + VERDICT_TTL));
+        verdicts.reported(std::iter::empty(), now);
+        assert!(!verdicts.passes_anywhere(now), "no relay responds");
+        verdicts.refused_by(&relays[0], SECOND, now);
+        verdicts.unreported_by(&relays[0], now);
+        assert!(!verdicts.passes_anywhere(now), "the older relay has refused a request");
+        verdicts.unreported_by(&relays[1], now);
+        assert!(verdicts.passes_anywhere(now));
     }
 
     #[test]

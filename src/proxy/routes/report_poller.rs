@@ -136,14 +136,26 @@ impl Region {
     /// Applies a round of reports. Returns the shortest interval of the checks, if any are left.
     fn apply(&self, reports: &[(RelayAddress, HealthReport)]) -> Option<Duration> {
         let now = self.clock.now();
+        let unsupported = self.reachable_without_reports();
         let mut checks = self.checks.borrow_mut();
         checks.retain(|check| check.strong_count() > 0);
         let intervals = checks.iter().filter_map(Weak::upgrade).map(|check| {
             let reported = reports.iter().map(|(relay, report)| (relay, report.fails(check.id)));
-            check.follow_relays(now, |verdicts| verdicts.reported(reported, now));
+            check.follow_relays(now, |verdicts| {
+                verdicts.reported(reported, now);
+                unsupported.iter().for_each(|relay| verdicts.unreported_by(relay, now));
+            });
             check.health.interval
         });
         intervals.min()
+    }
+
+    /// The reachable relays whose release has no health reports.
+    fn reachable_without_reports(&self) -> Vec<RelayAddress> {
+        let (relays, unsupported) = (self.relaying.relays.load(), self.unsupported.borrow());
+        let reachable = relays.of_region(&self.name).iter().filter(|relay| relay.is_reachable());
+        let addresses = reachable.map(|relay| &relay.endpoint.address);
+        addresses.filter(|address| unsupported.contains_key(*address)).cloned().collect()
     }
 }
 

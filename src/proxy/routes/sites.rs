@@ -14,6 +14,7 @@ use imbl::OrdMap;
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
 use crate::proxy::routes::policy::RulePolicy;
 use crate::proxy::routes::protection::{FurtherProtection, Protection};
+use crate::proxy::routes::readiness_state::Readiness;
 use crate::proxy::routes::relay_routes::RelayRoutes;
 use crate::routing::matcher::MatchInput;
 use crate::routing::table::{Matched, Table};
@@ -25,6 +26,8 @@ pub(crate) struct Routes {
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
     /// The targets that this node serves to other nodes, if it is a relay.
     pub(crate) relay_routes: Option<Arc<RelayRoutes>>,
+    /// What the `ready` rules answer; the same in all snapshots.
+    pub(crate) readiness: Arc<Readiness>,
     /// When the rules of this node last changed.
     pub(crate) published: Instant,
 }
@@ -38,9 +41,11 @@ impl Routes {
         table: Table<ActiveRule>,
         protection: Protection,
         relay_routes: Option<Arc<RelayRoutes>>,
+        readiness: Arc<Readiness>,
     ) -> Routes {
         let published = Instant::now();
-        Routes { table, protection, within_sites: ArcSwap::default(), relay_routes, published }
+        let within_sites = ArcSwap::default();
+        Routes { table, protection, within_sites, relay_routes, readiness, published }
     }
 
     /// The protection that applies to a request besides that of its rule and of these sites.

@@ -25,6 +25,7 @@ use crate::proxy::routes::auth_sources::AuthSources;
 use crate::proxy::routes::checks::{Check, Checks, Pending};
 use crate::proxy::routes::policy::RecentPolicies;
 use crate::proxy::routes::protection::{Protection, RejectedVersion};
+use crate::proxy::routes::readiness_state::Readiness;
 use crate::proxy::routes::relay_routes::RelayRoutes;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::upstream::endpoint::Endpoint;
@@ -62,6 +63,7 @@ pub(crate) struct RoutesState {
     region: Arc<str>,
     /// Present if this node is a relay.
     relay_routes: Option<Arc<RelayRoutes>>,
+    readiness: Arc<Readiness>,
 }
 
 /// An address, the TLS server name, and whether the target is limited to HTTP/1.1.
@@ -71,6 +73,7 @@ impl RoutesState {
     pub(crate) fn new(metrics: Arc<RequestMetrics>) -> RoutesState {
         let table = Table::new(rand::random());
         let protection = Protection::new(rand::random());
+        let readiness = Arc::new(Readiness::new(""));
         RoutesState {
             targets: BTreeMap::new(),
             policies: RecentPolicies::default(),
@@ -81,18 +84,22 @@ impl RoutesState {
                 table.clone(),
                 protection.clone(),
                 None,
+                readiness.clone(),
             ))),
             table,
             protection,
             metrics,
             region: Arc::default(),
             relay_routes: None,
+            readiness,
         }
     }
 
-    /// Says in which region the node is. Set it before the first rule.
+    /// Says in which region the node is. Set it before the first rule, and before traffic threads start.
     pub(crate) fn set_region(&mut self, region: &str) {
         self.region = region.into();
+        self.readiness = Arc::new(Readiness::new(region));
+        self.publish();
     }
 
     /// Makes this node serve the targets of its region to other nodes. Call it after `set_region` and
@@ -198,7 +205,7 @@ impl RoutesState {
     /// Publishes the snapshot to the traffic threads: one swap.
     pub(crate) fn publish(&self) {
         let (table, protection) = (self.table.clone(), self.protection.clone());
-        let routes = Routes::new(table, protection, self.relay_routes());
+        let routes = Routes::new(table, protection, self.relay_routes(), self.readiness.clone());
         self.published.store(Arc::new(routes));
     }
 

@@ -43,6 +43,7 @@ mod policies;
 mod protection;
 mod proxy_protocol;
 mod rate_limits;
+mod readiness;
 mod records;
 mod redirects;
 mod refused_streams;

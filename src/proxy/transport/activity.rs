@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -26,6 +27,12 @@ pub(crate) struct Activity {
     until: Cell<Option<Instant>>,
     /// Whether a response said that the connection closes, without the client's request for it.
     closing: Cell<bool>,
+    /// When the connection was accepted.
+    opened: Instant,
+    /// How late in a drain the connection ends, from 0 to 1; drawn at its first response in a drain.
+    drain_share: Cell<Option<f32>>,
+    /// Whether a connection of HTTP/2 or HTTP/3 is to get GOAWAY, however many streams it has.
+    goes_away: Cell<bool>,
     /// Whether bytes were read since the last call of `is_reading_on`.
     has_read: Cell<bool>,
     /// How far the last request's body was read; `None` where it had none.
@@ -34,15 +41,19 @@ pub(crate) struct Activity {
 
 impl Activity {
     pub(crate) fn new() -> Activity {
+        let now = Instant::now();
         Activity {
             requests: Cell::new(0),
             in_progress: Cell::new(0),
             write_blocked: Cell::new(false),
             bodiless: Cell::new(true),
             has_head: Cell::new(false),
-            idle_since: Cell::new(Instant::now()),
+            idle_since: Cell::new(now),
             until: Cell::new(None),
             closing: Cell::new(false),
+            opened: now,
+            drain_share: Cell::new(None),
+            goes_away: Cell::new(false),
             has_read: Cell::new(false),
             body: RefCell::default(),
         }
@@ -115,6 +126,29 @@ impl Activity {
         self.closing.replace(false) && self.in_progress.get() <= 1
     }
 
+    /// From when a response ends the connection, in a drain that began at `since`: a random moment within
+    /// `spread` of that, or of the connection's start if it is younger. `draw` returns 0 to 1.
+    pub(crate) fn drain_deadline(
+        &self,
+        since: Instant,
+        spread: Duration,
+        draw: impl FnOnce() -> f32,
+    ) -> Instant {
+        let share = self.drain_share.get().unwrap_or_else(draw);
+        self.drain_share.set(Some(share));
+        since.max(self.opened) + spread.mul_f32(share)
+    }
+
+    /// Records that the connection is to get GOAWAY with this response. Its open streams go on.
+    pub(crate) fn set_goes_away(&self) {
+        self.goes_away.set(true);
+    }
+
+    /// Whether `set_goes_away` was called.
+    pub(crate) fn goes_away(&self) -> bool {
+        self.goes_away.get()
+    }
+
     /// Sets the progress of the request's body.
     pub(crate) fn reads(&self, progress: Rc<Progress>) {
         self.body.replace(Some(progress));
@@ -153,6 +187,18 @@ impl Activity {
 mod tests {
     use super::*;
     use crate::telemetry::clock::Clock;
+
+    #[tokio::test(start_paused = true)]
+    async fn old_and_new_connections_each_get_one_moment_within_the_spread_of_a_drain() {
+        let (minute, old) = (Duration::from_secs(60), Activity::new());
+        tokio::time::advance(minute * 10).await;
+        let since = Instant::now();
+        assert_eq!(old.drain_deadline(since, minute, || 0.5), since + minute / 2);
+        assert_eq!(old.drain_deadline(since, minute, || 0.0), since + minute / 2, "drawn once");
+        tokio::time::advance(minute * 5).await;
+        let new = Activity::new();
+        assert_eq!(new.drain_deadline(since, minute, || 0.25), Instant::now() + minute / 4);
+    }
 
     #[test]
     fn a_connection_keeps_its_turn_only_while_a_body_arrives() {

@@ -25,7 +25,7 @@ use crate::schema::tree::Tree;
 use crate::wire::proto;
 use crate::wire::rules::included_files::{FileReader, include};
 use crate::wire::rules::rollout_proto::{self, shown};
-use crate::wire::rules::schema::read_data;
+use crate::wire::rules::schema::{check_drain_id, read_data};
 use crate::wire::rules::text::parse_text;
 use crate::wire::rules::unknown_fields::refuse_later_fields;
 
@@ -361,7 +361,9 @@ fn read_parts(
         let detail = format!("a rule has at most {RULE_BYTES} bytes, not {}", data.len());
         findings.note(&at, ProblemCode::TooLarge, detail);
     }
-    Some(ParsedRule { id: id?, rule, data, version: None })
+    let id = id?;
+    check_drain_id(&id, &rule.action, &at, findings);
+    Some(ParsedRule { id, rule, data, version: None })
 }
 
 pub(crate) fn read_id(text: &str) -> Result<RuleId, Flaw> {

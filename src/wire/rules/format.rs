@@ -61,6 +61,9 @@ const FIELDS: &[(u32, &str, &str)] = &[
     (2, "RememberBy", "cookies headers identityHeader"),
     (3, "ForwardAuth", "copyCookies"),
     (3, "Jwt", "tokenHeader tokenCookie"),
+    (5, "RuleData", "ready drain"),
+    (5, "Ready", "rules"),
+    (5, "Drain", "region message"),
 ];
 
 /// The lowest format that has all fields of one version of a rule.
@@ -154,6 +157,7 @@ mod tests {
             ("{ redirect: { pathTemplate: '/{query.a}' } }", 3),
             ("{ site: {}, filters: [{ rateLimit: { rate: 9/h } }] }", 1),
             ("{ site: {}, filters: [{ rateLimit: { rate: 9/day } }] }", 4),
+            ("{ ready: {}, match: { any: [{ path: { exact: /ready } }] } }", 5),
             (
                 "{ site: {}, filters: [{ rateLimit: { rate: 1/s, key: { template: '{header.a}' } } }] }",
                 3,

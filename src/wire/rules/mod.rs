@@ -12,6 +12,7 @@ pub(crate) mod named_hosts;
 pub(crate) mod other_proxies;
 pub(crate) mod protection;
 pub(crate) mod readable_part;
+pub(crate) mod readiness;
 pub(crate) mod relay_use;
 pub(crate) mod rollout_proto;
 pub(crate) mod schema;

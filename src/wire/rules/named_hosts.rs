@@ -18,7 +18,8 @@ pub(crate) struct NamedHosts {
     pub(crate) patterns: Vec<HostPattern>,
     /// Each `hostRegex` of a rule without `hosts`. Beside `hosts` they only select among these.
     pub(crate) expressions: Vec<String>,
-    pub(crate) is_maintenance: bool,
+    /// Whether it has `maintenance` or `ready`, which take precedence over more specific rules.
+    pub(crate) takes_precedence: bool,
 }
 
 impl NamedHosts {
@@ -36,6 +37,7 @@ impl NamedHosts {
             let all = any.into_iter().map(|alternative| alternative.host_regex);
             expressions.extend(all.filter(|expression| !expression.is_empty()));
         }
-        NamedHosts { patterns, expressions, is_maintenance: data.maintenance.is_some() }
+        let takes_precedence = data.maintenance.is_some() || data.ready.is_some();
+        NamedHosts { patterns, expressions, takes_precedence }
     }
 }

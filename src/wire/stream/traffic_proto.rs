@@ -13,6 +13,7 @@ use crate::model::ids::Version;
 use crate::model::latencies::{BUCKETS, Latencies};
 use crate::model::login::{AuthFault, AuthProblem};
 use crate::model::moment::WallTime;
+use crate::model::readiness::{NotReady, NotReadyCause};
 use crate::model::relay_problem::{NAMED_RELAYS, RelayFault, RelayName, RelayProblem};
 use crate::model::responses::{PLACES, Responses};
 use crate::model::traffic::{
@@ -43,6 +44,7 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         refused: summary.refused.iter().take(REFUSED).map(refused_message).collect(),
         auth_problems: Vec::new(),
         relay_problems: Vec::new(),
+        not_ready: summary.not_ready.as_ref().map(not_ready_message),
     };
     let mut left = SUMMARY_BYTES.saturating_sub(message.encoded_len());
     let problems = summary.auth_problems.iter().map(auth_problem_message);
@@ -114,6 +116,24 @@ pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, Wi
         refused: message.refused.iter().map(read_refused).collect::<Result<_, _>>()?,
         auth_problems: message.auth_problems.iter().filter_map(read_auth_problem).collect(),
         relay_problems: message.relay_problems.iter().filter_map(read_relay_problem).collect(),
+        not_ready: message.not_ready.as_ref().and_then(read_not_ready),
+    })
+}
+
+fn not_ready_message(not_ready: &NotReady) -> proto::NotReady {
+    proto::NotReady {
+        rule: not_ready.rule.to_string(),
+        cause: not_ready.cause.as_str().to_owned(),
+        failed_rule: not_ready.failed_rule.as_ref().map(ToString::to_string).unwrap_or_default(),
+    }
+}
+
+/// `None` for a cause that only a later release understands.
+fn read_not_ready(message: &proto::NotReady) -> Option<NotReady> {
+    Some(NotReady {
+        rule: field::rule_id(&message.rule).ok()?,
+        cause: NotReadyCause::parse(&message.cause)?,
+        failed_rule: field::rule_id(&message.failed_rule).ok(),
     })
 }
 
@@ -374,6 +394,11 @@ mod tests {
             refused: vec![refused()],
             auth_problems: vec![auth_problem()],
             relay_problems: vec![relay_problem()],
+            not_ready: Some(NotReady {
+                rule: samples::id("ready"),
+                cause: NotReadyCause::NoTarget,
+                failed_rule: Some(samples::id("shop")),
+            }),
         }
     }
 

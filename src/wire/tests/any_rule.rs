@@ -151,6 +151,8 @@ fn any_text(path: &str) -> BoxedStrategy<Value> {
 
 /// The same without what the schema refuses; `choice` decides between things that exclude each other.
 fn made_valid(mut data: Value, choice: Index) -> Option<Value> {
+    // A drain is valid under one id only.
+    data.as_object_mut()?.remove("drain");
     for _ in 0..50 {
         let (mut findings, mut state) = (Findings::default(), ReadState::of_new_rules());
         read_data(&mut Tree::from(&data), String::new(), &mut state, &mut findings);

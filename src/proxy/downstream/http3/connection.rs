@@ -103,7 +103,7 @@ impl Serving {
         control.go_away(LAST_STREAM).await;
         self.accept_until(sleep(ACCEPT_GRACE), &mut control).await?;
         control.go_away(self.next.get()).await;
-        self.refuse_until(self.streams.idle_for(LAST_PACKETS)).await
+        self.refuse_until(self.streams.idle_for(LAST_PACKETS), &mut control).await
     }
 
     /// Serves streams until `ends` resolves.
@@ -138,8 +138,13 @@ impl Serving {
     }
 
     /// Refuses streams until `ends` resolves.
-    async fn refuse_until(&self, ends: impl Future<Output = ()>) -> Result<(), Closed> {
+    async fn refuse_until(
+        &self,
+        ends: impl Future<Output = ()>,
+        control: &mut Control,
+    ) -> Result<(), Closed> {
         let mut ends = pin!(ends);
+        let mut silent = pin!(sleep(KEEP_ALIVE));
         loop {
             tokio::select! {
                 accepted = self.connection.accept_bi() => {
@@ -149,6 +154,11 @@ impl Serving {
                     let _ = from.stop(codes::REQUEST_REJECTED);
                 }
                 () = self.streams.reset_flood.notified() => return Err(self.flooded()),
+                // In the drain of a region, an open stream may go on for hours.
+                () = silent.as_mut() => {
+                    control.keep_alive().await;
+                    silent.as_mut().reset(Instant::now() + KEEP_ALIVE);
+                }
                 () = ends.as_mut() => return Ok(()),
             }
         }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::filters;
 use crate::model::limits::{RETRY_ATTEMPTS, TARGET_WEIGHT};
 use crate::schema::descriptor::{Field, MessageType};
-use crate::wire::rules::schema::{Policy, RETRY_WORDS};
+use crate::wire::rules::schema::{ACTIONS, Policy, RETRY_WORDS};
 
 const DURATION: &str = "^([0-9]{1,5}(ms|s|m|h)){1,4}$";
 const SIZE: &str = "^[0-9]+(B|KiB|MiB|GiB|TiB)$";
@@ -22,7 +22,7 @@ const ERROR_STATUS: &str = "^[45][0-9][0-9]$";
 /// The keywords for the keys that a message needs.
 pub(super) fn of_message(message: &MessageType) -> Option<Value> {
     Some(match message.name.as_str() {
-        "RuleData" => one_of(&["targets", "redirect", "respond", "maintenance", "site"]),
+        "RuleData" => one_of(&ACTIONS),
         "Filter" => one_of(&filters::names().collect::<Vec<&str>>()),
         "PathMatch" | "RateLimitKey" | "HashKey" => one_of(&message.keys()),
         "ActiveHealth" => one_of(&["path", "grpc", "tcp"]),
@@ -41,6 +41,7 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
         "RateLimit" => json!({ "required": ["rate"] }),
         "Cors" => json!({ "required": ["origins"] }),
         "Errors" => json!({ "required": ["pages"] }),
+        "Drain" => json!({ "required": ["region"] }),
         "Target" => json!({ "required": ["url"] }),
         _ => return None,
     })
@@ -49,7 +50,7 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
 /// The keywords for the value of a field, or for each item of its list.
 pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
     Some(match (message.name.as_str(), field.name.as_str()) {
-        ("Rule", "id") | ("ForwardAuth", "rule") => pattern(RULE_ID),
+        ("Rule", "id") | ("ForwardAuth", "rule") | ("Ready", "rules") => pattern(RULE_ID),
         ("Timeouts", _)
         | ("Target", "latencyHint" | "idleTimeout")
         | ("ActiveHealth", "interval" | "timeout")

@@ -1,4 +1,5 @@
 //! `targets`, `redirect`, `respond` and `maintenance`: what answers a request, and `site`, which does not.
+//! `readiness` reads `ready` and `drain`.
 //!
 //! Reads only. Invariant: exactly one of them, and no target address twice, or twice in one region where
 //! only nodes of the region connect to it.
@@ -18,7 +19,12 @@ use crate::schema::section::Section;
 use crate::schema::text;
 use crate::schema::tree::Tree;
 use crate::wire::rules::schema::policies::{self, label_value};
+use crate::wire::rules::schema::readiness;
 use crate::wire::rules::schema::target_url::target_address;
+
+/// The keys of which every rule has exactly one.
+pub(in crate::wire::rules) const ACTIONS: [&str; 7] =
+    ["targets", "redirect", "respond", "maintenance", "site", "ready", "drain"];
 
 /// Reads the one of them that is given; nothing where there is not exactly one.
 pub(super) fn read(
@@ -34,8 +40,10 @@ pub(super) fn read(
         // Nodes that do not know this field see a rule without an action, and refuse it.
         fixed_response(data, ("maintenance", 503), findings).map(Action::Maintenance),
         data.section("site", findings).map(|_| Action::Site),
+        readiness::ready(data, findings).map(Action::Ready),
+        readiness::drain(data, findings).map(Action::Drain),
     ];
-    data.choice(&["targets", "redirect", "respond", "maintenance", "site"], findings)?;
+    data.choice(&ACTIONS, findings)?;
     actions.into_iter().flatten().next()
 }
 

@@ -10,8 +10,11 @@ pub(crate) mod target_url;
 mod action;
 mod matching;
 mod policies;
+mod readiness;
 
+pub(super) use action::ACTIONS;
 pub(super) use policies::{Policy, RETRY_WORDS};
+pub(super) use readiness::check_drain_id;
 
 use crate::filters::{self, Reading};
 use crate::model::given::Given;
@@ -43,6 +46,9 @@ pub(crate) fn read_data(
     let action = action::read(&mut data, &matching.for_filters, findings);
     if let Some(action) = &action {
         refuse_without_targets(&data, action, findings);
+    }
+    if let Some(Action::Ready(_)) = &action {
+        readiness::check_ready(&data, &matching.alternatives, findings);
     }
     let balance = policies::balance(&mut data, findings);
     let given = Given {
@@ -78,6 +84,8 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
     let answer = match action {
         Action::Forward(_) => return,
         Action::Site => return refuse_in_site(data, findings),
+        Action::Drain(_) => return readiness::check_drain(data, findings),
+        Action::Ready(_) => "ready",
         Action::Redirect(_) => "redirect",
         Action::Respond(_) => "respond",
         Action::Maintenance(_) => "maintenance",
@@ -87,6 +95,10 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
         if data.has(key) {
             findings.note(&data.place(key), ProblemCode::Conflict, detail.as_str());
         }
+    }
+    // `check_ready` reports the filters of a `ready` rule.
+    if matches!(action, Action::Ready(_)) {
+        return;
     }
     for at in filters::needing_targets(data) {
         findings.note(&at, ProblemCode::Conflict, detail.as_str());

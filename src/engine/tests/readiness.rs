@@ -1,0 +1,117 @@
+//! What `check` says about `ready` rules and drains, and when it says nothing.
+
+use super::*;
+use crate::engine::followers::tests::hello;
+use crate::engine::overview::Rules;
+use crate::model::traffic::{Requests, TrafficSummary};
+
+const NOW: Moment = Moment::START;
+
+fn id(text: &str) -> RuleId {
+    RuleId::parse(text).unwrap()
+}
+
+/// Nodes with these rule formats. A node's region is its name without the digit.
+fn fleet(nodes: &[(&str, u32)]) -> Followers {
+    let mut followers = Followers::default();
+    for (name, rule_format) in nodes.iter().copied() {
+        followers.hello(Hello { region: name[..3].to_owned(), rule_format, ..hello(name) }, NOW);
+    }
+    followers
+}
+
+fn in_regions(regions: &[&str]) -> NodeSelector {
+    NodeSelector {
+        regions: regions.iter().map(ToString::to_string).collect(),
+        ..Default::default()
+    }
+}
+
+fn ready(regions: &[&str]) -> ReadyRule {
+    ReadyRule { id: id("ready"), nodes: in_regions(regions), rules: vec![id("shop")] }
+}
+
+fn drained(region: &str) -> DrainedRegion {
+    let drain = Drain { region: region.to_owned(), message: "power work".to_owned() };
+    DrainedRegion { drain, since: WallTime(0), author: "anna".to_owned() }
+}
+
+#[test]
+fn regions_that_answer_503_are_named_with_their_cause() {
+    let mut traffic = FleetTraffic::default();
+    for (node, cause) in [
+        ("fra1", None),
+        ("iad1", Some(NotReadyCause::Drained)),
+        ("sin1", Some(NotReadyCause::NoTarget)),
+        ("sin2", Some(NotReadyCause::NoTarget)),
+        ("sin3", Some(NotReadyCause::Draining)),
+    ] {
+        let failed_rule = (cause == Some(NotReadyCause::NoTarget)).then(|| id("shop"));
+        let not_ready = cause.map(|cause| NotReady { rule: id("ready"), cause, failed_rule });
+        let summary = TrafficSummary { not_ready, ..TrafficSummary::default() };
+        traffic.heard(&NodeId::parse(node).unwrap(), &node[..3], &summary, NOW);
+    }
+    let problems = not_ready_problems(&traffic, NOW);
+    let severities: Vec<Severity> = problems.iter().map(|problem| problem.severity).collect();
+    assert_eq!(severities, [Severity::Error, Severity::Notice]);
+    assert_eq!(
+        problems[0].text,
+        "region sin: rule ready answers 503 at 2 nodes (sin1, sin2): rule shop has no usable target \
+         there"
+    );
+    assert!(not_ready_problems(&traffic, NOW + Duration::from_secs(60)).is_empty());
+}
+
+#[test]
+fn the_notice_of_a_drain_says_no_requests_only_when_none_arrives() {
+    for (answered, expected) in [
+        (0, "no requests arrive any more"),
+        (1, "up to 1 request a second still arrives"),
+        (120, "24 requests a second still arrive"),
+    ] {
+        let (mut traffic, later) = (FleetTraffic::default(), NOW + Duration::from_secs(5));
+        let summary =
+            TrafficSummary { total: Requests { answered, failed: 0 }, ..Default::default() };
+        traffic.heard(&NodeId::parse("sin1").unwrap(), "sin", &summary, NOW);
+        let overview = Overview::new(&traffic, &Rules::new(), later);
+        let notices = drain_notices(&[drained("sin")], &overview, later, WallTime(1_000));
+        assert_eq!(
+            notices[0].text,
+            format!("region sin is drained by anna (power work): {expected}")
+        );
+        assert_eq!(notices[0].since, Some(NOW + Duration::from_secs(4)));
+    }
+}
+
+#[test]
+fn a_drain_that_cannot_move_all_clients_is_a_problem() {
+    let kinds = |drains: &[&str], ready: &[ReadyRule], formats: [u32; 2]| -> Vec<&str> {
+        let drains: Vec<DrainedRegion> = drains.iter().copied().map(drained).collect();
+        let followers = fleet(&[("fra1", formats[0]), ("sin1", formats[1])]);
+        drain_problems(&drains, ready, &followers).iter().map(|problem| problem.kind).collect()
+    };
+    assert!(kinds(&[], &[], [4, 4]).is_empty());
+    assert!(kinds(&["SIN"], &[ready(&["sin"])], [4, 5]).is_empty());
+    assert_eq!(kinds(&["sin"], &[ready(&[])], [5, 4]), ["drain_ignored"]);
+    assert_eq!(kinds(&["sin"], &[], [5, 5]), ["drain_without_effect"]);
+    assert_eq!(kinds(&["sin"], &[ready(&["fra"])], [5, 5]), ["drain_without_effect"]);
+    assert_eq!(kinds(&["fra", "sin"], &[ready(&[])], [5, 5]), ["all_regions_drained"]);
+}
+
+#[test]
+fn a_named_rule_that_readiness_cannot_depend_on_is_a_warning() {
+    let followers = fleet(&[("fra1", 5), ("sin1", 5)]);
+    let warning = |ready_in: &[&str], shop: Option<(&[&str], bool)>| {
+        let required = |_: &RuleId| {
+            let (regions, has_health_check) = shop?;
+            Some(RequiredRule { nodes: in_regions(regions), has_health_check })
+        };
+        let problem = ignored_rule_problems(&[ready(ready_in)], required, &followers).pop()?;
+        Some(problem.text.split_once(": ")?.1.to_owned())
+    };
+    assert_eq!(warning(&[], Some((&[], true))), None);
+    assert_eq!(warning(&["fra"], Some((&["fra"], true))), None);
+    assert_eq!(warning(&[], Some((&["fra"], true))).unwrap(), "shop is not for sin1");
+    assert_eq!(warning(&[], Some((&[], false))).unwrap(), "shop has no health.active");
+    assert_eq!(warning(&[], None).unwrap(), "shop does not exist");
+}

@@ -1,0 +1,39 @@
+//! Connects the `ready` rules to the state of the node, and to the clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::peer_server::{PeerState, not_ready_cause};
+use crate::control_port::background;
+use crate::proxy::routes::readiness::ReadinessWatch;
+
+/// How often the health checks of the rules that `ready` rules name are read.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Keeps the answers of the `ready` rules up to date until the node has `ended`.
+pub(super) fn start(server: &Arc<PeerState>, ended: &watch::Receiver<bool>) {
+    let (routes, clock) = (server.published.clone(), server.clock);
+    let (server, replaced) = (Arc::downgrade(server), ended.clone());
+    routes.load().readiness.set_node_check(move || {
+        // After a hand-over this process drains, but another one serves the same ports. A checker
+        // that still reaches this one must not take the node out of DNS.
+        if *replaced.borrow() {
+            return None;
+        }
+        not_ready_cause(&*server.upgrade()?)
+    });
+    let mut ended = ended.clone();
+    background::spawn(async move {
+        let mut watch = ReadinessWatch::default();
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(UPDATE_INTERVAL) => {}
+                _ = ended.wait_for(|ended| *ended) => return,
+            }
+            let routes = routes.load();
+            watch.update(&routes.readiness, &routes, clock.now());
+        }
+    });
+}

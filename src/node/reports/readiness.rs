@@ -1,0 +1,28 @@
+//! The answers of `ready` rules and the drained regions, for the metrics and the dashboard.
+
+use crate::engine::readiness::DrainedRegion;
+use crate::model::rule::Action;
+use crate::model::rule_set::RuleSet;
+use crate::proxy::routes::sites::Routes;
+use crate::telemetry::metric_text::samples;
+
+/// The most `ready` rules with a series of their own.
+const MAX_SERIES: usize = 100;
+
+/// Writes the gauge with the answer of each `ready` rule.
+pub(crate) fn write_metrics(routes: &Routes, text: &mut String) {
+    let answers = routes.readiness.answers(routes).take(MAX_SERIES);
+    let series = answers.map(|(id, answer)| (format!("rule=\"{id}\""), u8::from(answer.is_none())));
+    samples("tradewind_ready", "gauge", "1 for a ready rule that answers 200.", series, text);
+}
+
+/// The drained regions, as this node knows them. It knows the author of an override only.
+pub(super) fn drained_regions(routes: &Routes, rules: &RuleSet) -> Vec<DrainedRegion> {
+    let drains = routes.readiness_rules().filter_map(|route| {
+        let Action::Drain(drain) = &route.rule.action else { return None };
+        let author = rules.overrides.of(&route.id).map(|held| held.author().to_owned());
+        let author = author.unwrap_or_default();
+        Some(DrainedRegion { drain: drain.clone(), since: route.created, author })
+    });
+    drains.collect()
+}

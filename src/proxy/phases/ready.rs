@@ -1,0 +1,52 @@
+//! Readiness checks: requests that a `ready` rule takes.
+//!
+//! Health checkers connect to an address, and count every status but 200 as a failure. So load
+//! shedding, the check of the TLS server name and the redirect to HTTPS exempt their requests. These
+//! phases ask `is_check` only when they are about to refuse, which costs other requests nothing.
+
+use bytes::Bytes;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use http::{Response, StatusCode};
+
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::reply::Reply;
+use crate::proxy::exchange::url::{self, RequestUrl};
+use crate::proxy::phases::route;
+use crate::proxy::routes::active::ActiveRoute;
+
+/// Whether a `ready` rule takes the request. Works before admission has parsed its URL.
+pub(crate) fn is_check(exchange: &Exchange) -> bool {
+    let (routes, parts) = (exchange.worker.routes.load(), &exchange.parts);
+    let Ok(path) = url::path(&parts.uri, &parts.method) else { return false };
+    if !routes.may_be_readiness_check(&path) {
+        return false;
+    }
+    let Ok(authority) = url::authority(&parts.uri, &parts.headers, parts.version) else {
+        return false;
+    };
+    let url = RequestUrl { scheme: exchange.scheme(), authority, path, uri: &parts.uri };
+    let matched = route::rule_for(&routes, &url, &parts.method, &exchange.match_input(&url));
+    matched.is_some_and(|matched| matched.route.is_ready_rule())
+}
+
+/// Lets a readiness check go on although a phase has a reply for it.
+pub(crate) fn exempt(exchange: &Exchange, reply: Reply) -> Result<(), Reply> {
+    if is_check(exchange) { Ok(()) } else { Err(reply) }
+}
+
+/// The response of a `ready` rule. The request is left out of metrics and logs.
+pub(super) fn respond(exchange: &Exchange, rule: &ActiveRoute) -> Response<ProxyBody> {
+    exchange.recorder.omit();
+    let routes = exchange.worker.routes.load();
+    let (status, word) = match routes.readiness.answer(&routes, rule) {
+        None => (StatusCode::OK, "ready"),
+        Some(not_ready) => (StatusCode::SERVICE_UNAVAILABLE, not_ready.cause.as_str()),
+    };
+    let mut response = Response::new(ProxyBody::full(Bytes::from(format!("{word}\n"))));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}

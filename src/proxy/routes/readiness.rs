@@ -1,0 +1,127 @@
+//! What the `ready` rules of this node answer, and whether its connections end because of a drain.
+//!
+//! The state of the node and the drain of its region are read for each check, so that they apply at
+//! once. The health of the named rules needs a clock: the control side calls `ReadinessWatch::update`
+//! a few times a second, at a cost of O(targets of the named rules).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::model::ids::RuleId;
+use crate::model::moment::Moment;
+use crate::model::readiness::{NotReady, NotReadyCause};
+use crate::model::rule::Action;
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
+use crate::proxy::routes::readiness_state::Readiness;
+use crate::routing::readiness::{Hysteresis, Usability};
+use crate::routing::table::Table;
+
+/// Follows the health of the named rules, and logs each change of an answer.
+#[derive(Default)]
+pub(crate) struct ReadinessWatch {
+    required: BTreeMap<RuleId, Hysteresis>,
+    /// The `ready` rules that answered 503 at the last update.
+    not_ready: BTreeMap<RuleId, NotReady>,
+}
+
+impl Readiness {
+    /// Why this `ready` rule of the table answers 503; `None` if it answers 200.
+    pub(crate) fn answer(&self, table: &Table<ActiveRule>, rule: &ActiveRoute) -> Option<NotReady> {
+        let not_ready = |cause, failed_rule| NotReady { rule: rule.id.clone(), cause, failed_rule };
+        if self.is_region_drained(table) {
+            return Some(not_ready(NotReadyCause::Drained, None));
+        }
+        if let Some(cause) = self.node_check.get().and_then(|check| check()) {
+            return Some(not_ready(cause, None));
+        }
+        let failed = self.failed_rules.load();
+        let failed_rule = required_rules(rule).iter().find(|id| failed.contains(*id))?;
+        Some(not_ready(NotReadyCause::NoTarget, Some(failed_rule.clone())))
+    }
+
+    /// Each `ready` rule of the table with its answer.
+    pub(crate) fn answers<'t>(
+        &'t self,
+        table: &'t Table<ActiveRule>,
+    ) -> impl Iterator<Item = (&'t RuleId, Option<NotReady>)> {
+        let rules = table.readiness_rules().filter(|route| route.is_ready_rule());
+        rules.map(|route| (&route.id, self.answer(table, route)))
+    }
+
+    fn is_region_drained(&self, table: &Table<ActiveRule>) -> bool {
+        let route = self.drain_rule.as_ref().and_then(|id| table.route(id));
+        route.is_some_and(|route| match &route.rule.action {
+            Action::Drain(drain) => drain.region.eq_ignore_ascii_case(&self.region),
+            _ => false,
+        })
+    }
+
+    /// The usability of the best target of a rule; `None` if the rule has no health checks.
+    fn best_target(&self, route: &ActiveRoute, now: Moment) -> Option<Usability> {
+        route.rule.health.active.as_ref()?;
+        let upstreams = route.payload.upstreams.iter().filter(|upstream| upstream.weight > 0);
+        let checks = upstreams.filter_map(|upstream| upstream.check.as_ref());
+        let best = checks.map(|check| check.usability(&self.region, now)).max();
+        Some(best.unwrap_or(Usability::Down))
+    }
+}
+
+impl ReadinessWatch {
+    /// Reads the health checks of the named rules, and updates `readiness`.
+    pub(crate) fn update(&mut self, readiness: &Readiness, table: &Table<ActiveRule>, now: Moment) {
+        self.update_failed_rules(readiness, table, now);
+        let mut not_ready = BTreeMap::new();
+        for (id, answer) in readiness.answers(table) {
+            if self.not_ready.get(id) != answer.as_ref() {
+                log_change(id, answer.as_ref());
+            }
+            not_ready.extend(answer.map(|answer| (id.clone(), answer)));
+        }
+        self.not_ready = not_ready;
+        let mut causes = self.not_ready.values().map(|answer| answer.cause);
+        let is_draining =
+            causes.any(|cause| matches!(cause, NotReadyCause::Drained | NotReadyCause::Draining));
+        readiness.set_draining(is_draining, now);
+    }
+
+    fn update_failed_rules(
+        &mut self,
+        readiness: &Readiness,
+        table: &Table<ActiveRule>,
+        now: Moment,
+    ) {
+        let named: BTreeSet<&RuleId> =
+            table.readiness_rules().flat_map(|route| required_rules(route)).collect();
+        let before = std::mem::take(&mut self.required);
+        let mut failed = BTreeSet::new();
+        for id in named {
+            // A rule that is not active here, or has no health checks, fails nothing.
+            let best = table.route(id).and_then(|route| readiness.best_target(route, now));
+            let Some(best) = best else { continue };
+            let mut hysteresis = before.get(id).copied().unwrap_or_default();
+            if hysteresis.observe(best, now) {
+                failed.insert(id.clone());
+            }
+            self.required.insert(id.clone(), hysteresis);
+        }
+        if **readiness.failed_rules.load() != failed {
+            readiness.failed_rules.store(Arc::new(failed));
+        }
+    }
+}
+
+/// The rules that a `ready` rule names; none for any other rule.
+fn required_rules(route: &ActiveRoute) -> &[RuleId] {
+    match &route.rule.action {
+        Action::Ready(rules) => rules,
+        _ => &[],
+    }
+}
+
+fn log_change(rule: &RuleId, answer: Option<&NotReady>) {
+    let Some(NotReady { cause, failed_rule, .. }) = answer else {
+        return tracing::info!(%rule, "the ready rule answers 200 again");
+    };
+    let failed_rule = failed_rule.as_ref().map(RuleId::as_str);
+    tracing::warn!(%rule, cause = cause.as_str(), failed_rule, "the ready rule answers 503");
+}

@@ -1,0 +1,63 @@
+//! What the answers of `ready` rules depend on besides the route table. `readiness` computes them.
+
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use arc_swap::ArcSwap;
+
+use crate::model::ids::RuleId;
+use crate::model::moment::Moment;
+use crate::model::readiness::{NotReadyCause, drain_rule_id};
+
+/// The value of `Readiness::draining_since` while connections are kept.
+const NOT_DRAINING: u64 = u64::MAX;
+
+/// Says why `/readyz` fails, if it does.
+type NodeCheck = Box<dyn Fn() -> Option<NotReadyCause> + Send + Sync>;
+
+/// The readiness of this node, shared by all snapshots of its route table.
+pub(crate) struct Readiness {
+    pub(super) region: String,
+    pub(super) drain_rule: Option<RuleId>,
+    pub(super) node_check: OnceLock<NodeCheck>,
+    /// The named rules that count as failed.
+    pub(super) failed_rules: ArcSwap<BTreeSet<RuleId>>,
+    /// The nanoseconds of the `Moment` since which a `ready` rule answers 503 for a drain.
+    draining_since: AtomicU64,
+}
+
+impl Readiness {
+    pub(super) fn new(region: &str) -> Readiness {
+        Readiness {
+            region: region.to_owned(),
+            drain_rule: drain_rule_id(region),
+            node_check: OnceLock::new(),
+            failed_rules: ArcSwap::default(),
+            draining_since: AtomicU64::new(NOT_DRAINING),
+        }
+    }
+
+    /// Sets the function that says why `/readyz` fails. Call it once, before the first request.
+    pub(crate) fn set_node_check(
+        &self,
+        check: impl Fn() -> Option<NotReadyCause> + Send + Sync + 'static,
+    ) {
+        self.node_check.get_or_init(|| Box::new(check));
+    }
+
+    /// Since when a `ready` rule answers 503 because the node or its region is drained.
+    #[inline]
+    pub(in crate::proxy) fn draining_since(&self) -> Option<Moment> {
+        let nanos = self.draining_since.load(Relaxed);
+        (nanos != NOT_DRAINING).then(|| Moment::from_nanos(nanos))
+    }
+
+    /// Records whether that is so at present. Writes only a change, because every response reads it.
+    pub(super) fn set_draining(&self, is_draining: bool, now: Moment) {
+        if is_draining != self.draining_since().is_some() {
+            let since = if is_draining { now.as_nanos() } else { NOT_DRAINING };
+            self.draining_since.store(since, Relaxed);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Decides when a rule that a `ready` rule names counts as failed, with hysteresis.
+//!
+//! A change of readiness moves all clients of a node, so a short fault must not cause one, and a
+//! target that flaps must not bring them back.
+
+use std::time::Duration;
+
+use crate::model::moment::Moment;
+
+/// How long a rule is without a usable target before it counts as failed.
+pub const FAILURE_DELAY: Duration = Duration::from_secs(5);
+/// How long a failed rule has a usable target before it counts as healthy again.
+pub const RECOVERY_DELAY: Duration = Duration::from_secs(10);
+
+/// What health checks say about a target. The best target of a rule is the greatest one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Usability {
+    /// Its check fails.
+    Down,
+    /// Its check has no result yet, or no relay of its region reports one.
+    Unknown,
+    /// Its check passes.
+    Usable,
+}
+
+/// Whether one rule counts as failed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Hysteresis {
+    is_failed: bool,
+    /// Whether any observation has been `Down` or `Usable`.
+    has_result: bool,
+    /// Since when all observations contradict `is_failed`.
+    contradicted_since: Option<Moment>,
+}
+
+impl Hysteresis {
+    /// Records the usability of the rule's best target, and returns whether the rule counts as failed.
+    ///
+    /// If the first result is `Down`, the rule fails at once, so that a node which starts without its
+    /// targets attracts no clients.
+    pub fn observe(&mut self, best: Usability, now: Moment) -> bool {
+        if !self.has_result && best == Usability::Down {
+            self.is_failed = true;
+        }
+        self.has_result |= best != Usability::Unknown;
+        let fails = best != Usability::Usable;
+        if fails == self.is_failed {
+            self.contradicted_since = None;
+            return self.is_failed;
+        }
+        let since = *self.contradicted_since.get_or_insert(now);
+        let delay = if fails { FAILURE_DELAY } else { RECOVERY_DELAY };
+        if now.since(since) >= delay {
+            self.is_failed = fails;
+            self.contradicted_since = None;
+        }
+        self.is_failed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Usability::{Down, Unknown, Usable};
+    use super::*;
+
+    /// Observes each usability for so many milliseconds; returns the times at which the verdict changed.
+    fn changes(periods: &[(Usability, u64)]) -> Vec<u64> {
+        let (mut hysteresis, mut is_failed) = (Hysteresis::default(), false);
+        let each_ms = periods.iter().flat_map(|(best, ms)| (0..*ms).map(move |_| *best));
+        let mut changes = Vec::new();
+        for (ms, best) in (0..).zip(each_ms) {
+            let verdict = hysteresis.observe(best, Moment::START + Duration::from_millis(ms));
+            if std::mem::replace(&mut is_failed, verdict) != verdict {
+                changes.push(ms);
+            }
+        }
+        changes
+    }
+
+    #[test]
+    fn a_rule_fails_after_five_seconds_and_recovers_after_ten() {
+        for fault in [Down, Unknown] {
+            assert_eq!(changes(&[(Usable, 1_000), (fault, 5_000), (Usable, 20_000)]), [0; 0]);
+            assert_eq!(changes(&[(Usable, 1_000), (fault, 5_001), (Usable, 10_000)]), [6_000]);
+            let recovered = changes(&[(Usable, 1_000), (fault, 9_000), (Usable, 10_001)]);
+            assert_eq!(recovered, [6_000, 20_000]);
+        }
+    }
+
+    #[test]
+    fn a_flapping_target_changes_nothing() {
+        let flapping = [(Usable, 9_000), (Down, 4_000)].repeat(10);
+        assert_eq!(changes(&flapping), [0; 0]);
+        assert_eq!(changes(&[&[(Down, 1)][..], &flapping].concat()), [0]);
+    }
+
+    #[test]
+    fn a_rule_that_was_never_usable_fails_with_its_first_result() {
+        assert_eq!(changes(&[(Unknown, 2_000), (Down, 1)]), [2_000]);
+        assert_eq!(changes(&[(Unknown, 2_000), (Usable, 1), (Down, 5_000)]), [0; 0]);
+        assert_eq!(changes(&[(Unknown, 6_000)]), [5_000]);
+    }
+}
