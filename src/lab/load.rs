@@ -343,6 +343,14 @@ impl Client {
         Client { at: at.into(), tls, stream: None, received: Vec::new() }
     }
 
+    /// Whether it has a connection that can take another request.
+    pub(crate) async fn is_connected(&mut self) -> bool {
+        match &mut self.stream {
+            Some(stream) => is_quiet(stream).await,
+            None => false,
+        }
+    }
+
     /// Sends a request and reads its response.
     pub(crate) async fn exchange(&mut self, request: &[u8]) -> io::Result<Answer<'_>> {
         let mut kept = self.stream.take();

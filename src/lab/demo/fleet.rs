@@ -11,15 +11,15 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::arguments::DemoCommand;
+use super::clients::{self, Entry, READY_PATH};
 use super::gate::Gate;
-use super::load::{self, Tally};
+use super::load::Tally;
 use super::target::Target;
 use crate::console::client::{Client, Propagation, Write};
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::engine::config::Pace;
 use crate::lab::distances::Distances;
-use crate::lab::load::Requests;
 use crate::lab::ports::free_ports;
 use crate::model::ids::NodeId;
 use crate::node::{Node, NodeOptions, PeerAuth, TrafficOptions};
@@ -120,6 +120,8 @@ impl Places {
             let region = REGIONS[index / TARGETS_PER_REGION];
             text.push_str(&format!("      - {{ url: \"http://{at}\", region: {region} }}\n"));
         }
+        let matching = format!("{{ any: [{{ path: {{ exact: {READY_PATH} }} }}] }}");
+        text.push_str(&format!("- id: ready\n  data: {{ match: {matching}, ready: {{}} }}\n"));
         text + SITE
     }
 }
@@ -160,11 +162,14 @@ impl Fleet {
         })))
     }
 
-    /// Begins to send requests through every node.
+    /// Begins to send requests through every node, or through the next one while it is not ready.
     pub(super) fn load(&self) {
-        let requests = Requests::get("demo.example", "/", None);
-        for (node, at) in self.0.nodes.iter().zip(&self.0.places.traffic) {
-            load::start(&at.to_string(), &requests, self.0.rate, node.tally.clone());
+        let nodes = self.0.nodes.iter().zip(&self.0.places.traffic);
+        let entries: Vec<_> =
+            nodes.map(|(node, at)| Entry::start(*at, node.tally.clone())).collect();
+        for home in 0..entries.len() {
+            let nearest = by_distance_from(home).into_iter().map(|index| entries[index].clone());
+            clients::start(nearest.collect(), self.0.rate);
         }
     }
 
@@ -405,6 +410,19 @@ impl Fleet {
     }
 }
 
+/// The indexes of all nodes, the nearest to one node first. The nodes of a region each begin with another
+/// node of the next region, so that its load is spread.
+fn by_distance_from(home: usize) -> Vec<usize> {
+    let own = REGIONS[home / NODES_PER_REGION];
+    let mut nodes: Vec<usize> = (0..NODES).collect();
+    nodes.sort_by_key(|index| {
+        let other = REGIONS[index / NODES_PER_REGION];
+        let pair = RTT.iter().find(|(a, b, _)| [(*a, *b), (*b, *a)].contains(&(own, other)));
+        (pair.map_or(0, |(.., ms)| *ms), (index + NODES - home) % NODES_PER_REGION)
+    });
+    nodes
+}
+
 fn node_options(
     directory: &Path,
     places: &Places,
@@ -486,6 +504,12 @@ async fn start_orchestrator(directory: &Path, places: &Places) -> Result<Orchest
 mod tests {
     use super::*;
     use crate::lab::load::{Client, request};
+
+    #[test]
+    fn clients_try_their_own_region_first_and_then_the_nearest_one() {
+        assert_eq!(by_distance_from(0), [0, 1, 2, 3, 4, 5, 6, 7, 8]);
+        assert_eq!(by_distance_from(7), [7, 8, 6, 1, 2, 0, 4, 5, 3]);
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_first_request_through_each_node_is_answered_in_its_region() {

@@ -72,21 +72,22 @@ impl Tally {
     }
 }
 
-/// Sends at most `rate` requests a second to a traffic port (`HOST:PORT`) until the process ends,
-/// and no more than are answered.
-pub(super) fn start(at: &str, requests: &Requests, rate: u32, tally: Arc<Tally>) {
+/// Calls `send` at most `rate` times a second until the process ends, and no more often than requests
+/// are answered. `send` returns the tally of the node that it used, and the target that answered.
+pub(super) fn drive<F>(rate: u32, send: impl Fn(usize) -> F + Send + Sync + 'static)
+where
+    F: Future<Output = (Arc<Tally>, Result<String, AnyError>)> + Send + 'static,
+{
     if rate == 0 {
         return;
     }
-    let clients = Clients::new(at, requests);
     let arrivals = Arrivals::AtMost(rate.into());
     let load = Load { arrivals, connections: AT_ONCE, ..Load::default() };
     background::spawn(load.drive(move |number, _| {
-        let (clients, tally) = (clients.clone(), tally.clone());
+        let sending = send(number);
         async move {
             let begun = Instant::now();
-            let answer = clients.ask(number, |it| it.header(TARGET_HEADER).map(str::to_string));
-            let answered = answer.await.and_then(|it| it.ok_or("no target answered".into()));
+            let (tally, answered) = sending.await;
             let took = begun.elapsed();
             // Else the machine stood still, which says nothing about the node.
             if answered.is_ok() || took < PATIENCE + WINDOW {
@@ -94,6 +95,18 @@ pub(super) fn start(at: &str, requests: &Requests, rate: u32, tally: Arc<Tally>)
             }
         }
     }));
+}
+
+/// Sends at most `rate` requests a second to one traffic port (`HOST:PORT`).
+fn start(at: &str, requests: &Requests, rate: u32, tally: Arc<Tally>) {
+    let clients = Clients::new(at, requests);
+    drive(rate, move |number| {
+        let (clients, tally) = (clients.clone(), tally.clone());
+        async move {
+            let answer = clients.ask(number, |it| it.header(TARGET_HEADER).map(str::to_string));
+            (tally, answer.await.and_then(|it| it.ok_or("no target answered".into())))
+        }
+    });
 }
 
 /// `tradewind demo load`.

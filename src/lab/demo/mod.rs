@@ -6,6 +6,7 @@
 pub(crate) mod arguments;
 pub(crate) mod command;
 
+mod clients;
 mod control;
 mod fleet;
 mod gate;

@@ -1,0 +1,98 @@
+//! The demo's clients, and the simulated DNS with which they find a node.
+//!
+//! Like a DNS provider, it checks the `ready` rule of each node. Like real clients, they ask DNS again
+//! only when they have no open connection, so a drain moves them within a minute.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use super::load::{self, Tally};
+use super::target::TARGET_HEADER;
+use crate::control_port::background;
+use crate::lab::load::{AnyError, Client, PATIENCE, request};
+
+/// The path of the demo's `ready` rule.
+pub(super) const READY_PATH: &str = "/.well-known/ready";
+const HOST: &str = "demo.example";
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node as the simulated DNS knows it.
+pub(super) struct Entry {
+    address: SocketAddr,
+    tally: Arc<Tally>,
+    /// False while its `ready` rule answers 503.
+    is_ready: AtomicBool,
+}
+
+/// The clients whose nearest node is the first of `nearest`.
+struct Clients {
+    /// All nodes, the nearest first.
+    nearest: Vec<Arc<Entry>>,
+    /// Kept connections, each with the place of its node in `nearest`.
+    idle: Mutex<Vec<(usize, Client)>>,
+}
+
+impl Entry {
+    /// Begins to check the node with this traffic port. `tally` counts the requests through it.
+    pub(super) fn start(address: SocketAddr, tally: Arc<Tally>) -> Arc<Entry> {
+        let entry = Arc::new(Entry { address, tally, is_ready: AtomicBool::new(true) });
+        background::spawn(entry.clone().check());
+        entry
+    }
+
+    /// A killed node keeps its clients, so that `demo status` shows their failures.
+    async fn check(self: Arc<Entry>) {
+        let check = request("GET", READY_PATH, HOST, "");
+        let mut client = Client::new(self.address.to_string(), None);
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, client.exchange(&check)).await {
+                self.is_ready.store(answer.status != 503, Relaxed);
+            }
+        }
+    }
+}
+
+/// Sends at most `rate` requests a second to the first of these nodes that is ready.
+pub(super) fn start(nearest: Vec<Arc<Entry>>, rate: u32) {
+    let clients = Arc::new(Clients { nearest, idle: Mutex::default() });
+    load::drive(rate, move |_| clients.clone().send());
+}
+
+impl Clients {
+    /// Sends one request; returns the tally of the node, and the target that answered.
+    async fn send(self: Arc<Clients>) -> (Arc<Tally>, Result<String, AnyError>) {
+        let (place, mut client) = self.connection().await;
+        let answered = target_of_response(&mut client).await;
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push((place, client));
+        (self.nearest[place].tally.clone(), answered)
+    }
+
+    /// A kept connection, or a new one to the node that DNS names.
+    async fn connection(&self) -> (usize, Client) {
+        // If no node is ready, DNS answers as if all were.
+        let resolved = self.nearest.iter().position(|it| it.is_ready.load(Relaxed)).unwrap_or(0);
+        loop {
+            let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            let Some((place, mut client)) = idle else { break };
+            // Nothing ends the connections to a farther node, so the demo drops them when a nearer
+            // one is back.
+            if place <= resolved && client.is_connected().await {
+                return (place, client);
+            }
+        }
+        (resolved, Client::new(self.nearest[resolved].address.to_string(), None))
+    }
+}
+
+async fn target_of_response(client: &mut Client) -> Result<String, AnyError> {
+    let request = request("GET", "/", HOST, "");
+    let answer = tokio::time::timeout(PATIENCE, client.exchange(&request)).await;
+    let answer = answer.map_err(|_| "no answer")??;
+    if answer.status != 200 {
+        return Err(format!("{} {}", answer.status, String::from_utf8_lossy(answer.body)).into());
+    }
+    Ok(answer.header(TARGET_HEADER).ok_or("no target answered")?.to_owned())
+}
