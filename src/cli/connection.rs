@@ -211,7 +211,13 @@ impl FleetArguments {
             return Ok(Http::new(node, token.as_deref()));
         }
         let destination = self.destination()?;
-        let fleet = destination.connect().await?.nodes().await?;
+        let client = destination.connect().await.map_err(|failure| {
+            if failure.is_usage() {
+                return failure;
+            }
+            failure.next("without an orchestrator, give the node's URL: --node http://HOST:7500")
+        })?;
+        let fleet = client.nodes().await?;
         let found = fleet.nodes.iter().find(|known| known.node == node).ok_or_else(|| {
             let known: Vec<&str> = fleet.nodes.iter().map(|node| node.node.as_str()).collect();
             Failure::failed(format!("the orchestrator knows no node {node}"))
