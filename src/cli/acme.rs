@@ -36,8 +36,8 @@ pub(crate) struct AcmeArguments {
     /// Verify the application of --acme-ask with the CAs in this PEM file [default: the public CAs]
     #[arg(long, env = "TRADEWIND_ACME_ASK_CA", value_name = "FILE")]
     acme_ask_ca: Option<PathBuf>,
-    /// A program that adds and removes the TXT records for wildcard certificates. It is run as
-    /// PROGRAM present|cleanup NAME VALUE
+    /// A program that adds and removes the TXT records for wildcard certificates and for
+    /// `certificate add --dns`. It is run as PROGRAM present|cleanup NAME VALUE
     #[arg(long, env = "TRADEWIND_ACME_DNS_HOOK", value_name = "PROGRAM")]
     acme_dns_hook: Option<PathBuf>,
     /// The certificate profile, such as shortlived or tlsserver [default: the CA chooses]

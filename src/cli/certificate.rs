@@ -9,11 +9,12 @@ use super::connection::FleetArguments;
 use crate::console::client::{CertificateRow, Client};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
+use crate::model::certificate::Challenge;
 use crate::schema::quantity::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {
-    /// Order certificates for names that resolve to the fleet, and keep renewing them
+    /// Order certificates for names, and keep renewing them
     Add(AddArguments),
     /// List the names, their certificates, and what went wrong
     List(FleetArguments),
@@ -33,6 +34,14 @@ pub(crate) struct AddArguments {
     /// Host names; *.example.com stands for all names of one label below it
     #[arg(required = true)]
     names: Vec<String>,
+    /// Verify the names by DNS, with the orchestrator's --acme-dns-hook, so that they need not
+    /// resolve to the fleet yet. Renewals use DNS too
+    #[arg(long, conflicts_with = "http")]
+    dns: bool,
+    /// Verify the names by HTTP again, after --dns. This is the default for new names, except
+    /// wildcards
+    #[arg(long)]
+    http: bool,
     #[command(flatten)]
     waiting: WaitArguments,
 }
@@ -57,12 +66,14 @@ struct WaitArguments {
 /// `tradewind certificate …`.
 pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
     match command {
-        CertificateCommand::Add(AddArguments { names, waiting }) => {
+        CertificateCommand::Add(arguments) => {
+            let challenge = arguments.challenge();
+            let AddArguments { names, waiting, .. } = arguments;
             let patience = waiting.patience()?;
             let client = waiting.client.connect_to_write().await?;
-            client.add_certificates(&names).await?;
+            client.add_certificates(&names, challenge).await?;
             let names = names.iter().map(|name| name.trim_end_matches('.').to_ascii_lowercase());
-            wait(&client, names.collect(), patience, waiting.client.output).await
+            wait(&client, names.collect(), challenge, patience, waiting.client.output).await
         }
         CertificateCommand::List(client) => list(&client).await,
         CertificateCommand::Renew(NameArguments { name, waiting }) => {
@@ -70,7 +81,7 @@ pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
             let client = waiting.client.connect_to_write().await?;
             let name = name.trim_end_matches('.').to_ascii_lowercase();
             client.renew_certificate(&name).await?;
-            wait(&client, vec![name], patience, waiting.client.output).await
+            wait(&client, vec![name], None, patience, waiting.client.output).await
         }
         CertificateCommand::Remove { name, client } => {
             client.connect_to_write().await?.remove_certificate(&name).await?;
@@ -79,6 +90,12 @@ pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
                 format!("nodes do not serve the certificate for {name} any more")
             })
         }
+    }
+}
+
+impl AddArguments {
+    fn challenge(&self) -> Option<Challenge> {
+        if self.dns { Some(Challenge::Dns) } else { self.http.then_some(Challenge::Http) }
     }
 }
 
@@ -93,6 +110,7 @@ impl WaitArguments {
 async fn wait(
     client: &Client,
     mut names: Vec<String>,
+    chosen: Option<Challenge>,
     patience: Duration,
     format: Format,
 ) -> Result<(), Failure> {
@@ -100,10 +118,8 @@ async fn wait(
     while begun.elapsed() < patience && !names.is_empty() {
         let rows = client.certificates().await?;
         let state = |name: &String| rows.iter().find(|row| row.name == *name);
-        if let Some(failed) = names.iter().filter_map(state).find(|row| !row.failure.is_empty()) {
-            let cause = format!("there is no new certificate for {}", failed.name);
-            let next = format!("correct it, then: tradewind certificate renew {}", failed.name);
-            return Err(Failure::failed(cause).evidence(failed.failure.clone()).next(next));
+        for row in names.iter().filter_map(state) {
+            check_order(row, chosen)?;
         }
         let is_new = |row: &&CertificateRow| row.expires > 0 && row.renewed > 0;
         let (done, rest): (Vec<String>, Vec<String>) =
@@ -127,6 +143,29 @@ async fn wait(
     Ok(())
 }
 
+/// Fails if the last attempt for a name has failed, or if the name has lost the `chosen` challenge.
+fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Failure> {
+    let name = &row.name;
+    if let Some(chosen) = chosen.filter(|chosen| *chosen != row.challenge) {
+        let flag = chosen.as_str();
+        let why = "an orchestrator of an older release, or another command, has changed the name";
+        return Err(Failure::failed(format!("--{flag} no longer applies to {name}"))
+            .evidence(why)
+            .next(format!(
+                "upgrade all orchestrators, then: tradewind certificate add {name} --{flag}"
+            )));
+    }
+    if row.failure.is_empty() {
+        return Ok(());
+    }
+    let mut next = format!("correct it, then: tradewind certificate renew {name}");
+    if row.challenge == Challenge::Http && row.expires == 0 {
+        next = format!("{next}; if its clients move later: tradewind certificate add {name} --dns");
+    }
+    let cause = format!("there is no new certificate for {name}");
+    Err(Failure::failed(cause).evidence(row.failure.clone()).next(next))
+}
+
 async fn list(client: &FleetArguments) -> Result<(), Failure> {
     let rows = client.connect().await?.certificates().await?;
     let value = json!({ "certificates": rows.iter().map(row_json).collect::<Vec<_>>() });
@@ -142,9 +181,19 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
                 _ if row.expires == 0 || row.renewed == 0 => "waits for its order".to_owned(),
                 _ => String::new(),
             };
-            vec![row.name.clone(), row.origin.clone(), time(row.expires), time(row.renewed), state]
+            vec![
+                row.name.clone(),
+                row.origin.clone(),
+                time(row.expires),
+                time(row.renewed),
+                row.challenge.as_str().to_owned(),
+                state,
+            ]
         });
-        output::table(&["NAME", "FROM", "EXPIRES", "NEXT RENEWAL", "STATE"], cells.collect())
+        output::table(
+            &["NAME", "FROM", "EXPIRES", "NEXT RENEWAL", "CHALLENGE", "STATE"],
+            cells.collect(),
+        )
     })
 }
 
@@ -153,6 +202,7 @@ fn row_json(row: &CertificateRow) -> serde_json::Value {
     json!({
         "name": row.name,
         "origin": row.origin,
+        "challenge": row.challenge.as_str(),
         "begins": time(row.begins),
         "expires": time(row.expires),
         "renewed": time(row.renewed),
@@ -164,3 +214,27 @@ fn row_json(row: &CertificateRow) -> serde_json::Value {
 
 /// Between two looks at an order.
 const LOOK: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_choice_that_an_older_orchestrator_has_dropped_is_reported() {
+        let row = CertificateRow {
+            name: "shop.example.com".to_owned(),
+            origin: "operator".to_owned(),
+            challenge: Challenge::Http,
+            begins: 0,
+            expires: 0,
+            renewed: 0,
+            ordered_by: String::new(),
+            failure: String::new(),
+            retry: 0,
+        };
+        assert!(check_order(&row, None).is_ok());
+        assert!(check_order(&row, Some(Challenge::Http)).is_ok());
+        let failure = check_order(&row, Some(Challenge::Dns)).unwrap_err();
+        assert!(format!("{failure:?}").contains("--dns no longer applies to shop.example.com"));
+    }
+}

@@ -61,6 +61,8 @@ pub struct ManagedName {
     pub name: String,
     /// Why it is here.
     pub origin: NameOrigin,
+    /// How the CA verifies the name, in the first order and in renewals.
+    pub challenge: Challenge,
     /// The order under way. It counts until its time is over, whatever became of its orchestrator.
     pub order: Option<OrderUnderWay>,
     /// Attempts that failed since the last certificate.
@@ -101,6 +103,14 @@ words! {
         /// A client connected with it, and the application agreed.
         Demand = "demand",
     }
+
+    /// How a CA verifies that the fleet may have a certificate for a name.
+    pub enum Challenge {
+        /// HTTP-01: nodes answer a request, so the name has to resolve to them.
+        Http = "http",
+        /// DNS-01: the operator's hook adds a TXT record, so the name may resolve to anything.
+        Dns = "dns",
+    }
 }
 
 /// A certificate with its private key.
@@ -129,12 +139,25 @@ impl CertificateRecord {
     }
 }
 
+impl Challenge {
+    /// The challenge of a name for which none was chosen. CAs verify wildcards only by DNS.
+    pub fn default_for(name: &str) -> Challenge {
+        if name.starts_with("*.") { Challenge::Dns } else { Challenge::Http }
+    }
+
+    /// The challenge with this word, or the name's default if the word is empty or unknown.
+    pub fn parse_or_default(word: &str, name: &str) -> Challenge {
+        Challenge::parse(word).unwrap_or_else(|| Challenge::default_for(name))
+    }
+}
+
 impl ManagedName {
     /// A name that has no certificate yet.
     pub fn new(name: &str, origin: NameOrigin) -> ManagedName {
         ManagedName {
             name: name.to_owned(),
             origin,
+            challenge: Challenge::default_for(name),
             order: None,
             failures: 0,
             failure: String::new(),

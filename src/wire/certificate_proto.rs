@@ -11,8 +11,8 @@ use super::field::{self, required};
 use super::proto;
 use super::proto::certificate_record::Kind;
 use crate::model::certificate::{
-    AcmeAccount, CertificateRecord, FleetCertificate, ManagedName, NameOrigin, OrderUnderWay,
-    Sealed, SealingKeyId,
+    AcmeAccount, CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin,
+    OrderUnderWay, Sealed, SealingKeyId,
 };
 use crate::model::limits;
 use crate::model::moment::WallTime;
@@ -88,6 +88,7 @@ fn name_message(name: &ManagedName) -> proto::ManagedName {
     proto::ManagedName {
         name: name.name.clone(),
         origin: name.origin.as_str().to_owned(),
+        challenge: name.challenge.as_str().to_owned(),
         order,
         failures: name.failures,
         failure: field::reason(name.failure.clone()),
@@ -108,6 +109,7 @@ fn read_name(message: proto::ManagedName) -> Result<ManagedName, WireError> {
         })
     });
     Ok(ManagedName {
+        challenge: Challenge::parse_or_default(&message.challenge, &message.name),
         name: field::word(message.name, "name")?,
         // One of a later release is no reason to do without the certificate.
         origin: NameOrigin::parse(&message.origin).unwrap_or(NameOrigin::Operator),
@@ -194,7 +196,8 @@ mod tests {
                 revoke: true,
                 issued_by: "https://ca.example/dir".to_owned(),
                 to_revoke: vec![Bytes::from_static(b"former leaf")],
-                ..ManagedName::new("*.example.com", NameOrigin::Rule)
+                challenge: Challenge::Dns,
+                ..ManagedName::new("shop.example.com", NameOrigin::Rule)
             }),
             CertificateRecord::Certificate(FleetCertificate {
                 name: "shop.example.com".to_owned(),
@@ -213,6 +216,14 @@ mod tests {
         }
         assert_eq!(decode(&[NO_RULE]), Ok(None), "a kind of a later release");
         assert!(decode(b"").is_err() && decode(&[0, 7, 7]).is_err());
+    }
+
+    #[test]
+    fn names_of_earlier_releases_keep_their_challenge() {
+        for (name, expected) in [("a.example", Challenge::Http), ("*.a.example", Challenge::Dns)] {
+            let stored = proto::ManagedName { name: name.to_owned(), ..Default::default() };
+            assert_eq!(read_name(stored).unwrap().challenge, expected, "{name}");
+        }
     }
 
     /// Releases without certificates treat them as rules: they must not show or use them.

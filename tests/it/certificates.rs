@@ -4,6 +4,7 @@
 #[path = "../../src/orchestrator/certificates/tests/authority.rs"]
 #[allow(dead_code, clippy::unwrap_used, reason = "the orchestrator's own tests use the rest")]
 pub mod authority;
+mod dns_challenge;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -249,6 +250,12 @@ fn what_cannot_be_ordered_is_refused_with_the_next_step() {
     assert!(why.contains("certificates are ordered for names"), "{why}");
     let why = refused(&["certificate", "add", "*.example.com"]);
     assert!(why.contains("next: start the orchestrator with --acme-dns-hook"), "{why}");
+    let why = refused(&["certificate", "add", "shop.example.com", "--dns"]);
+    assert!(why.contains("next: start the orchestrator with --acme-dns-hook"), "{why}");
+    let why = refused(&["certificate", "add", "*.example.com", "--http"]);
+    assert!(why.contains("next: add it without --http"), "{why}");
+    let why = refused(&["certificate", "add", "shop.example.com", "--dns", "--http"]);
+    assert!(why.contains("cannot be used with"), "{why}");
     let data = fleet.home.path().join("alone").display().to_string();
     let why = refused(&["node", "--id", "x", "--listen-tls", "127.0.0.1:0", "--data", &data]);
     assert!(why.contains("--listen-tls needs --certificate"), "{why}");
@@ -258,6 +265,7 @@ fn what_cannot_be_ordered_is_refused_with_the_next_step() {
     authority.state().nodes = free_ports(1);
     let why = refused(&["certificate", "add", "shop.example.com"]);
     assert!(why.contains("the certificate authority says: wrong answer"), "{why}");
+    assert!(why.contains("tradewind certificate add shop.example.com --dns"), "{why}");
     let check = fleet.run(&["check"]);
     let check = String::from_utf8(check.stderr).unwrap();
     assert!(check.contains("there is no certificate for shop.example.com"), "{check}");
@@ -275,6 +283,11 @@ pub struct Pebble {
 impl Pebble {
     /// None where it is not installed. `challenges` is the port of all nodes for HTTP.
     pub fn start(challenges: u16) -> Option<Pebble> {
+        Pebble::with_name_server(challenges, None)
+    }
+
+    /// Like `start`. With a `name_server`, pebble asks that one in place of its mock.
+    fn with_name_server(challenges: u16, name_server: Option<SocketAddr>) -> Option<Pebble> {
         let runs = |program: &str| {
             let mut command = Command::new(program);
             command.arg("-help").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
@@ -305,7 +318,10 @@ impl Pebble {
         names.args(["-management", &mock.to_string(), "-dns01", &dns.to_string()]);
         names.args(["-http01", "", "-https01", "", "-tlsalpn01", "", "-defaultIPv6", ""]);
         let mut pebble = Command::new("pebble");
-        pebble.args(["-config", "config.json", "-strict", "-dnsserver", &dns.to_string()]);
+        let name_server = name_server.unwrap_or(dns).to_string();
+        pebble.args(["-config", "config.json", "-strict", "-dnsserver", &name_server]);
+        // By default, pebble skips the challenge in half of the renewals.
+        pebble.env("PEBBLE_AUTHZREUSE", "0");
         pebble.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_WFE_NONCEREJECT", "20");
         let processes = vec![start(names), start(pebble)];
         let pebble = Pebble { _processes: processes, home, port, dns: mock, management };
@@ -452,71 +468,4 @@ fn hosts_of_rules_are_ordered_unchecked_or_reported() {
     restart(&mut fleet);
     listed(&fleet, "expires");
     assert!(fleet.ok(&["certificate", "list"]).contains("NEXT RENEWAL"));
-}
-
-/// As docs/guides/https.md recommends for name servers that take updates.
-#[test]
-fn the_example_for_dns_adds_and_removes_a_record() {
-    let is_installed = |program: &str| {
-        let mut command = Command::new(program);
-        command.arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
-    };
-    if !["named", "nsupdate", "dig"].into_iter().all(is_installed) {
-        crate::harness::skip_without("BIND", "bind9 bind9-dnsutils");
-        return;
-    }
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports(1)[0].port());
-    let folder = home.path().display();
-    let file = |name: &str, text: String| {
-        std::fs::write(home.path().join(name), text).unwrap();
-        home.path().join(name).display().to_string()
-    };
-    let secret =
-        "key \"tradewind\" { algorithm hmac-sha256; secret \"c2VjcmV0IG9mIHRoZSB0ZXN0cw==\"; };\n";
-    let key = file("key", secret.to_owned());
-    file(
-        "zone",
-        "@ 60 SOA ns.example.com. x.example.com. 1 60 60 60 60\n@ 60 NS ns\nns A 127.0.0.1\n"
-            .into(),
-    );
-    let config = file(
-        "named.conf",
-        format!(
-            "{secret}options {{ directory \"{folder}\"; listen-on port {port} {{ 127.0.0.1; }}; \
-             listen-on-v6 {{ none; }}; pid-file none; session-keyfile none; recursion no; \
-             dnssec-validation no; }};\ncontrols {{ }};\nzone \"example.com\" {{ type primary; \
-             file \"zone\"; update-policy {{ grant tradewind zonesub TXT; }}; }};\n"
-        ),
-    );
-    let mut named = Command::new("named");
-    named.args(["-g", "-c", &config]).stdout(Stdio::null()).stderr(Stdio::null());
-    let _named = Running(named.spawn().unwrap());
-    let name = "_acme-challenge.shop.example.com";
-    let ask = |kind: &str, name: &str| {
-        let mut dig = Command::new("dig");
-        dig.args([
-            "+short",
-            "+tries=1",
-            "+time=1",
-            "-p",
-            &port.to_string(),
-            "@127.0.0.1",
-            kind,
-            name,
-        ]);
-        String::from_utf8(dig.output().unwrap().stdout).unwrap().trim().to_owned()
-    };
-    eventually(WAIT, "the name server answers", || {
-        (ask("A", "ns.example.com") == "127.0.0.1").then_some(())
-    });
-    let hook = |action: &str| {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/examples/acme-dns-hook.sh");
-        let mut hook = Command::new(script);
-        hook.args([action, name, "value-1"]).env("DNS_KEY", &key);
-        assert!(hook.env("DNS_SERVER", format!("127.0.0.1 {port}")).status().unwrap().success());
-    };
-    hook("present");
-    assert_eq!(ask("TXT", name), "\"value-1\"");
-    hook("cleanup");
-    assert_eq!(ask("TXT", name), "");
 }

@@ -2,15 +2,20 @@
 
 use super::Client;
 use crate::console::failure::Failure;
+use crate::model::certificate::Challenge;
 use crate::wire::proto;
 use crate::wire::proto::certificate_service_client::CertificateServiceClient;
 
+/// How an older orchestrator refuses a request whose names are in a list that it does not know.
+const NO_NAMES: &str = "give at least one name";
+
 /// A name that the fleet has certificates for. Times are in milliseconds since 1970; 0 for none.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct CertificateRow {
     pub(crate) name: String,
     /// Why it is there.
     pub(crate) origin: String,
+    pub(crate) challenge: Challenge,
     pub(crate) begins: u64,
     pub(crate) expires: u64,
     /// When the next certificate is ordered.
@@ -28,12 +33,30 @@ impl Client {
             .max_decoding_message_size(super::rules::MESSAGE_BYTES)
     }
 
-    /// Orders certificates for names; gives those that were not there before.
-    pub(crate) async fn add_certificates(&self, names: &[String]) -> Result<Vec<String>, Failure> {
-        let request = self.request(proto::AddCertificatesRequest { names: names.to_vec() });
-        let mut client = self.certificate_service();
-        let added = client.add_certificates(request);
-        Ok(self.ask("no certificate is ordered", added).await?.added)
+    /// Orders certificates for names; gives those that were not there before. Without a `challenge`,
+    /// known names keep theirs.
+    pub(crate) async fn add_certificates(
+        &self,
+        names: &[String],
+        challenge: Option<Challenge>,
+    ) -> Result<Vec<String>, Failure> {
+        let mut message = proto::AddCertificatesRequest::default();
+        match challenge {
+            None => message.names = names.to_vec(),
+            Some(Challenge::Dns) => message.dns_names = names.to_vec(),
+            Some(Challenge::Http) => message.http_names = names.to_vec(),
+        }
+        let what = "no certificate is ordered";
+        let added = self.certificate_service().add_certificates(self.request(message)).await;
+        match (added, challenge) {
+            (Ok(added), _) => Ok(added.into_inner().added),
+            (Err(status), Some(challenge)) if status.message() == NO_NAMES => {
+                let flag = challenge.as_str();
+                let cause = format!("{what}: this orchestrator is of a release without --{flag}");
+                Err(Failure::failed(cause).next("upgrade all orchestrators"))
+            }
+            (Err(status), _) => Err(self.failed(what, &status)),
+        }
     }
 
     pub(crate) async fn certificates(&self) -> Result<Vec<CertificateRow>, Failure> {
@@ -42,6 +65,7 @@ impl Client {
         let listed = client.list_certificates(request);
         let listed = self.ask("the certificates cannot be listed", listed).await?.certificates;
         let row = |one: proto::CertificateStatus| CertificateRow {
+            challenge: Challenge::parse_or_default(&one.challenge, &one.name),
             name: one.name,
             origin: one.origin,
             begins: one.begins_ms,

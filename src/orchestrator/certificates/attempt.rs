@@ -12,17 +12,17 @@ use super::failed::{Failed, Retry};
 use super::issued::Issued;
 use super::keeper::Keeper;
 use super::names::{self, NameError, forget_unneeded};
-use super::order;
+use super::order::{self, Solver};
 use super::permission::agrees;
 use super::rehearsal::rehearse;
 use super::writing::{put, write};
 use crate::identity::sealing::SealingKey;
 use crate::model::certificate::{
-    CertificateRecord, FleetCertificate, ManagedName, NameOrigin, OrderUnderWay,
+    CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin, OrderUnderWay,
 };
 use crate::model::commit_note::CommitNote;
 use crate::model::moment::{WallTime, millis};
-use crate::orchestrator::acme_settings::AcmePace;
+use crate::orchestrator::acme_settings::{AcmePace, AcmeSettings};
 use crate::orchestrator::command::DriverError;
 use crate::orchestrator::indexes::certificate_records::HeldName;
 
@@ -53,7 +53,7 @@ pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
         }
         Err(failed) => {
             tracing::warn!(name, why = %failed.why, "there is no new certificate");
-            note_failure(keeper, name, &failed).await;
+            note_failure(keeper, name, held.state.value.challenge, &failed).await;
             failed.account_limit(name)
         }
     }
@@ -93,9 +93,10 @@ async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, DriverEr
 async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, Failed> {
     let authority = &keeper.authority;
     let settings = &authority.settings;
+    let solver = solver(&held.state.value, settings)?;
     let account = authority.account().await?;
     let fail = |error: &Error| authority.failed(error, &account);
-    if !name.starts_with("*.") {
+    if matches!(solver, Solver::Nodes) {
         // Nodes have to know the name and the account's current key before the CA asks them.
         keeper.reached_nodes().await;
         if settings.rehearses && held.certificate.is_none() {
@@ -114,8 +115,26 @@ async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, 
         }
     };
     note_order(keeper, name, order.url()).await;
-    order::prove(&mut order, name, settings.dns_hook.as_deref(), &fail).await?;
+    order::prove(&mut order, name, solver, &fail).await?;
     order::finish(&mut order, name, &fail).await
+}
+
+/// How this orchestrator answers the challenge of a name. If it cannot, the CA is not asked at all.
+fn solver<'a>(state: &ManagedName, settings: &'a AcmeSettings) -> Result<Solver<'a>, Failed> {
+    match (state.challenge, &settings.dns_hook) {
+        (Challenge::Http, _) => Ok(Solver::Nodes),
+        (Challenge::Dns, Some(hook)) => Ok(Solver::DnsHook(hook)),
+        (Challenge::Dns, None) => {
+            let name = &state.name;
+            let mut why = format!(
+                "{name} is verified by DNS: start every orchestrator with --acme-dns-hook PROGRAM"
+            );
+            if !state.is_wildcard() {
+                why = format!("{why}, or run: tradewind certificate add {name} --http");
+            }
+            Err(Failed::early(why))
+        }
+    }
 }
 
 /// The current certificate of a name, if the CA with this directory has issued it.
@@ -135,11 +154,15 @@ async fn note_order(keeper: &Keeper, name: &str, url: &str) {
     .await;
 }
 
-async fn note_failure(keeper: &Keeper, name: &str, failed: &Failed) {
+async fn note_failure(keeper: &Keeper, name: &str, attempted: Challenge, failed: &Failed) {
     let (now, pace) = (keeper.records.clock.wall(), keeper.authority.settings.pace);
     let held = keeper.records.certificates().names.remove(name);
     let ends = held.and_then(|held| Some(held.certificate?.value.ends));
     change(keeper, name, &format!("there is no new certificate for {name}"), |state| {
+        if state.challenge != attempted {
+            // An operator has chosen the other challenge during this attempt. It is tried at once.
+            return ManagedName { order: None, ..state.clone() };
+        }
         let failures = state.failures.saturating_add(1);
         let left = ends.map(|ends| Duration::from_millis(ends.0.saturating_sub(now.0)));
         let retry = WallTime(now.0 + millis(pause(failed.retry, failures, left, pace)));

@@ -1,4 +1,4 @@
-//! Runs the operator's program that changes DNS, for challenges of wildcards (DNS-01).
+//! Runs the operator's program that changes DNS, for the DNS-01 challenge.
 //!
 //! `PROGRAM present NAME VALUE` adds a TXT record, and returns once the name servers answer with it;
 //! `PROGRAM cleanup NAME VALUE` removes it.

@@ -2,7 +2,7 @@
 //!
 //! `keeper` decides which name is due, and `attempt` leads one name to its certificate. All orchestrators
 //! of a cluster read and write the same records (`certificate_records.rs`), so that only one of them orders
-//! a certificate at a time. Nodes answer the challenges: they need nothing for a single order.
+//! a certificate at a time. Nodes answer the HTTP challenges: they need nothing for a single order.
 
 pub(super) mod keeper;
 pub(super) mod names;

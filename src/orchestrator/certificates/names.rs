@@ -2,7 +2,7 @@
 
 use super::writing::{put, remove, write};
 use crate::model::certificate::{
-    CertificateRecord, ManagedName, NameOrigin, certificate_id, name_id,
+    CertificateRecord, Challenge, ManagedName, NameOrigin, certificate_id, name_id,
 };
 use crate::model::commit_note::CommitNote;
 use crate::model::limits;
@@ -59,6 +59,17 @@ pub(crate) async fn add(
     origin: NameOrigin,
     author: &str,
 ) -> Result<Vec<String>, NameError> {
+    add_with_challenge(records, names, origin, None, author).await
+}
+
+/// Like `add`. If there is a `challenge`, it applies to all these names from now on.
+pub(crate) async fn add_with_challenge(
+    records: &Records,
+    names: &[String],
+    origin: NameOrigin,
+    challenge: Option<Challenge>,
+    author: &str,
+) -> Result<Vec<String>, NameError> {
     for _ in 0..ATTEMPTS {
         let held = records.certificates().names;
         let new: Vec<String> =
@@ -69,15 +80,17 @@ pub(crate) async fn add(
                 "a fleet has certificates for at most {most} names"
             )));
         }
-        let failed = names.iter().filter_map(|name| held.get(name));
-        let failed = failed.filter(|held| held.state.value.retry.0 > 0).map(|held| {
-            let (retry, failure) = (WallTime(0), String::new());
-            let state = ManagedName { retry, failure, ..held.state.value.clone() };
-            put(&CertificateRecord::Name(state), held.state.version)
+        let changed = names.iter().filter_map(|name| {
+            let known = &held.get(name)?.state;
+            let state = added_again(&known.value, origin, challenge);
+            (state != known.value).then(|| put(&CertificateRecord::Name(state), known.version))
         });
-        let added = new.iter().map(|name| ManagedName::new(name, origin));
-        let added = added.map(|name| put(&CertificateRecord::Name(name), 0));
-        let intents: Vec<_> = added.chain(failed).collect();
+        let added = new.iter().map(|name| {
+            let mut state = ManagedName::new(name, origin);
+            state.challenge = challenge.unwrap_or(state.challenge);
+            put(&CertificateRecord::Name(state), 0)
+        });
+        let intents: Vec<_> = added.chain(changed).collect();
         if intents.is_empty() {
             return Ok(new);
         }
@@ -87,6 +100,29 @@ pub(crate) async fn add(
         }
     }
     Err(NameError::Contested)
+}
+
+/// The state of a known name after it was added once more. A certificate that is not due stays.
+fn added_again(
+    known: &ManagedName,
+    origin: NameOrigin,
+    challenge: Option<Challenge>,
+) -> ManagedName {
+    let mut state = known.clone();
+    if state.retry.0 > 0 {
+        state.retry = WallTime(0);
+        state.failure.clear();
+        // `certificate add` then waits for the new certificate, and does not report the old one.
+        state.renew = WallTime(0);
+    }
+    if let Some(challenge) = challenge.filter(|challenge| *challenge != known.challenge) {
+        state.challenge = challenge;
+        // Failures of the other challenge must not lengthen the pauses of this one.
+        state.failures = 0;
+        // The choice would be lost if the name were removed together with its rule.
+        state.origin = origin;
+    }
+    state
 }
 
 /// Orders the next certificate of a name now.
@@ -142,6 +178,36 @@ const ATTEMPTS: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_keeps_its_challenge_until_another_is_chosen() {
+        let certified =
+            ManagedName { renew: WallTime(9), ..ManagedName::new("a.example", NameOrigin::Rule) };
+        let by_dns = added_again(&certified, NameOrigin::Operator, Some(Challenge::Dns));
+        assert_eq!((by_dns.challenge, by_dns.origin), (Challenge::Dns, NameOrigin::Operator));
+        assert_eq!(by_dns.renew, certified.renew, "its certificate is not replaced early");
+        assert_eq!(added_again(&by_dns, NameOrigin::Rule, None), by_dns);
+        let by_http = added_again(&by_dns, NameOrigin::Operator, Some(Challenge::Http));
+        assert_eq!(by_http.challenge, Challenge::Http);
+    }
+
+    #[test]
+    fn a_failed_name_is_due_at_once_and_only_another_challenge_resets_its_failures() {
+        let failed = ManagedName {
+            failures: 6,
+            failure: "it leads elsewhere".to_owned(),
+            retry: WallTime(9),
+            renew: WallTime(5),
+            ..ManagedName::new("a.example", NameOrigin::Rule)
+        };
+        for (challenge, failures) in
+            [(None, 6), (Some(Challenge::Http), 6), (Some(Challenge::Dns), 0)]
+        {
+            let state = added_again(&failed, NameOrigin::Operator, challenge);
+            assert_eq!((state.retry, state.renew), (WallTime(0), WallTime(0)));
+            assert_eq!((state.failure.as_str(), state.failures), ("", failures));
+        }
+    }
 
     #[test]
     fn only_names_that_can_be_certified_are_taken() {

@@ -44,15 +44,24 @@ pub(super) async fn resume(account: &Account, url: &str) -> Option<Order> {
     can_go_on.then_some(order)
 }
 
-/// Proves that the name leads here.
+/// How the challenge of an order is answered.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Solver<'a> {
+    /// Nodes answer HTTP-01.
+    Nodes,
+    /// This program adds the TXT record for DNS-01.
+    DnsHook(&'a Path),
+}
+
+/// Proves that the fleet may have a certificate for the name.
 pub(super) async fn prove(
     order: &mut Order,
     name: &str,
-    hook: Option<&Path>,
+    solver: Solver<'_>,
     fail: &impl Fn(&Error) -> Failed,
 ) -> Result<(), Failed> {
     let mut records = Vec::new();
-    let status = match answer_challenges(order, name, hook, &mut records, fail).await {
+    let status = match answer_challenges(order, name, solver, &mut records, fail).await {
         Ok(()) => Ok(with_fresh_nonce!(order.poll_ready(&POLL_POLICY).await)),
         Err(failed) => Err(failed),
     };
@@ -79,11 +88,14 @@ pub(super) async fn prove(
 async fn answer_challenges(
     order: &mut Order,
     name: &str,
-    hook: Option<&Path>,
+    solver: Solver<'_>,
     records: &mut Vec<TxtRecord>,
     fail: &impl Fn(&Error) -> Failed,
 ) -> Result<(), Failed> {
-    let kind = if name.starts_with("*.") { ChallengeType::Dns01 } else { ChallengeType::Http01 };
+    let kind = match solver {
+        Solver::Nodes => ChallengeType::Http01,
+        Solver::DnsHook(_) => ChallengeType::Dns01,
+    };
     with_fresh_nonce!(fetch_authorizations(order).await).map_err(|error| fail(&error))?;
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
@@ -96,8 +108,7 @@ async fn answer_challenges(
                 "the certificate authority offers no {kind:?} challenge"
             )));
         };
-        if kind == ChallengeType::Dns01 {
-            let hook = hook.ok_or_else(|| Failed::early(NO_HOOK))?;
+        if let Solver::DnsHook(hook) = solver {
             let value = challenge.key_authorization().dns_value();
             records.push(TxtRecord::add(hook, name, value).await?);
         }
@@ -157,9 +168,6 @@ async fn fetch_certificate(order: &mut Order) -> Result<String, Error> {
     order.poll_certificate(&POLL_POLICY).await
 }
 
-/// Why there is no certificate for a wildcard.
-pub(super) const NO_HOOK: &str =
-    "a wildcard needs DNS: start the orchestrator with --acme-dns-hook PROGRAM";
 /// How long the CA may take for each step.
 const POLL_POLICY: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(250))

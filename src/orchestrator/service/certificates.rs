@@ -11,7 +11,7 @@ use super::rights::Rights;
 use super::{Reply, status};
 use crate::control_port::caller::Caller;
 use crate::identity::sealing::SealingKey;
-use crate::model::certificate::NameOrigin;
+use crate::model::certificate::{Challenge, NameOrigin};
 use crate::model::limits;
 use crate::orchestrator::acme_settings::AcmeSettings;
 use crate::orchestrator::acme_status::{AcmeStatus, SkippedHost};
@@ -74,6 +74,26 @@ impl FleetCertificates {
         managed.chain(skipped).collect()
     }
 
+    /// Refuses a name whose challenge cannot succeed.
+    fn check_challenge(&self, name: &str, chosen: Option<Challenge>) -> Result<(), Status> {
+        let is_wildcard = name.starts_with("*.");
+        let wildcard = || format!("{name}: certificate authorities verify wildcards by DNS");
+        if is_wildcard && chosen == Some(Challenge::Http) {
+            return Err(status::with_next(&wildcard(), "add it without --http"));
+        }
+        // An orchestrator without --acme leaves all orders to the others, whose flags it does not know.
+        let has_no_hook = self.acme.as_ref().is_some_and(|acme| acme.dns_hook.is_none());
+        let next = "start the orchestrator with --acme-dns-hook PROGRAM";
+        if has_no_hook && is_wildcard {
+            return Err(status::with_next(&wildcard(), next));
+        }
+        if has_no_hook && chosen == Some(Challenge::Dns) {
+            let why = format!("{name}: the DNS challenge needs a program that adds TXT records");
+            return Err(status::with_next(&why, next));
+        }
+        Ok(())
+    }
+
     /// Like `allowed_names`, for one name.
     async fn allowed_name(&self, rights: Rights, name: &str) -> Result<String, Status> {
         Ok(self.allowed_names(rights, &[name.to_owned()]).await?.remove(0))
@@ -91,23 +111,19 @@ impl CertificateService for FleetCertificates {
             let why = "this fleet orders no certificates";
             return Err(status::with_next(why, "start the orchestrator with --acme letsencrypt"));
         }
-        let names = &request.get_ref().names;
+        let (names, challenge) = requested_names(request.get_ref())?;
         if names.is_empty() || names.len() > limits::MANAGED_NAMES {
             return Err(Status::invalid_argument("give at least one name"));
         }
         let mut names = self.allowed_names(Rights::of(&request), names).await?;
         names.sort_unstable();
         names.dedup();
-        let has_no_hook = self.acme.as_ref().is_some_and(|acme| acme.dns_hook.is_none());
-        if let Some(name) = names.iter().find(|name| name.starts_with("*.") && has_no_hook) {
-            let why = format!("{name}: certificate authorities verify wildcards by DNS");
-            return Err(status::with_next(
-                &why,
-                "start the orchestrator with --acme-dns-hook PROGRAM",
-            ));
+        for name in &names {
+            self.check_challenge(name, challenge)?;
         }
-        let added = names::add(&self.records, &names, NameOrigin::Operator, &author).await;
-        let added = added.map_err(|error| refused(&error))?;
+        let origin = NameOrigin::Operator;
+        let added = names::add_with_challenge(&self.records, &names, origin, challenge, &author);
+        let added = added.await.map_err(|error| refused(&error))?;
         Ok(Response::new(AddCertificatesResponse { added }))
     }
 
@@ -187,6 +203,18 @@ impl CertificateService for FleetCertificates {
     }
 }
 
+/// The names of a request, and the challenge that it chooses for them.
+fn requested_names(
+    request: &AddCertificatesRequest,
+) -> Result<(&[String], Option<Challenge>), Status> {
+    match (&request.names[..], &request.dns_names[..], &request.http_names[..]) {
+        (names, [], []) => Ok((names, None)),
+        ([], names, []) => Ok((names, Some(Challenge::Dns))),
+        ([], [], names) => Ok((names, Some(Challenge::Http))),
+        _ => Err(Status::invalid_argument("give only one of names, dns_names and http_names")),
+    }
+}
+
 fn row(held: HeldName) -> CertificateStatus {
     let state = held.state.value;
     let certificate = held.certificate.map(|certificate| certificate.value);
@@ -195,6 +223,7 @@ fn row(held: HeldName) -> CertificateStatus {
     CertificateStatus {
         name: state.name,
         origin: state.origin.as_str().to_owned(),
+        challenge: state.challenge.as_str().to_owned(),
         begins_ms: begins,
         expires_ms: ends,
         renew_ms: state.renew.0,
@@ -209,6 +238,7 @@ fn skipped_row(host: String, skipped: SkippedHost) -> CertificateStatus {
     CertificateStatus {
         name: host,
         origin: NameOrigin::Rule.as_str().to_owned(),
+        challenge: Challenge::Http.as_str().to_owned(),
         failure: skipped.why,
         retry_ms: skipped.retry.0,
         failures: skipped.failures,

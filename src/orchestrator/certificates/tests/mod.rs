@@ -2,6 +2,7 @@
 
 mod accounts;
 pub(in crate::orchestrator) mod authority;
+mod challenges;
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,0 +1,55 @@
+//! Claims about names that are verified by DNS. `tests/it` has those that need a name server.
+
+use super::authority::Authority;
+use super::{NAME, add_name, problem, settings, start, until};
+use crate::model::certificate::{Challenge, NameOrigin};
+use crate::orchestrator::certificates::names::add_with_challenge;
+use crate::orchestrator::shared::Shared;
+use crate::orchestrator::{Orchestrator, OrchestratorOptions};
+
+async fn choose(shared: &Shared, challenge: Challenge) {
+    let names = [NAME.to_owned()];
+    let origin = NameOrigin::Operator;
+    add_with_challenge(&shared.records, &names, origin, Some(challenge), "").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_orchestrator_without_a_hook_asks_the_ca_for_nothing_and_names_both_remedies() {
+    let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
+    let orchestrator = start(home.path(), &authority).await;
+    let shared = orchestrator.shared();
+    choose(shared, Challenge::Dns).await;
+    let text = problem(shared, "certificate_missing").await;
+    assert!(text.contains("--acme-dns-hook") && text.contains("--http"), "{text}");
+    assert!(authority.state().orders.is_empty());
+    choose(shared, Challenge::Http).await;
+    until(shared, NAME, "the certificate", |_, certificate| certificate.is_some()).await;
+    orchestrator.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_failure_of_a_running_http_order_does_not_delay_the_dns_challenge() {
+    let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
+    // The HTTP order ends with its timeout.
+    authority.state().holds = true;
+    let mut acme = settings(&authority);
+    // If that failure were recorded, the next attempt would come too late for this test.
+    acme.pace.retry = std::time::Duration::from_secs(3_600);
+    let options = OrchestratorOptions {
+        advertise: Some("127.0.0.1".to_owned()),
+        acme: Some(acme),
+        ..OrchestratorOptions::local(home.path())
+    };
+    let orchestrator = Orchestrator::start(options).await.unwrap();
+    let shared = orchestrator.shared();
+    add_name(shared).await;
+    until(shared, NAME, "the HTTP order", |state, _| {
+        state.order.as_ref().is_some_and(|order| !order.url.is_empty())
+    })
+    .await;
+    choose(shared, Challenge::Dns).await;
+    let held = until(shared, NAME, "a failure", |state, _| !state.failure.is_empty()).await;
+    let failure = held.state.value.failure;
+    assert!(failure.contains("is verified by DNS"), "{failure}");
+    orchestrator.shutdown().await;
+}
