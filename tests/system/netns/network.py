@@ -36,9 +36,9 @@ def until(claim, what, most=PATIENCE):
 
 
 def documented(mark, document="docs/start/fleet.md"):
-    """The commands of a block: a fence of sh under `<!-- ci: MARK -->`."""
+    """The text of a block: a fence under `<!-- ci: MARK -->`."""
     with open(f"{ROOT}/{document}") as text:
-        found = re.search(rf"<!-- ci: {re.escape(mark)} -->\n```sh\n(.*?)```", text.read(), re.S)
+        found = re.search(rf"<!-- ci: {re.escape(mark)} -->\n```\w+\n(.*?)```", text.read(), re.S)
     if not found:
         raise SystemExit(f"machines: no block of {document} is marked {mark!r}")
     return found[1]
