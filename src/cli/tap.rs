@@ -10,15 +10,19 @@ use super::inspect::{encode, word};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
+use crate::model::network::Network;
 
 #[derive(Debug, Args)]
 pub(crate) struct TapArguments {
-    /// Only requests that this rule took
+    /// Only requests that this rule took, or that this rule or site refused
     #[arg(long, add = completion::rules())]
     rule: Option<String>,
     /// Only requests for this host
     #[arg(long)]
     host: Option<String>,
+    /// Only requests of this client address or network, such as 203.0.113.7 or 10.0.0.0/8
+    #[arg(long = "client", value_name = "ADDRESS", value_parser = network)]
+    client_network: Option<Network>,
     /// Only responses with this status, such as 404 or 5xx
     #[arg(long)]
     status: Option<String>,
@@ -33,8 +37,13 @@ pub(crate) struct TapArguments {
 pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
     let nodes = arguments.client.nodes(NODES).await?;
     let mut path = format!("/v1/requests?rate={}", arguments.rate.div_ceil(nodes.len()));
-    let filters =
-        [("rule", &arguments.rule), ("host", &arguments.host), ("status", &arguments.status)];
+    let client = arguments.client_network.map(|network| network.to_string());
+    let filters = [
+        ("rule", &arguments.rule),
+        ("host", &arguments.host),
+        ("client", &client),
+        ("status", &arguments.status),
+    ];
     for (name, value) in filters {
         if let Some(value) = value {
             path.push_str(&format!("&{name}={}", encode(value)));
@@ -70,6 +79,11 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
     }
 }
 
+fn network(text: &str) -> Result<Network, &'static str> {
+    Network::parse(text)
+        .ok_or("expected an address or a network, such as 203.0.113.7 or 10.0.0.0/8")
+}
+
 /// A line per request; YAML as a stream of documents.
 fn show(request: &Value, format: Format) -> Result<(), Failure> {
     match format {
@@ -96,8 +110,26 @@ fn line(request: &Value) -> String {
     let [method, host, path, rule] =
         ["method", "host", "path", "rule"].map(|name| word(request, name));
     let (status, ms) = (&request["status"], request["duration_ms"].as_f64().unwrap_or_default());
-    let text = format!("{time} {node} {status} {ms:.0} ms {rule} {method} {host}{path}");
+    // Before the URL, because a terminal cuts the line at its end.
+    let refusal = refusal(request).unwrap_or_default();
+    let text = format!("{time} {node} {status} {ms:.0} ms {rule} {refusal}{method} {host}{path}");
     one_line(&text).into_owned()
+}
+
+/// Such as `[203.0.113.7 refused by basicAuth of office: wrong_password] `.
+fn refusal(request: &Value) -> Option<String> {
+    let cause = request["refusal"].as_str()?;
+    let by = match (request["filter"].as_str(), request["refused_by"].as_str()) {
+        (Some(filter), Some(id)) => format!(" by {filter} of {id}"),
+        (None, Some(id)) => format!(" by {id}"),
+        (_, None) => String::new(),
+    };
+    let detail = match request["auth_failure"].as_str() {
+        Some(reason) => format!(": {reason}"),
+        None if request["filter"].is_string() => String::new(),
+        None => format!(": {cause}"),
+    };
+    Some(format!("[{} refused{by}{detail}] ", word(request, "client")))
 }
 
 /// Nodes that are watched.
@@ -120,5 +152,21 @@ mod tests {
         let expected = "12:00:00 fra1 200 4 ms shop GET shop.example/a\\u000ab";
         assert_eq!(line(&request), expected);
         assert_eq!(line(&json!({ "node": "fra1", "skipped": 7 })), "fra1: 7 more requests");
+    }
+
+    #[test]
+    fn a_refusal_names_the_client_the_filter_and_the_site() {
+        let shown = |mut request: Value| {
+            request["client"] = "10.0.0.7".into();
+            refusal(&request).unwrap()
+        };
+        let denied = json!({ "refusal": "access", "refused_by": "office", "filter": "access" });
+        assert_eq!(shown(denied), "[10.0.0.7 refused by access of office] ");
+        let expired = json!({
+            "refusal": "authentication", "refused_by": "api", "filter": "jwt",
+            "auth_failure": "token_expired",
+        });
+        assert_eq!(shown(expired), "[10.0.0.7 refused by jwt of api: token_expired] ");
+        assert_eq!(shown(json!({ "refusal": "no_rule" })), "[10.0.0.7 refused: no_rule] ");
     }
 }

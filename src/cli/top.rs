@@ -46,9 +46,10 @@ fn text(document: &Value) -> String {
     let traffic = &document["traffic"];
     let mut text = if traffic["requestsPerSecond"].is_number() {
         format!(
-            "{} requests/s, {} failed, p50 {}, p99 {}",
+            "{} requests/s, {} failed, {} refused, p50 {}, p99 {}",
             number(&traffic["requestsPerSecond"]),
             percent(&traffic["failedShare"]),
+            percent(&traffic["refusedShare"]),
             millis(&traffic["p50Ms"]),
             millis(&traffic["p99Ms"])
         )
@@ -66,6 +67,7 @@ fn text(document: &Value) -> String {
         vec![
             number(&of["requestsPerSecond"]),
             percent(&of["failedShare"]),
+            percent(&of["refusedShare"]),
             millis(&of["p50Ms"]),
             millis(&of["p99Ms"]),
         ]
@@ -74,7 +76,8 @@ fn text(document: &Value) -> String {
         let nodes = [word(&region["name"]).to_owned(), region["nodes"].to_string()];
         [nodes.to_vec(), figures(region)].concat()
     });
-    append(&mut text, &["REGION", "NODES", "REQ/S", "FAILED", "P50", "P99"], regions.collect());
+    let heading = ["REGION", "NODES", "REQ/S", "FAILED", "REFUSED", "P50", "P99"];
+    append(&mut text, &heading, regions.collect());
     let mut targets: Vec<&Value> = list(&document["targets"]).iter().collect();
     let rate = |of: &Value| of["requestsPerSecond"].as_f64().unwrap_or_default();
     targets.sort_by(|a, b| {
@@ -87,11 +90,22 @@ fn text(document: &Value) -> String {
     });
     append(&mut text, &["TARGET", "REGION", "REQ/S", "STATE", ""], rows.collect());
     let rows = list(&document["rules"]).iter().take(ROWS).map(|rule| {
-        let [rate, failed, _, p99]: [String; 4] = figures(rule).try_into().unwrap_or_default();
-        vec![format!("{} v{}", word(&rule["id"]), rule["version"]), rate, failed, p99]
+        let [rate, failed, refused, _, p99]: [String; 5] =
+            figures(rule).try_into().unwrap_or_default();
+        vec![format!("{} v{}", word(&rule["id"]), rule["version"]), rate, failed, refused, p99]
     });
-    append(&mut text, &["RULE", "REQ/S", "FAILED", "P99"], rows.collect());
+    append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99"], rows.collect());
+    append(&mut text, &["REFUSED FOR", "BY", "REQ/S"], refusal_rows(document));
     text
+}
+
+/// The most frequent causes of refusals, each with the rule or site that decided.
+fn refusal_rows(document: &Value) -> Vec<Vec<String>> {
+    let rows = list(&document["refusals"]).iter().take(ROWS).map(|refusal| {
+        let by = refusal["rule"].as_str().unwrap_or("-").to_owned();
+        vec![word(&refusal["cause"]).to_owned(), by, number(&refusal["requestsPerSecond"])]
+    });
+    rows.collect()
 }
 
 fn append(text: &mut String, heading: &[&str], rows: Vec<Vec<String>>) {
@@ -119,7 +133,7 @@ fn millis(value: &Value) -> String {
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const PROBLEMS: usize = 5;
-/// Targets, and rules, that are listed.
+/// Rows of the tables of targets, rules and refusals.
 const ROWS: usize = 10;
 
 #[cfg(test)]

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use super::refusals::figures::{RefusalFigures, RefusalStep, RefusalSums};
+use super::refusals::history::RefusalHistory;
 use super::rollout::figures::RolloutTraffic;
 use super::times::TIMES;
 use crate::model::expiry::Expiry;
@@ -32,6 +34,8 @@ pub struct FleetTraffic {
     // The last word on each target.
     evidence: BTreeMap<TargetPlace, Evidence>,
     medians: BTreeMap<(String, TargetPlace), Median>,
+    refusals: RefusalFigures,
+    refusal_history: RefusalHistory,
     /// Of rules that are being rolled out.
     pub rollouts: RolloutTraffic,
 }
@@ -155,6 +159,8 @@ impl FleetTraffic {
             step.requests.add(summary.total);
             step.latencies += &summary.latencies;
         }
+        self.refusals.add(region, summary, second, number);
+        self.refusal_history.add(summary, second);
         self.note_failures(summary, now);
         self.note_evidence(summary, now);
         let before = self.nodes.get(node);
@@ -265,6 +271,7 @@ impl FleetTraffic {
         while self.hour.front().is_some_and(|(at, _)| *at < first) {
             self.hour.pop_front();
         }
+        self.refusals.forget_before(second.saturating_sub(WINDOW.as_secs()), first);
         if self.nodes.len() >= crate::model::limits::FOLLOWERS {
             self.nodes.retain(|_, node| now.since(node.heard) < WINDOW);
         }
@@ -299,7 +306,7 @@ impl FleetTraffic {
     pub fn rules(&self, now: Moment) -> BTreeSet<&RuleId> {
         let troubled = self.refused(now).map(|(place, _)| &place.rule);
         let busy = self.seconds.iter().flat_map(|(_, sums)| sums.rules.keys());
-        busy.chain(troubled).collect()
+        busy.chain(troubled).chain(self.refusals.sites()).collect()
     }
 
     /// The requests of each rule in the last two or three seconds.
@@ -322,6 +329,24 @@ impl FleetTraffic {
         let held: BTreeMap<u64, &Step> = self.hour.iter().map(|(at, step)| (*at, step)).collect();
         let first = (*first).max(end.saturating_sub(STEPS));
         (first..end).map(|at| held.get(&at).copied()).collect()
+    }
+
+    /// The refusals in the time that `recent` covers.
+    pub fn recent_refusals(&self, now: Moment) -> RefusalSums {
+        let second = seconds(now);
+        self.refusals.sums(second.saturating_sub(WINDOW.as_secs())..second)
+    }
+
+    /// The refusals and status classes in each step of `hour`.
+    pub fn refusal_hour(&self, now: Moment) -> Vec<Option<&RefusalStep>> {
+        let end = seconds(now) / STEP.as_secs();
+        let first = end - self.hour(now).len() as u64;
+        (first..end).map(|number| self.refusals.step(number)).collect()
+    }
+
+    /// What each rule has served and refused in the last hour.
+    pub fn refusal_history(&self) -> &RefusalHistory {
+        &self.refusal_history
     }
 }
 

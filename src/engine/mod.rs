@@ -34,6 +34,8 @@ pub mod propagation;
 pub mod protection;
 pub mod readiness;
 pub mod recovery;
+pub mod refusal_problems;
+pub mod refusals;
 pub mod refused_clients;
 pub mod relay_problems;
 pub mod relay_regions;
@@ -49,4 +51,5 @@ pub mod write_memory;
 
 mod adopted_memory;
 mod former_names;
+mod next_command;
 mod unmerged;

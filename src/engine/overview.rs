@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::fleet_traffic::{FleetTraffic, RuleSums, Sums, TargetPlace};
+use super::refusals::figures::RefusalSums;
 use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::latencies::Latencies;
 use crate::model::moment::Moment;
@@ -37,6 +38,8 @@ pub struct Overview {
     pub flows: BTreeMap<(String, TargetAddress), (Attempts, Latencies)>,
     /// By rule and target.
     pub shares: BTreeMap<(RuleId, TargetAddress), u64>,
+    /// What nodes refused themselves, and the traffic of sites.
+    pub refusals: RefusalSums,
 }
 
 /// One target, as all nodes see it.
@@ -149,6 +152,7 @@ impl Overview {
             regions,
             rules: by_rule,
             targets: known_targets(rules),
+            refusals: traffic.recent_refusals(now),
             ..Overview::default()
         };
         for ((region, place), (attempts, latencies)) in flows {

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use super::followers::{Follower, Followers};
 use super::groups::is_lost;
+use super::next_command::next_command;
 use super::node_state::{Condition, NodeState, Observation, Severity, conditions, correct, reason};
-use crate::model::ids::{NodeId, RuleId, Version};
+use crate::model::ids::{NodeId, Revision, RuleId, Version};
 use crate::model::moment::Moment;
 
 /// Something that needs attention.
@@ -26,6 +27,8 @@ pub struct Problem {
     pub rule: Option<RuleId>,
     /// The URL of the target, where it is about one.
     pub target: Option<String>,
+    /// The commit that caused it, where that is known.
+    pub revision: Option<Revision>,
     /// Since when, where that is known.
     pub since: Option<Moment>,
     /// Subject, cause and evidence, for people.
@@ -38,7 +41,12 @@ impl Problem {
     /// One that is about nothing in particular; fields say more.
     pub fn new(severity: Severity, kind: &'static str, text: String, next: String) -> Problem {
         let (node, region, rule, target, since) = (None, None, None, None, None);
-        Problem { severity, kind, node, region, rule, target, since, text, next }
+        Problem { severity, kind, node, region, rule, target, revision: None, since, text, next }
+    }
+
+    /// The command in the next step, ready for a shell, if there is exactly one.
+    pub fn command(&self) -> Option<String> {
+        next_command(&self.next)
     }
 
     /// Text and next step on one line.

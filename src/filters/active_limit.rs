@@ -15,6 +15,7 @@ use super::{client_name, template};
 use crate::model::ids::RuleId;
 use crate::model::rate_limit::{BucketId, RateLimit};
 use crate::model::rule::{RequestValue, TemplatePart};
+use crate::routing::hash;
 
 /// Whose requests are counted together.
 #[derive(Clone, Debug, PartialEq)]
@@ -178,6 +179,13 @@ impl ActiveLimit {
         let others = std::iter::once(newest).chain(older).filter(|it| it.own != self.own);
         // A limit is activated once, so nothing was set before.
         let _ = self.predecessors.set(others.take(PREDECESSORS_MAX).collect());
+    }
+}
+
+impl LimitClient {
+    /// Tells apart the clients that have one address and different keys, for statistics.
+    pub(crate) fn key_hash(&self) -> u64 {
+        if self.is_key { hash::identity(self.name.as_bytes()) } else { 0 }
     }
 }
 

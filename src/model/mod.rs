@@ -28,6 +28,7 @@ pub mod ledger;
 pub mod overrides;
 pub mod rule_set;
 
+pub mod clients;
 pub mod digest;
 pub mod exchange;
 pub mod expiry;
@@ -37,6 +38,7 @@ pub mod latencies;
 pub mod latency;
 pub mod peer;
 pub mod rate_limit;
+pub mod refusal;
 pub mod relay_problem;
 pub mod responses;
 pub mod rollout;

@@ -10,6 +10,7 @@ use super::latencies::{BUCKETS, Latencies};
 use super::login::AuthProblem;
 use super::moment::WallTime;
 use super::readiness::NotReady;
+use super::refusal::RefusalSummary;
 use super::relay_problem::RelayProblem;
 use super::responses::{PLACES, Responses};
 use crate::model::words::words;
@@ -37,6 +38,8 @@ pub struct TrafficSummary {
     pub expiring: Vec<(String, WallTime)>,
     /// Clients that were refused because of a rate limit, the most frequent first.
     pub refused: Vec<RefusedClient>,
+    /// What the node refused itself; nodes of earlier releases do not count that.
+    pub refusals: Option<RefusalSummary>,
     /// Password files, keys and auth services that the node cannot use, the worst first.
     pub auth_problems: Vec<AuthProblem>,
     /// Problems with the relays of the regions that the node's rules need, the worst first.

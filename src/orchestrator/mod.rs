@@ -27,6 +27,7 @@ mod opening;
 mod problems;
 mod records;
 mod recover;
+mod refusal_problems;
 mod shared;
 mod view;
 

@@ -9,6 +9,7 @@ use super::dependencies::Dependencies;
 use super::fleet::state::relay_regions;
 use super::indexes::certificate_records::HeldCertificates;
 use super::records::Records;
+use super::refusal_problems;
 use super::shared::Shared;
 use crate::engine::auth_problems::auth_problems;
 use crate::engine::credentials::{former_key_problem, old_token_problems, peer_auth_problem};
@@ -86,6 +87,7 @@ pub(crate) fn problems_with(
         ));
         problems.extend(old_token_problems(&shared.cluster.token.users_of_old_tokens()));
     }
+    problems.extend(refusal_problems::problems(&shared.records, &shared.fleet, now));
     problems.extend(fleet_certificates(shared));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));

@@ -23,7 +23,7 @@ use crate::proxy::phases::auth::{self, state::AuthState};
 use crate::proxy::phases::rate_limit::{self, limiter::RateLimiter};
 use crate::proxy::phases::{
     access, admission, affinity, compress, edit_response, error_page, keep_alive, local, observe,
-    preconditions, ready, redirect, relayed, rewrite, route,
+    preconditions, ready, redirect, refusal, relayed, rewrite, route,
 };
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::failure::Failure;
@@ -101,6 +101,9 @@ impl Pipeline {
         result: Result<Response<ProxyBody>, Failure>,
     ) -> Response<ProxyBody> {
         let failure = result.as_ref().err().copied();
+        if let Some(failure) = failure {
+            refusal::record_failure(exchange, failure);
+        }
         let mut response = result.unwrap_or_else(|failure| error_page::render(exchange, failure));
         edit_response::apply(exchange, &mut response, failure);
         compress::apply(exchange, &mut response);

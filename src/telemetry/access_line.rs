@@ -10,6 +10,7 @@ use http::Version;
 use memchr::{memchr, memmem, memrchr};
 
 use super::json_text::{self, field_value, number, string};
+use super::refusals::Refusal;
 use super::request_record::RequestRecord;
 use super::timestamps;
 
@@ -42,14 +43,16 @@ pub(crate) struct Texts<'a> {
     pub(crate) relay: Option<&'a [u8]>,
     /// The node that sent the request to this one to pass it on; only in lines that have one.
     pub(crate) from: Option<&'a [u8]>,
+    /// The rule or site that refused the request; only in lines that have one.
+    pub(crate) refused_by: Option<&'a [u8]>,
 }
 
 /// Bytes of each text, in the order of `Texts`.
-pub(super) type Lengths = [u16; 11];
+pub(super) type Lengths = [u16; 12];
 
 impl LineTexts {
     pub(super) fn new() -> LineTexts {
-        LineTexts { lengths: [NONE; 11], bytes: Vec::with_capacity(USUAL) }
+        LineTexts { lengths: [NONE; 12], bytes: Vec::with_capacity(USUAL) }
     }
 
     /// Replaces all texts but rule, target and nodes, which are not known yet. Long ones are cut; URLs lose
@@ -79,6 +82,11 @@ impl LineTexts {
         self.append(RULE + 3, from);
     }
 
+    /// Adds the rule or site that refused the request, after all other texts.
+    pub(crate) fn add_refused_by(&mut self, id: &[u8]) {
+        self.append(RULE + 4, Some(id));
+    }
+
     fn append(&mut self, place: usize, text: Option<&[u8]>) {
         let text = text.map(cut);
         self.bytes.extend_from_slice(text.unwrap_or_default());
@@ -106,6 +114,7 @@ impl<'a> Texts<'a> {
             target: take(RULE + 1),
             relay: take(RULE + 2),
             from: take(RULE + 3),
+            refused_by: take(RULE + 4),
         }
     }
 }
@@ -157,6 +166,9 @@ pub(super) fn write(
     number(record.attempts.into(), line);
     line.extend_from_slice(b",\"status\":");
     number(record.status.into(), line);
+    if let Some(refusal) = record.refusal {
+        write_refusal(refusal, texts.refused_by, line);
+    }
     if let Some(reason) = record.auth_failure {
         line.extend_from_slice(b",\"auth_failure\":");
         string(Some(reason.as_str().as_bytes()), line);
@@ -174,6 +186,18 @@ pub(super) fn write(
         true => b",\"complete\":true}\n".as_slice(),
         false => b",\"complete\":false}\n",
     });
+}
+
+fn write_refusal(refusal: Refusal, by: Option<&[u8]>, line: &mut Vec<u8>) {
+    let fields = [
+        (&b",\"refusal\":"[..], Some(refusal.cause.as_str().as_bytes())),
+        (b",\"refused_by\":", by),
+        (b",\"filter\":", refusal.filter.map(str::as_bytes)),
+    ];
+    for (key, value) in fields.into_iter().filter(|(_, value)| value.is_some()) {
+        line.extend_from_slice(key);
+        string(value, line);
+    }
 }
 
 /// An authority without user name and password (RFC 3986, section 3.2.1).

@@ -13,6 +13,8 @@ mod json_text;
 pub(crate) mod logs;
 pub(crate) mod metric_text;
 pub(crate) mod prefetch;
+pub(crate) mod protection_counters;
+pub(crate) mod refusals;
 pub(crate) mod request_metrics;
 pub(crate) mod request_record;
 pub(crate) mod rule_metrics;

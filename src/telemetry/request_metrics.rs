@@ -6,12 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::model::ids::RuleId;
+use crate::model::refusal::{Refusals, StatusClasses};
 use crate::telemetry::exchanges::Exchanges;
 use crate::telemetry::histogram::{self, Count, FROM_50_MICROSECONDS, Histogram};
 use crate::telemetry::metric_text::{self, declare};
+use crate::telemetry::refusals::{NodeRefusals, ThreadRefusals};
 #[cfg(test)]
 use crate::telemetry::request_record::RequestRecord;
 pub(crate) use crate::telemetry::rule_metrics::{AttemptEnd, Counted, CountedAt, RuleCounters};
@@ -43,6 +45,7 @@ pub(crate) struct RequestMetrics {
     /// Requests that no rule matched, and those refused before routing.
     pub(crate) unrouted: RuleCounters,
     rules: Mutex<Rules>,
+    refusals: Mutex<NodeRefusals>,
     /// The record of every request that has ended.
     #[cfg(test)]
     records: Mutex<Vec<RequestRecord>>,
@@ -53,10 +56,11 @@ pub(crate) struct RequestMetrics {
 #[derive(Debug)]
 #[repr(align(128))]
 pub(crate) struct Tally {
-    /// Requests with a response.
-    pub(crate) answered: Count,
+    /// Requests with a response, in the order of `StatusClasses`.
+    by_status: [Count; 4],
     pub(crate) duration: Histogram<14>,
     pub(crate) overhead: Histogram<11>,
+    pub(crate) refusals: ThreadRefusals,
 }
 
 /// All rules, and which series show them.
@@ -87,10 +91,18 @@ const BUSIEST: usize = 100;
 impl Default for Tally {
     fn default() -> Tally {
         Tally {
-            answered: Count::default(),
+            by_status: Default::default(),
             duration: Histogram::new(&DURATION_BOUNDS),
             overhead: Histogram::new(&FROM_50_MICROSECONDS),
+            refusals: ThreadRefusals::default(),
         }
+    }
+}
+
+impl Tally {
+    /// Counts a request whose response has begun.
+    pub(crate) fn answered(&self, status: u16) {
+        self.by_status[StatusClasses::place(status)].add(1);
     }
 }
 
@@ -139,7 +151,7 @@ impl RequestMetrics {
     fn together(&self) -> Tally {
         let sum = Tally::default();
         for tally in &*self.tallies.lock().unwrap_or_else(PoisonError::into_inner) {
-            sum.answered.add(tally.answered.get());
+            sum.by_status.iter().zip(&tally.by_status).for_each(|(sum, own)| sum.add(own.get()));
             sum.duration.take_in(&tally.duration);
             sum.overhead.take_in(&tally.overhead);
         }
@@ -148,7 +160,26 @@ impl RequestMetrics {
 
     /// Requests with a response since the start.
     pub(crate) fn answered(&self) -> u64 {
-        self.together().answered.get()
+        self.by_status().total()
+    }
+
+    /// The same by the class of their status.
+    pub(crate) fn by_status(&self) -> StatusClasses {
+        StatusClasses(self.together().by_status.each_ref().map(Count::get))
+    }
+
+    /// The refusals since the last call, each with the rule that the requests were for.
+    pub(crate) fn take_refusals(&self) -> Vec<(Option<RuleId>, Refusals)> {
+        self.collected_refusals().take()
+    }
+
+    /// The refusals, with those that the threads have counted meanwhile.
+    fn collected_refusals(&self) -> MutexGuard<'_, NodeRefusals> {
+        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        for tally in &*self.tallies.lock().unwrap_or_else(PoisonError::into_inner) {
+            refusals.collect(&tally.refusals);
+        }
+        refusals
     }
 
     /// A request has ended.
@@ -171,6 +202,7 @@ impl RequestMetrics {
 
     /// Removes the series of a deleted rule.
     pub(crate) fn forget(&self, id: &RuleId) {
+        self.collected_refusals().forget(id);
         let mut rules = self.rules.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((rule, Series::Other)) = rules.all.remove(id) {
             rules.apart.change(&rule.counters().sums(), u64::wrapping_add);
@@ -196,6 +228,7 @@ impl RequestMetrics {
         }
         write_attempts(name, "_other", "_other", other.attempts, out);
         write_exchanges(&own, out);
+        self.collected_refusals().write(out);
         let Tally { duration, overhead, .. } = self.together();
         let help = "From the request's head to the response's last byte.";
         histogram::write("tradewind_request_duration_seconds", help, &[("", &duration)], out);
@@ -371,7 +404,7 @@ mod tests {
             .map(|took| {
                 let tally = metrics.tally();
                 std::thread::spawn(move || {
-                    tally.answered.add(1);
+                    tally.answered(200);
                     tally.duration.observe(Duration::from_secs(took));
                 })
             })

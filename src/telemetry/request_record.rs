@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::Version;
 
 use super::auth_failure::AuthFailure;
+use super::refusals::Refusal;
 use crate::model::ids;
 use crate::model::moment::Moment;
 use crate::model::responses::Responses;
@@ -36,6 +37,8 @@ pub(crate) struct RequestRecord {
     pub(crate) outcome: Outcome,
     /// Why authentication has refused the request.
     pub(crate) auth_failure: Option<AuthFailure>,
+    /// Present if this node has refused the request.
+    pub(crate) refusal: Option<Refusal>,
 }
 
 /// How a request ended.
@@ -71,6 +74,7 @@ impl RequestRecord {
             responded: None,
             outcome: Outcome::Cancelled,
             auth_failure: None,
+            refusal: None,
         }
     }
 

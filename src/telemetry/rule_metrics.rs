@@ -9,11 +9,14 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use http::Version;
 
+use crate::model::clients::ClientSample;
 use crate::model::latencies::Latencies;
+use crate::model::refusal::SiteRequests;
 use crate::model::responses::Responses;
 use crate::model::rule::TargetAddress;
 use crate::model::traffic::{Attempts, Requests};
 use crate::telemetry::exchanges::Exchanges;
+use crate::telemetry::protection_counters::{LimitedClients, SiteCounters};
 
 /// Holds the counters of a rule among other things.
 pub(crate) trait Counted: Debug + Send + Sync {
@@ -46,6 +49,8 @@ struct Others {
     http3: OnceLock<Box<[Classes; METHODS.len()]>>,
     /// Attempts at former targets of the rule.
     attempts: [AtomicU64; OUTCOMES.len()],
+    site: SiteCounters,
+    limited: OnceLock<Box<LimitedClients>>,
 }
 
 /// Requests by the first digit of their status, from 1 on.
@@ -175,6 +180,27 @@ impl RuleCounters {
             answered: answered.wrapping_sub(before.swap(answered, Relaxed)).into(),
             failed: failed.wrapping_sub(failed_before.swap(failed, Relaxed)).into(),
         }
+    }
+
+    /// Where a site counts the requests that it applies to.
+    pub(crate) fn site(&self) -> &SiteCounters {
+        &self.others().site
+    }
+
+    /// The requests that this site has applied to since the last call, if there were any.
+    pub(crate) fn take_site_requests(&self) -> Option<SiteRequests> {
+        Some(self.others.get()?.site.take()).filter(|requests| *requests != SiteRequests::default())
+    }
+
+    /// Where the clients are noted that rate limits check.
+    pub(crate) fn limited_clients(&self) -> &LimitedClients {
+        self.others().limited.get_or_init(Box::default)
+    }
+
+    /// The clients that rate limits have checked since the last call.
+    pub(crate) fn take_limited_clients(&self) -> ClientSample {
+        let limited = self.others.get().and_then(|others| others.limited.get());
+        limited.map(|clients| clients.take()).unwrap_or_default()
     }
 
     /// The status of the last response from 500 on; 0 where there was none.

@@ -11,11 +11,14 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::access_line::Texts;
+use crate::model::network::Network;
 
 /// Which requests somebody wants to see; what is not set may be anything.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TapFilter {
+    /// The rule that took the request, or the rule or site that refused it.
     pub(crate) rule: Option<String>,
+    pub(crate) client: Option<Network>,
     pub(crate) host: Option<String>,
     /// From the first to the last.
     pub(crate) statuses: Option<(u16, u16)>,
@@ -87,7 +90,12 @@ impl TapFilter {
         });
         let is_host = is(&self.host, host) || is(&self.host, texts.host);
         let is_status = self.statuses.is_none_or(|(first, last)| (first..=last).contains(&status));
-        is(&self.rule, texts.rule) && is_host && is_status
+        let is_rule = is(&self.rule, texts.rule) || is(&self.rule, texts.refused_by);
+        let is_client = self.client.is_none_or(|network| {
+            let address = texts.client.and_then(|text| str::from_utf8(text).ok()?.parse().ok());
+            address.is_some_and(|address| network.contains(address))
+        });
+        is_rule && is_host && is_status && is_client
     }
 }
 
@@ -132,7 +140,8 @@ mod tests {
         assert_eq!(TapFilter::parse_statuses("404"), Some((404, 404)));
         assert!(["", "x", "xxx", "5x", "5000", "-44"].map(TapFilter::parse_statuses) == [None; 6]);
         let host = Some("Shop.example".to_owned());
-        let mut lines = tap.watch(TapFilter { host, statuses, per_second: 9, rule: None });
+        let mut lines =
+            tap.watch(TapFilter { host, statuses, per_second: 9, ..TapFilter::default() });
         for (status, host) in [
             (200, "shop.example"),
             (503, "blog.example"),
@@ -147,6 +156,23 @@ mod tests {
         drop(lines);
         tap.offer(500, &texts("shop.example"), b"x\n");
         assert!(!tap.is_watched(), "the next request looks away again");
+    }
+
+    #[test]
+    fn a_client_is_selected_by_its_network_and_a_site_by_its_refusals() {
+        let wants = |network: &str, client: &str| {
+            let filter = TapFilter { client: Network::parse(network), ..TapFilter::default() };
+            filter.wants(200, &Texts { client: Some(client.as_bytes()), ..texts("a") })
+        };
+        assert!(wants("203.0.113.7", "203.0.113.7"));
+        assert!(!wants("203.0.113.7", "203.0.113.70"));
+        assert!(wants("203.0.113.0/24", "::ffff:203.0.113.70"));
+        assert!(wants("2001:DB8::/32", "2001:db8::1"));
+        assert!(!wants("0.0.0.0/0", "unknown"));
+
+        let site = TapFilter { rule: Some("office".to_owned()), ..TapFilter::default() };
+        assert!(site.wants(403, &Texts { refused_by: Some(b"office"), ..texts("a") }));
+        assert!(!site.wants(200, &texts("a")));
     }
 
     #[test]

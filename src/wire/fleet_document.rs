@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
+use super::fleet_figures::{rate, rounded};
+use super::fleet_refusals;
 use crate::engine::fleet_traffic::{FleetTraffic, STEP};
 use crate::engine::node_state::Severity;
 use crate::engine::overview::{Overview, Rules, TargetOverview, TargetState};
@@ -73,6 +75,7 @@ pub(crate) fn fleet_document(facts: FleetFacts<'_>) -> Value {
     let seconds = overview.covered.as_secs_f64();
     let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
     let mut totals = figures(overview.requests, &overview.latencies, seconds);
+    fleet_refusals::add_share(&mut totals, Some(&overview.refusals.total));
     if traffic.nodes(now).next().is_none() {
         totals = Map::new();
     }
@@ -101,6 +104,8 @@ pub(crate) fn fleet_document(facts: FleetFacts<'_>) -> Value {
         "rules": rules(&facts, &targets, seconds),
     });
     document["history"] = history(&facts);
+    fleet_refusals::add_history(&mut document["history"], &traffic.refusal_hour(now));
+    document["refusals"] = fleet_refusals::reasons(&overview.refusals, seconds).into();
     document["nodes"] = nodes(facts).into();
     document
 }
@@ -167,11 +172,15 @@ fn problem(problem: &Problem, facts: &FleetFacts<'_>) -> Value {
         ("region", problem.region.clone()),
         ("rule", problem.rule.as_ref().map(RuleId::to_string)),
         ("target", problem.target.clone()),
+        ("command", problem.command()),
     ];
     for (name, subject) in subjects {
         if let Some(subject) = subject {
             shown[name] = subject.into();
         }
+    }
+    if let Some(revision) = problem.revision {
+        shown["revision"] = revision.0.into();
     }
     if let Some(since) = problem.since {
         shown["since"] = facts.wall_at(since).into();
@@ -197,6 +206,7 @@ fn regions(facts: &FleetFacts<'_>, seconds: f64) -> Vec<Value> {
     let listed = nodes.iter().map(|(name, [all, attention])| {
         let (requests, latencies) = known.get(*name).cloned().unwrap_or_default();
         let mut region = figures(requests, &latencies, seconds);
+        fleet_refusals::add_share(&mut region, facts.overview.refusals.regions.get(*name));
         region.insert("name".to_owned(), (*name).into());
         region.insert("nodes".to_owned(), (*all).into());
         region.insert("attention".to_owned(), (*attention).into());
@@ -299,6 +309,7 @@ fn nodes(facts: FleetFacts<'_>) -> Vec<Value> {
 
 fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Value> {
     let sums = &facts.overview.rules;
+    let refusals = &facts.overview.refusals;
     let never: BTreeMap<&RuleId, &RuleId> =
         facts.never_matching.iter().map(|(rule, by)| (rule, by)).collect();
     let failing: BTreeSet<&RuleId> =
@@ -306,6 +317,7 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
     let mut rows: Vec<(&RuleId, &(Version, std::sync::Arc<Rule>))> = facts.rules.iter().collect();
     rows.sort_by_key(|(id, _)| {
         let answered = sums.get(id).map_or(0, |sums| sums.requests.answered);
+        let answered = refusals.sites.get(id).map_or(answered, |site| site.answered);
         (!failing.contains(id), Reverse(answered), *id)
     });
     rows.truncate(RULES);
@@ -319,12 +331,16 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
             row.remove("p50Ms");
             row
         });
+        fleet_refusals::add_share(&mut row, refusals.rules.get(id));
+        let site = fleet_refusals::site_figures(refusals, id, seconds);
+        let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
+        row.extend(site.unwrap_or_default());
         let mut labels = Vec::new();
         // Readiness checks are not counted, and a drain takes no requests.
         let is_counted = !matches!(rule.action, Action::Ready(_) | Action::Drain(_));
         if let Some(by) = never.get(id) {
             labels.push(json!({ "kind": "never_matches", "by": by.to_string() }));
-        } else if is_counted && is_complete && own.is_none_or(|own| own.requests.answered == 0) {
+        } else if is_counted && is_complete && !may_apply && own.is_none_or(|own| own.requests.answered == 0) {
             labels.push(json!({ "kind": "no_traffic" }));
         }
         labels.extend(canary(id, rule, facts.overview, targets));
@@ -445,16 +461,6 @@ fn destination(redirect: &Redirect) -> String {
         url.push('…');
     }
     url
-}
-
-#[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
-fn rate(count: u64, seconds: f64) -> f64 {
-    rounded(count as f64 / seconds.max(0.1), 100.0)
-}
-
-/// Without digits that say nothing.
-fn rounded(value: f64, parts: f64) -> f64 {
-    (value * parts).round() / parts
 }
 
 /// Targets, nodes and rules that are listed.

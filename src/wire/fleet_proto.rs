@@ -129,6 +129,8 @@ pub(crate) fn problem_message(problem: &Problem, since: Option<WallTime>) -> pro
         since_ms: since.map_or(0, |since| since.0),
         text: problem.text.clone(),
         next: problem.next.clone(),
+        command: problem.command().unwrap_or_default(),
+        revision: problem.revision.map_or(0, |revision| revision.0),
     }
 }
 

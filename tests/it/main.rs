@@ -34,6 +34,7 @@ mod priors;
 mod protected_writes;
 mod proxy;
 mod readiness;
+mod refusals;
 mod regex_memory;
 mod relay_discovery;
 mod relay_problems;

@@ -55,6 +55,8 @@ fn metrics_are_documented_and_exist() {
         eventually(PATIENCE, &format!("there is a sample of {name}"), || {
             // Until the target is ejected. Repeats are counted for ten seconds.
             http(fleet.nodes[0].traffic, "GET", "/dead", None)?;
+            // A node refuses this method.
+            http(fleet.nodes[0].traffic, "TRACE", "/", None)?;
             names(&samples(&fleet)?).contains(name).then_some(())
         });
     }

@@ -7,3 +7,4 @@
 mod fleet;
 mod latency;
 mod rate_limits;
+mod refusals;

@@ -110,7 +110,7 @@ fn rate(limit: &RateLimit) -> f64 {
     f64::from(limit.count) / limit.window.as_secs_f64()
 }
 
-fn seeded() -> ChaCha8Rng {
+pub fn seeded() -> ChaCha8Rng {
     let asked = std::env::var("TRADEWIND_SEED").ok().and_then(|text| text.parse().ok());
     let seed = asked.unwrap_or_else(rand::random);
     println!("seed {seed}: replay with TRADEWIND_SEED={seed}");

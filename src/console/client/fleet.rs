@@ -77,6 +77,10 @@ pub(crate) struct Problem {
     pub(crate) since: Option<u64>,
     pub(crate) text: String,
     pub(crate) next: Option<String>,
+    /// The command in `next`, ready for a shell.
+    pub(crate) command: Option<String>,
+    /// The commit that caused it.
+    pub(crate) revision: Option<u64>,
 }
 
 /// The fleet as one orchestrator sees it.
@@ -311,6 +315,8 @@ impl From<proto::Problem> for Problem {
             since: Some(one.since_ms).filter(|since| *since > 0),
             text: one.text,
             next: word(one.next),
+            command: word(one.command),
+            revision: Some(one.revision).filter(|revision| *revision > 0),
         }
     }
 }

@@ -12,11 +12,12 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::event_stream::event_stream;
 use crate::control_port::problem;
+use crate::model::network::Network;
 use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::tap::TapFilter;
 
-/// `?rule=shop&host=shop.example&status=5xx&rate=20`: lines of the access log, at most so many a
-/// second, and `{"skipped":7}` for the others.
+/// `?rule=shop&host=shop.example&client=10.0.0.0/8&status=5xx&rate=20`: lines of the access log, at
+/// most so many a second, and `{"skipped":7}` for the others.
 pub(super) async fn requests(
     State(log): State<Option<Arc<AccessLog>>>,
     RawQuery(query): RawQuery,
@@ -42,6 +43,7 @@ fn read_filter(query: &str) -> Result<TapFilter, String> {
         match name {
             "rule" => filter.rule = Some(value),
             "host" => filter.host = Some(value),
+            "client" => filter.client = Some(Network::parse(&value).ok_or_else(wrong)?),
             "status" => {
                 filter.statuses = Some(TapFilter::parse_statuses(&value).ok_or_else(wrong)?);
             }

@@ -21,6 +21,7 @@ use crate::engine::node_state::{Severity, correct};
 use crate::engine::overview::{Overview, Rules};
 use crate::engine::problems::Problem;
 use crate::engine::readiness::{drain_notices, not_ready_problems};
+use crate::engine::refusal_problems::{Versions, refusal_problems};
 use crate::engine::refused_clients::refused_clients;
 use crate::engine::relay_problems::relay_problems;
 use crate::engine::traffic_problems::traffic_problems;
@@ -158,6 +159,7 @@ impl FleetPage {
         let overview = Overview::new(&state.traffic, &rules, now);
         let mut problems = relay_problems(&state.traffic, None, now);
         problems.extend(traffic_problems(&overview, &state.traffic, &rules, now));
+        problems.extend(refusal_problems(&state.traffic, &Versions::new(), now));
         problems.extend(refused_clients(&state.traffic, now));
         problems.extend(auth_problems(&state.traffic, now));
         problems.extend(own_problems(&view));

@@ -7,6 +7,7 @@ pub(super) mod own_certificates;
 pub(super) mod problems;
 pub(super) mod readiness;
 mod recent_figures;
+mod refusal_summary;
 pub(super) mod relay_problems;
 mod site_figures;
 pub(super) mod traffic_summary;

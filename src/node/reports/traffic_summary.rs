@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;
 use super::recent_figures::RecentFigures;
+use super::refusal_summary::RefusalSummarizer;
 use super::relay_problems::RelayProblems;
 use super::site_figures::SiteFigures;
 use crate::model::ids::RuleId;
@@ -48,6 +49,7 @@ pub(crate) struct Summarizer {
     activator: Activator,
     recent: RecentFigures,
     sites: SiteFigures,
+    refusals: RefusalSummarizer,
     /// The rule in a rollout with which the next summary begins: they take turns.
     turn: usize,
     last: Moment,
@@ -109,6 +111,7 @@ impl Summarizer {
             activator,
             recent: RecentFigures::default(),
             sites: SiteFigures::default(),
+            refusals: RefusalSummarizer::default(),
             turn: 0,
             last,
         }
@@ -134,17 +137,21 @@ impl Summarizer {
         // The failures of requests without a rule are those of their clients.
         total.failed = 0;
         let mut busy: Vec<(Requests, &Arc<ActiveRoute>)> = Vec::new();
+        let mut sites = Vec::new();
         for route in routes.routes() {
-            let mut new = route.payload.stats.counters.newly_answered();
+            let counters = &route.payload.stats.counters;
+            let mut new = counters.newly_answered();
             if route.payload.upstreams.is_empty() {
                 // The rule itself responds so.
                 new.failed = 0;
+                sites.extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
             }
             total.add(new);
             if new.answered > 0 || is_small {
                 busy.push((new, route));
             }
         }
+        let refusals = self.refusals.summarize(&self.requests, &busy, sites, now);
         busy.sort_by_key(|(new, _)| std::cmp::Reverse((new.failed, new.answered)));
         if !is_small {
             busy.truncate(SHOWN);
@@ -182,6 +189,7 @@ impl Summarizer {
             made,
             expiring: self.certificates.expiring(now, made),
             refused: self.limiter.refused(),
+            refusals: Some(refusals),
             auth_problems: self.auth_sources.problems(&routes),
             relay_problems,
             not_ready: routes.readiness.answers(&routes).find_map(|(_, answer)| answer),

@@ -14,7 +14,10 @@ use http::header::{HOST, HeaderValue, REFERER, USER_AGENT};
 use http::{Method, StatusCode, Version, request};
 use tokio::time::Instant;
 
+use crate::model::clients::ClientSet;
+use crate::model::ids::RuleId;
 use crate::model::moment::Moment;
+use crate::model::refusal::{RefusalCause, RefusalReason};
 use crate::proxy::exchange::trace::RequestTrace;
 use crate::proxy::exchange::worker::Worker;
 use crate::proxy::routes::active::{ActiveRoute, TargetState};
@@ -25,6 +28,7 @@ use crate::proxy::transport::headers::REQUEST_ID;
 use crate::proxy::upstream::relays::Relay;
 use crate::telemetry::access_line::{LineTexts, Texts};
 use crate::telemetry::auth_failure::AuthFailure;
+use crate::telemetry::refusals::Refusal;
 use crate::telemetry::request_metrics::{CountedAt, RuleCounters};
 use crate::telemetry::request_record::{Outcome, RequestRecord};
 
@@ -54,6 +58,8 @@ pub(crate) struct RequestRecorder {
     from: OnceCell<Box<str>>,
     /// Whether the request is left out of metrics, logs and traces.
     is_omitted: Cell<bool>,
+    /// The rule or site that refused the request.
+    refused_by: Cell<Option<RuleId>>,
 }
 
 impl RequestRecorder {
@@ -83,6 +89,7 @@ impl RequestRecorder {
             relay: Cell::new(None),
             from: OnceCell::new(),
             is_omitted: Cell::new(false),
+            refused_by: Cell::new(None),
         })
     }
 
@@ -219,7 +226,13 @@ impl RequestRecorder {
         let rule = self.route.get().map(|route| &route.payload.stats.counters);
         let counters = rule.unwrap_or(&self.worker.metrics.unrouted);
         counters.request(record.protocol, self.method.as_str(), record.status);
-        self.worker.tally.answered.add(1);
+        self.worker.tally.answered(record.status);
+        let Some(rule) = self.route.get().map(|route| &route.payload) else { return };
+        for site in rule.policy.levels.iter().filter(|level| level.is_site) {
+            // A rule without targets responds with its status on purpose.
+            let has_failed = status.is_server_error() && !rule.upstreams.is_empty();
+            site.stats.counters.site().count(has_failed, record.refusal.is_some());
+        }
     }
 
     /// Bytes that a tunnel carries were passed on to the target.
@@ -235,6 +248,22 @@ impl RequestRecorder {
     /// Authentication refuses the request for this reason.
     pub(crate) fn auth_failed(&self, reason: AuthFailure) {
         self.record.borrow_mut().auth_failure = Some(reason);
+    }
+
+    /// Why authentication has refused the request, if it has.
+    pub(crate) fn auth_failure(&self) -> Option<AuthFailure> {
+        self.record.borrow().auth_failure
+    }
+
+    /// This node refuses the request, by the decision of this rule or site.
+    pub(crate) fn refused(&self, refusal: Refusal, by: Option<RuleId>) {
+        self.record.borrow_mut().refusal = Some(refusal);
+        self.refused_by.set(by);
+    }
+
+    /// Whether a refusal was recorded.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.record.borrow().refusal.is_some()
     }
 
     /// How the request ends, unless something else happens before.
@@ -268,6 +297,9 @@ impl RequestRecorder {
             texts.add_route(rule.map(str::as_bytes), target.map(|target| target.text.as_bytes()));
             let relay = relay.as_ref().map(|relay| relay.node.as_bytes());
             texts.add_nodes(relay, from.map(|node| node.as_bytes()));
+            if let Some(id) = self.refused_by.take() {
+                texts.add_refused_by(id.as_str().as_bytes());
+            }
             access_log.send(record, texts);
         }
         if let Some(trace) = self.trace.get() {
@@ -317,9 +349,13 @@ impl Drop for RequestRecorder {
 pub(crate) fn unreadable(worker: &Worker, client: &HeaderValue, status: u16) {
     let begun = worker.clock.now();
     let outcome = Outcome::Failed;
-    let record = RequestRecord { status, outcome, ..RequestRecord::new(begun, Version::HTTP_11) };
+    let cause = RefusalCause::BadRequest;
+    let refusal = Some(Refusal { cause, filter: None });
+    let record =
+        RequestRecord { status, outcome, refusal, ..RequestRecord::new(begun, Version::HTTP_11) };
     worker.metrics.unrouted.request(Version::HTTP_11, "", status);
-    worker.tally.answered.add(1);
+    worker.tally.answered(status);
+    worker.tally.refusals.count(None, RefusalReason { cause, by: None }, ClientSet::default());
     if let Some(access_log) = worker.access_log.as_ref().filter(|log| log.is_read()) {
         let texts = Texts { client: Some(client.as_bytes()), ..Texts::default() };
         access_log.send(&record, access_log.copy(&texts));

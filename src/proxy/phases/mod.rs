@@ -17,6 +17,7 @@ pub(super) mod preconditions;
 pub(crate) mod rate_limit;
 pub(super) mod ready;
 pub(super) mod redirect;
+pub(super) mod refusal;
 pub(super) mod relayed;
 pub(super) mod rewrite;
 mod rewrite_protection;

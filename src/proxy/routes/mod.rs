@@ -4,6 +4,7 @@
 pub(crate) mod active;
 pub(crate) mod auth_sources;
 pub(in crate::proxy) mod checks;
+pub(in crate::proxy) mod former;
 pub(in crate::proxy) mod health_report;
 pub(in crate::proxy) mod policy;
 pub(crate) mod prober;

@@ -4,6 +4,7 @@
 //! processor's cache when requests are distributed over very many rules.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use crate::filters::{self, ActiveFilters};
@@ -27,6 +28,8 @@ pub(crate) struct RulePolicy {
     pub(crate) auth_sources: RuleSources,
     /// What the sites of the host allow all of their rules together, with the requests in progress.
     pub(crate) site_limits: Vec<SiteLimit>,
+    /// What a combined policy was made of, the most specific first; empty for a rule's own policy.
+    pub(crate) levels: Vec<PolicyLevel>,
     /// What the rule says itself.
     given: Option<Box<Given>>,
     /// What the filters were made of.
@@ -37,6 +40,16 @@ pub(crate) struct RulePolicy {
 #[derive(Clone, Debug)]
 pub(crate) struct SiteLimit {
     pub(crate) most: u32,
+    pub(crate) stats: Arc<RuleStats>,
+}
+
+/// A rule or site that has contributed to a combined policy.
+#[derive(Debug)]
+pub(crate) struct PolicyLevel {
+    pub(crate) id: RuleId,
+    pub(crate) is_site: bool,
+    /// Its own settings.
+    pub(crate) policy: Arc<RulePolicy>,
     pub(crate) stats: Arc<RuleStats>,
 }
 
@@ -59,6 +72,7 @@ impl RulePolicy {
             auth_sources: sources.of_filters(&filters),
             filters,
             site_limits: Vec::new(),
+            levels: Vec::new(),
             given: rule.given.clone(),
             filter_settings: rule.filters.clone(),
         }
@@ -84,6 +98,7 @@ impl RulePolicy {
         protecting: &[&Arc<ActiveRoute>],
         rule: Option<&ActiveRoute>,
     ) -> RulePolicy {
+        let routes = rule.into_iter().chain(sites.iter().chain(protecting).map(|route| &***route));
         let own = rule.map(|route| &*route.payload.policy);
         let of_sites = sites.iter().map(|site| &*site.payload.policy);
         let levels: Vec<&RulePolicy> = own.into_iter().chain(of_sites).collect();
@@ -126,6 +141,7 @@ impl RulePolicy {
             filters,
             auth_sources,
             site_limits: site_limits.collect(),
+            levels: routes.map(PolicyLevel::of).collect(),
             given: None,
             filter_settings: Vec::new(),
         }
@@ -134,6 +150,23 @@ impl RulePolicy {
     /// The size limit of request bodies, where `node_limit` is that of the node.
     pub(crate) fn room(&self, node_limit: u64) -> u64 {
         self.limits.max_request_body.map_or(node_limit, |limit| limit.min(node_limit))
+    }
+}
+
+impl PolicyLevel {
+    fn of(route: &ActiveRoute) -> PolicyLevel {
+        PolicyLevel {
+            id: route.id.clone(),
+            is_site: route.is_site(),
+            policy: route.payload.policy.clone(),
+            stats: route.payload.stats.clone(),
+        }
+    }
+
+    /// Whether it has as many requests in progress as its `maxInFlight` allows.
+    pub(crate) fn is_full(&self) -> bool {
+        let limit = self.policy.limits.max_in_flight;
+        limit.is_some_and(|limit| self.stats.in_flight.load(Relaxed) >= limit)
     }
 }
 

@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use imbl::OrdMap;
 
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
+use crate::proxy::routes::former::FormerRules;
 use crate::proxy::routes::policy::RulePolicy;
 use crate::proxy::routes::protection::{FurtherProtection, Protection};
 use crate::proxy::routes::readiness_state::Readiness;
@@ -24,6 +25,8 @@ pub(crate) struct Routes {
     table: Table<ActiveRule>,
     protection: Protection,
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
+    /// What rules matched before recent changes.
+    pub(in crate::proxy) former: FormerRules,
     /// The targets that this node serves to other nodes, if it is a relay.
     pub(crate) relay_routes: Option<Arc<RelayRoutes>>,
     /// What the `ready` rules answer; the same in all snapshots.
@@ -40,12 +43,20 @@ impl Routes {
     pub(super) fn new(
         table: Table<ActiveRule>,
         protection: Protection,
+        former: FormerRules,
         relay_routes: Option<Arc<RelayRoutes>>,
         readiness: Arc<Readiness>,
     ) -> Routes {
         let published = Instant::now();
-        let within_sites = ArcSwap::default();
-        Routes { table, protection, within_sites, relay_routes, readiness, published }
+        Routes {
+            table,
+            protection,
+            within_sites: ArcSwap::default(),
+            former,
+            relay_routes,
+            readiness,
+            published,
+        }
     }
 
     /// The protection that applies to a request besides that of its rule and of these sites.

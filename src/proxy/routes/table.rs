@@ -23,6 +23,7 @@ use crate::proxy::routes::active::{
 };
 use crate::proxy::routes::auth_sources::AuthSources;
 use crate::proxy::routes::checks::{Check, Checks, Pending};
+use crate::proxy::routes::former::FormerRulesState;
 use crate::proxy::routes::policy::RecentPolicies;
 use crate::proxy::routes::protection::{Protection, RejectedVersion};
 use crate::proxy::routes::readiness_state::Readiness;
@@ -51,6 +52,7 @@ pub(crate) struct RouteChange {
 pub(crate) struct RoutesState {
     table: Table<ActiveRule>,
     protection: Protection,
+    former: FormerRulesState,
     targets: BTreeMap<TargetKey, Weak<TargetState>>,
     policies: RecentPolicies,
     checks: Checks,
@@ -74,6 +76,7 @@ impl RoutesState {
         let table = Table::new(rand::random());
         let protection = Protection::new(rand::random());
         let readiness = Arc::new(Readiness::new(""));
+        let former = FormerRulesState::new();
         RoutesState {
             targets: BTreeMap::new(),
             policies: RecentPolicies::default(),
@@ -83,11 +86,13 @@ impl RoutesState {
             published: Arc::new(ArcSwap::from_pointee(Routes::new(
                 table.clone(),
                 protection.clone(),
+                former.rules(),
                 None,
                 readiness.clone(),
             ))),
             table,
             protection,
+            former,
             metrics,
             region: Arc::default(),
             relay_routes: None,
@@ -136,7 +141,8 @@ impl RoutesState {
         for change in changes {
             match change.rule {
                 None => {
-                    if self.table.remove(&change.id).is_some() {
+                    if let Some(removed) = self.table.remove(&change.id) {
+                        self.former.replaced(&removed, has_requests(&removed), None);
                         self.protection.set_active(&change.id, None);
                         self.metrics.forget(&change.id);
                         if let Some(relay_routes) = &self.relay_routes {
@@ -205,7 +211,7 @@ impl RoutesState {
     /// Publishes the snapshot to the traffic threads: one swap.
     pub(crate) fn publish(&self) {
         let (table, protection) = (self.table.clone(), self.protection.clone());
-        let routes = Routes::new(table, protection, self.relay_routes(), self.readiness.clone());
+        let routes = Routes::new(table, protection, self.former.rules(), self.relay_routes(), self.readiness.clone());
         self.published.store(Arc::new(routes));
     }
 
@@ -218,7 +224,11 @@ impl RoutesState {
     ) -> Result<(), RegexRefused> {
         let activate = |rule: &Rule| self.activate(id, version, rule);
         let route = Arc::new(Route::compile(id.clone(), rule, created, activate)?);
+        let replaced = self.table.route(id).cloned();
         self.table.try_insert(route.clone())?;
+        if let Some(replaced) = replaced {
+            self.former.replaced(&replaced, has_requests(&replaced), Some(&route.rule));
+        }
         self.protection.set_active(&route.id, Some(&route));
         if let Some(relay_routes) = &self.relay_routes {
             relay_routes.set_active(id, Some(&route), Instant::now());
@@ -413,6 +423,10 @@ impl RoutesState {
         }
         taken
     }
+}
+
+fn has_requests(route: &ActiveRoute) -> bool {
+    route.payload.stats.counters.answered().answered > 0
 }
 
 /// Targets below which unused ones are never removed.

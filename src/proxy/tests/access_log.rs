@@ -163,7 +163,8 @@ fn a_request_that_cannot_be_read_leaves_a_line() {
     for (line, (request, expected)) in logged.lines(3).iter().zip(&asked) {
         assert_eq!(line["status"], *expected, "{line} {}", &request[..40]);
         assert_eq!((&line["client"], &line["path"]), (&"127.0.0.1".into(), &Value::Null), "{line}");
-        assert_eq!(line.as_object().unwrap().len(), 18, "as many fields as any line: {line}");
+        assert_eq!(line["refusal"], "bad_request", "{line}");
+        assert_eq!(line.as_object().unwrap().len(), 19, "and the fields of any line: {line}");
     }
 }
 

@@ -46,6 +46,7 @@ mod rate_limits;
 mod readiness;
 mod records;
 mod redirects;
+mod refusals;
 mod refused_streams;
 mod relay_health;
 mod relay_probes;

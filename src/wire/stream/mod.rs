@@ -3,6 +3,7 @@
 pub(crate) mod follow_proto;
 pub(crate) mod follow_words;
 pub(crate) mod orchestrator_url;
+mod refusal_proto;
 pub(crate) mod relay_nodes;
 pub(crate) mod traffic_proto;
 pub(crate) mod usage_proto;

@@ -2,12 +2,13 @@
 //!
 //! What does not fit is left out from the end: the rules are in the order of their importance. Rules
 //! that are being rolled out come before them, up to three quarters of the room, and problems of
-//! authentication and of relays before those, up to half of it.
+//! authentication and of relays before those, up to half of it. Refusals follow the rollouts.
 
 use std::time::Duration;
 
 use prost::Message;
 
+use super::refusal_proto;
 use crate::filters::client_name;
 use crate::model::ids::Version;
 use crate::model::latencies::{BUCKETS, Latencies};
@@ -42,6 +43,7 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         made_ms: summary.made.0,
         expiring: summary.expiring.iter().take(EXPIRING).map(expiry_message).collect(),
         refused: summary.refused.iter().take(REFUSED).map(refused_message).collect(),
+        refusals: None,
         auth_problems: Vec::new(),
         relay_problems: Vec::new(),
         not_ready: summary.not_ready.as_ref().map(not_ready_message),
@@ -60,6 +62,7 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         left = rest;
         message.rollouts.push(figures);
     }
+    message.refusals = fitting_refusals(summary, &mut left);
     for rule in &summary.rules {
         let rule = proto::RuleTraffic::from(rule);
         let Some(rest) = left.checked_sub(rule.encoded_len() + ENTRY_BYTES) else { break };
@@ -82,6 +85,20 @@ fn fitting_problems<M: Message>(problems: impl Iterator<Item = M>, left: &mut us
         fitting.push(problem);
     }
     fitting
+}
+
+/// The refusals. If they would leave less than a quarter of a summary free, only their totals and their
+/// first rule are sent. Subtracts their size from the bytes that are `left`.
+fn fitting_refusals(summary: &TrafficSummary, left: &mut usize) -> Option<proto::RefusalSummary> {
+    let mut refusals = refusal_proto::message(summary.refusals.as_ref()?);
+    if refusals.encoded_len() + SUMMARY_BYTES / 4 > *left {
+        refusals.more_sites |= !refusals.sites.is_empty();
+        refusals.sites.clear();
+        refusals.causes.clear();
+        refusals.rules.truncate(1);
+    }
+    *left = left.checked_sub(refusals.encoded_len() + ENTRY_BYTES)?;
+    Some(refusals)
 }
 
 /// A summary as bytes.
@@ -114,6 +131,7 @@ pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, Wi
         made: WallTime(message.made_ms),
         expiring: message.expiring.iter().map(read_expiry).collect::<Result<_, _>>()?,
         refused: message.refused.iter().map(read_refused).collect::<Result<_, _>>()?,
+        refusals: message.refusals.as_ref().map(refusal_proto::read).transpose()?,
         auth_problems: message.auth_problems.iter().filter_map(read_auth_problem).collect(),
         relay_problems: message.relay_problems.iter().filter_map(read_relay_problem).collect(),
         not_ready: message.not_ready.as_ref().and_then(read_not_ready),
@@ -353,6 +371,7 @@ const TARGETS: usize = 8;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::refusal::RefusalSummary;
     use crate::wire::samples;
 
     fn target(place: u32) -> TargetTraffic {
@@ -392,6 +411,7 @@ mod tests {
             made: WallTime(1_800_000_000_000),
             expiring: vec![("/etc/shop.pem".to_owned(), WallTime(1_800_000_100_000))],
             refused: vec![refused()],
+            refusals: Some(RefusalSummary { refused: 80, ..RefusalSummary::default() }),
             auth_problems: vec![auth_problem()],
             relay_problems: vec![relay_problem()],
             not_ready: Some(NotReady {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::engine::traffic_problems::traffic_problems;
 use crate::model::ids::{Epoch, Revision};
+use crate::model::refusal::{RefusalSummary, StatusClasses};
 use crate::model::traffic::{
     Attempts, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
@@ -93,6 +94,28 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
         nodes: (1..=nodes).map(node).collect(),
         changes: Vec::new(),
     })
+}
+
+#[test]
+fn the_requests_of_older_nodes_do_not_dilute_the_refused_share() {
+    let [old, new] = ["fra1", "fra2"].map(|name| NodeId::parse(name).unwrap());
+    let mut traffic = FleetTraffic::default();
+    (0..20).for_each(|second| traffic.heard(&old, "fra", &summary(0), at(second)));
+    let shown = document(&traffic, 2, at(20));
+    assert!(!shown.to_string().contains("refusedShare"), "{shown}");
+
+    let by_status = StatusClasses([60, 0, 40, 0]);
+    let refusals = Some(RefusalSummary { refused: 40, by_status, ..RefusalSummary::default() });
+    let counting = TrafficSummary { refusals, ..summary(0) };
+    for second in 20..30 {
+        traffic.heard(&old, "fra", &summary(0), at(second));
+        traffic.heard(&new, "fra", &counting, at(second));
+    }
+    let shown = document(&traffic, 2, at(30));
+    assert_eq!(shown["traffic"]["refusedShare"], 0.4);
+    assert_eq!(shown["history"]["requestsPerSecond"], json!([100.0, 100.0, 200.0]));
+    assert_eq!(shown["history"]["byStatus"]["4xx"], json!([null, null, 40.0]));
+    assert_eq!(shown["history"]["refusedShare"], json!([null, null, 0.4]));
 }
 
 #[test]

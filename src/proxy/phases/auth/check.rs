@@ -10,6 +10,7 @@ use crate::filters::AuthMethod;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::reply::Reply;
+use crate::proxy::phases::refusal;
 
 /// Ends the request unless every authentication method of its rule and its sites succeeds.
 pub(crate) async fn authenticate(state: &AuthState, exchange: &mut Exchange) -> Result<(), Reply> {
@@ -34,10 +35,16 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
     keep_first_authorization(&mut exchange.parts.headers);
     for method in &methods {
         let found = match method {
-            AuthMethod::Basic(settings) => basic::check(state, sources, settings, exchange).await?,
-            AuthMethod::Token(settings) => jwt::check(sources, settings, exchange).await?,
-            AuthMethod::Forward(settings) => forward::check(state, settings, exchange).await?,
+            AuthMethod::Basic(settings) => {
+                basic::check(state, sources, settings, exchange).await.map_err(Reply::from)
+            }
+            AuthMethod::Token(settings) => {
+                jwt::check(sources, settings, exchange).await.map_err(Reply::from)
+            }
+            AuthMethod::Forward(settings) => forward::check(state, settings, exchange).await,
         };
+        let found =
+            found.inspect_err(|reply| refusal::record_authentication(exchange, method, reply))?;
         // The most specific filter comes first, so its values take precedence.
         identity::merge(&mut exchange.added_headers, found);
     }

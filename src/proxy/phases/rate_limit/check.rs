@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::limiter::RateLimiter;
+use crate::model::clients::ClientSample;
 use crate::proxy::exchange::Exchange;
+use crate::proxy::phases::refusal;
 use crate::proxy::transport::failure::{Failure, Quota};
 
 /// Counts a request for the limits of its rule; fails, and uses none of them, if one is reached.
@@ -14,8 +16,20 @@ pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), Fa
     }
     let request = exchange.received();
     let limits = filters.limits.applying(&exchange.input);
-    let clients = limits.map(|limit| (limit, limit.client(&request)));
-    limiter.admit(clients, &exchange.worker.clock).map_err(|(limit, wait)| {
+    let mut key = None;
+    let clients = limits.map(|limit| {
+        let client = limit.client(&request);
+        key.get_or_insert_with(|| client.key_hash());
+        (limit, client)
+    });
+    let admitted = limiter.admit(clients, &exchange.worker.clock);
+    if let (Some(route), Some(key)) = (&exchange.route, key) {
+        let entry = ClientSample::entry(refusal::counted_address(exchange), key, admitted.is_err());
+        route.payload.stats.counters.limited_clients().insert(entry);
+    }
+    admitted.map_err(|(refusing, wait)| {
+        refusal::record_rate_limit(exchange, &refusing.rule);
+        let limit = refusing.limit;
         Failure::Limited(Quota {
             count: limit.count,
             window: whole_seconds(limit.window),

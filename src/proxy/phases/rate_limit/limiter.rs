@@ -13,7 +13,7 @@ use super::refusals::Refusals;
 use crate::filters::{ActiveLimit, ClientBuckets, LimitClient};
 use crate::model::limits::REPORT_BUCKETS;
 use crate::model::moment::Moment;
-use crate::model::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
+use crate::model::rate_limit::{BucketId, BucketLevel, Usage};
 use crate::model::traffic::RefusedClient;
 use crate::routing::rate_limit::Bucket;
 use crate::telemetry::clock::Clock;
@@ -49,7 +49,7 @@ impl RateLimiter {
         &self,
         limits: impl Iterator<Item = (&'l ActiveLimit, LimitClient)>,
         clock: &Clock,
-    ) -> Result<(), (RateLimit, Duration)> {
+    ) -> Result<(), (&'l ActiveLimit, Duration)> {
         let now = clock.now();
         let mut charges: Vec<Charge<'_>> = limits
             .map(|(limit, client)| {
@@ -69,7 +69,7 @@ impl RateLimiter {
             charge.wait = bucket.check(&charge.limit.limit, now).err();
         }
         let enforced = charges.iter().filter(|charge| !charge.limit.is_dry_run);
-        let refusing = enforced.filter_map(|charge| Some((charge.limit.limit, charge.wait?)));
+        let refusing = enforced.filter_map(|charge| Some((charge.limit, charge.wait?)));
         let refusal = refusing.max_by_key(|(_, wait)| *wait);
         if refusal.is_none() {
             for charge in charges.iter().filter(|charge| charge.wait.is_none()) {
@@ -217,6 +217,7 @@ const KEPT_REMAINING_MIN: Duration = Duration::from_secs(2);
 mod tests {
     use super::*;
     use crate::model::limits::NODE_BUCKETS;
+    use crate::model::rate_limit::RateLimit;
 
     #[test]
     fn a_full_report_has_the_heaviest_clients_and_counts_the_others() {

@@ -1,0 +1,77 @@
+//! Finds the command in the next step of a problem, so that people can copy it and scripts run it.
+//!
+//! A command stands at the beginning of the text, after a colon, or between backticks.
+
+/// The command of a next step, ready for a shell. There is none if the step has several commands, or
+/// one with a placeholder such as `NAME`.
+pub(super) fn next_command(next: &str) -> Option<String> {
+    let mut starts = next.match_indices("tradewind ").map(|(start, _)| start);
+    let start = starts.next()?;
+    let (before, rest) = next.split_at(start);
+    if starts.next().is_some() {
+        return None;
+    }
+    let command = if before.ends_with('`') {
+        rest.split('`').next()?
+    } else if before.is_empty() || before.ends_with(": ") {
+        let end = ["; ", ", ", " ("].into_iter().filter_map(|mark| rest.find(mark)).min();
+        &rest[..end.unwrap_or(rest.len())]
+    } else {
+        return None;
+    };
+    let words: Option<Vec<String>> = command.split_whitespace().map(shell_word).collect();
+    Some(words?.join(" "))
+}
+
+/// The word as a shell needs it; none for a placeholder.
+fn shell_word(word: &str) -> Option<String> {
+    let has_capitals = word.contains(|it: char| it.is_ascii_uppercase());
+    if has_capitals && word.chars().all(|it| it.is_ascii_uppercase() || "_:/".contains(it)) {
+        return None;
+    }
+    let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:=@,%+".contains(it));
+    let quoted = word.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
+    if is_plain || quoted.is_some_and(|inner| !inner.contains('\'')) {
+        return Some(word.to_owned());
+    }
+    Some(format!("'{}'", word.replace('\'', r"'\''")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_is_found_without_the_words_around_it() {
+        for (next, command) in [
+            ("tradewind keys", "tradewind keys"),
+            ("correct the rule, or: tradewind rule delete a", "tradewind rule delete a"),
+            ("compare its `nodes` with `tradewind status`", "tradewind status"),
+            (
+                "correct it, then: tradewind certificate renew *.a.example (the next try is at 9)",
+                "tradewind certificate renew '*.a.example'",
+            ),
+            ("tradewind maintenance off '*'", "tradewind maintenance off '*'"),
+            (
+                "tradewind check --orchestrator http://[::1]:7400",
+                "tradewind check --orchestrator 'http://[::1]:7400'",
+            ),
+            ("tradewind token o'neil --role reader", r"tradewind token 'o'\''neil' --role reader"),
+        ] {
+            assert_eq!(next_command(next).as_deref(), Some(command));
+        }
+    }
+
+    #[test]
+    fn a_step_that_needs_a_choice_has_no_command() {
+        for next in [
+            "",
+            "check the service at http://10.0.0.1",
+            "let it join: tradewind join-token --id NAME",
+            "tradewind certificate list; after a correction, tradewind certificate renew a",
+            "start tradewind again",
+        ] {
+            assert_eq!(next_command(next), None, "{next}");
+        }
+    }
+}

@@ -1,0 +1,414 @@
+//! Which refusals of the rule `shop` are a problem, on both sides of each threshold.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Range;
+use std::time::Duration;
+
+use super::{Versions, refusal_problems, suspects};
+use crate::engine::fleet_traffic::FleetTraffic;
+use crate::engine::node_state::Severity;
+use crate::engine::problems::Problem;
+use crate::engine::protection::outline::{Outline, Protection, ProtectionKind};
+use crate::engine::refusals::changes::PastVersion;
+use crate::model::clients::ClientSet;
+use crate::model::ids::{NodeId, Revision, RuleId, Version};
+use crate::model::moment::Moment;
+use crate::model::refusal::{RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals};
+use crate::model::rule::HostPattern;
+use crate::model::traffic::{RefusedClient, TrafficSummary};
+
+/// Client addresses, as numbers.
+const MANY: Range<u32> = 0xcb00_7100..0xcb00_7140;
+const FEW: Range<u32> = 0xc633_6401..0xc633_6404;
+const ONE: Range<u32> = 0xc633_6401..0xc633_6402;
+const LOAD_BALANCER: Range<u32> = 0x0a00_0005..0x0a00_0006;
+
+/// One node with the rule `shop`, and the history of what refuses its requests.
+struct Bed {
+    traffic: FleetTraffic,
+    second: u64,
+    cause: RefusalCause,
+    subject: RuleId,
+    /// Each with its second, the newest first.
+    versions: Vec<(u64, PastVersion)>,
+    /// The clients that a rate limit admits.
+    admitted: Range<u32>,
+}
+
+fn id(text: &str) -> RuleId {
+    RuleId::parse(text).unwrap()
+}
+
+fn address(number: u32) -> IpAddr {
+    Ipv4Addr::from_bits(number).into()
+}
+
+fn site(kind: ProtectionKind, settings: &'static str) -> Option<Outline> {
+    let protections = vec![Protection { kind, when: Vec::new(), settings: settings.into() }];
+    Some(Outline { is_site: true, protections, ..Outline::default() })
+}
+
+fn access(settings: &'static str) -> Option<Outline> {
+    site(ProtectionKind::Access, settings)
+}
+
+fn rule_for(host: &str) -> Option<Outline> {
+    Some(Outline { hosts: vec![HostPattern::Exact(host.to_owned())], ..Outline::default() })
+}
+
+impl Bed {
+    fn new(cause: RefusalCause) -> Bed {
+        let subject = id(if cause == RefusalCause::NoRule { "shop" } else { "office" });
+        let (traffic, versions) = (FleetTraffic::default(), Vec::new());
+        Bed { traffic, second: 10_000, cause, subject, versions, admitted: 0..0 }
+    }
+
+    /// After five minutes with 100 served requests a second, a commit creates this.
+    fn after_commit(cause: RefusalCause, outline: Option<Outline>) -> Bed {
+        let mut bed = Bed::new(cause);
+        bed.run(300, 100, 0, MANY);
+        bed.commit(outline);
+        bed
+    }
+
+    fn now(&self) -> Moment {
+        Moment::START + Duration::from_secs(self.second)
+    }
+
+    fn commit(&mut self, outline: Option<Outline>) -> &mut PastVersion {
+        let number = self.versions.len() as u64 + 1;
+        let version = PastVersion {
+            version: Version::new(number).unwrap(),
+            revision: Revision(40 + number),
+            age: Duration::ZERO,
+            author: "anna".to_owned(),
+            outline,
+            is_first: number == 1,
+            is_staged: false,
+            has_moved_protection: false,
+        };
+        self.versions.insert(0, (self.second, version));
+        &mut self.versions[0].1
+    }
+
+    /// Each second has this many served requests, and this many refused ones of these clients.
+    fn run(&mut self, seconds: u64, served: u64, refused: u64, clients: Range<u32>) {
+        let is_unmatched = self.cause == RefusalCause::NoRule;
+        let mut rule = RuleRefusals::new(id("shop"));
+        rule.answered = served + if is_unmatched { 0 } else { refused };
+        self.admitted.clone().for_each(|client| rule.limited.insert(address(client), 0, false));
+        let mut summary = TrafficSummary { window: Duration::from_secs(1), ..Default::default() };
+        if refused > 0 {
+            let mut set = ClientSet::default();
+            for client in clients.map(address) {
+                set.merge(ClientSet::of(client));
+                rule.limited.insert(client, 0, true);
+                summary.refused.push(RefusedClient {
+                    rule: self.subject.clone(),
+                    limit: "5/s".to_owned(),
+                    client: client.to_string(),
+                    requests: 1,
+                    is_dry_run: false,
+                });
+            }
+            summary.refused.truncate(4);
+            let by = (!is_unmatched).then(|| self.subject.clone());
+            let reason = RefusalReason { cause: self.cause, by };
+            rule.causes.push(Refusals { reason, requests: refused, clients: set });
+        }
+        summary.refusals = Some(RefusalSummary { rules: vec![rule], ..Default::default() });
+        for _ in 0..seconds {
+            self.traffic.heard(&NodeId::parse("fra1").unwrap(), "fra", &summary, self.now());
+            self.second += 1;
+        }
+    }
+
+    /// One request a minute.
+    fn run_quietly(&mut self, minutes: u64, is_refused: bool) {
+        for _ in 0..minutes {
+            self.second += 59;
+            self.run(1, u64::from(!is_refused), u64::from(is_refused), ONE);
+        }
+    }
+
+    fn problem(&self) -> Option<Problem> {
+        let aged = self.versions.iter().map(|(second, version)| PastVersion {
+            age: Duration::from_secs(self.second - second),
+            ..version.clone()
+        });
+        let mut versions = Versions::new();
+        if suspects(&self.traffic, self.now()).contains(&self.subject) {
+            versions.insert(self.subject.clone(), aged.collect());
+        }
+        let mut problems = refusal_problems(&self.traffic, &versions, self.now());
+        assert!(problems.len() <= 1, "{problems:?}");
+        problems.pop()
+    }
+
+    fn severity(&self) -> Option<Severity> {
+        self.problem().map(|problem| problem.severity)
+    }
+
+    fn is_error(&self) -> bool {
+        self.severity() == Some(Severity::Error)
+    }
+
+    fn command(&self) -> String {
+        self.problem().expect("there is a problem").command().expect("it has a command")
+    }
+}
+
+#[test]
+fn a_new_site_that_refuses_everybody_is_named_within_seconds_with_its_commit() {
+    let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
+    let began = bed.now();
+    bed.run(4, 0, 100, MANY);
+    assert_eq!(bed.problem(), None, "two seconds of evidence are too few");
+    bed.run(1, 0, 100, MANY);
+    let problem = bed.problem().unwrap();
+    assert_eq!(
+        problem.line(),
+        "site office refuses all requests for shop since revision 41 by anna: its access filter \
+         denies them; 0 % were refused before; the site has no match.hosts, so it applies to every \
+         host; next: if that is not intended, undo this change: tradewind rule delete office"
+    );
+    assert_eq!((problem.kind, problem.severity), ("refusals_rose", Severity::Error));
+    assert_eq!((problem.rule, problem.revision), (Some(id("office")), Some(Revision(41))));
+    assert_eq!(problem.since, Some(began));
+    bed.commit(None);
+    assert_eq!(bed.problem(), None, "the undo ends it at once");
+}
+
+#[test]
+fn a_rise_is_an_error_then_a_warning_and_then_a_notice() {
+    let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
+    for (seconds, severity) in [
+        (1_799, Severity::Error),
+        (1, Severity::Warning),
+        (1_799, Severity::Warning),
+        (1, Severity::Notice),
+    ] {
+        bed.run(seconds, 0, 100, MANY);
+        assert_eq!(bed.severity(), Some(severity), "at {}", bed.second);
+    }
+    bed.second += 17;
+    assert!(bed.problem().is_some());
+    bed.second += 1;
+    assert_eq!(bed.problem(), None, "the clients have stopped coming");
+}
+
+#[test]
+fn a_fifth_of_the_requests_has_to_be_lost() {
+    for (refused, is_error) in [(19, false), (21, true)] {
+        let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
+        bed.run(60, 100 - refused, refused, MANY);
+        assert_eq!(bed.is_error(), is_error, "{refused}");
+    }
+}
+
+#[test]
+fn refusals_that_take_nothing_from_the_served_requests_are_no_error() {
+    for clients in [MANY, FEW, LOAD_BALANCER] {
+        let mut bed = Bed::after_commit(RefusalCause::Access, access("deny /.git"));
+        for _ in 0..60 {
+            bed.run(1, 95, 5_000, clients.clone());
+            assert!(!bed.is_error(), "{:?}", bed.problem());
+        }
+    }
+}
+
+#[test]
+fn banning_a_few_busy_clients_is_no_problem_but_refusing_the_only_ones_is() {
+    for (served, is_error) in [(20, false), (5, true)] {
+        let mut bed = Bed::after_commit(RefusalCause::Access, access("deny them"));
+        bed.run(60, served, 100 - served, FEW);
+        assert_eq!(bed.is_error(), is_error, "{served}");
+    }
+}
+
+#[test]
+fn refusals_that_begin_long_after_a_commit_are_not_blamed_on_it() {
+    for (delay, is_staged, is_error) in [(110, false, true), (130, false, false), (900, true, true)]
+    {
+        let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
+        bed.versions[0].1.is_staged = is_staged;
+        bed.run(delay, 100, 0, MANY);
+        bed.run(20, 0, 100, MANY);
+        assert_eq!(bed.is_error(), is_error, "{delay}");
+    }
+}
+
+#[test]
+fn without_earlier_traffic_the_clients_decide() {
+    let new_rule = access("office").map(|site| Outline { is_site: false, ..site });
+    for (outline, served, clients, is_error) in [
+        (access("office"), 0, MANY, true),
+        (access("office"), 0, LOAD_BALANCER, true),
+        (access("office"), 0, FEW, false),
+        (access("office"), 9, MANY, true),
+        (access("office"), 11, MANY, false),
+        (new_rule.clone(), 0, LOAD_BALANCER, false),
+        (new_rule, 0, MANY, true),
+    ] {
+        let mut bed = Bed::new(RefusalCause::Access);
+        bed.commit(outline);
+        bed.second += 600;
+        bed.run(10, served, 100 - served, clients.clone());
+        assert_eq!(bed.is_error(), is_error, "{served} served, {clients:?}");
+    }
+}
+
+#[test]
+fn a_restarted_orchestrator_finds_the_commit_again() {
+    let mut bed = Bed::after_commit(RefusalCause::Access, access("everybody"));
+    bed.run(100, 100, 0, MANY);
+    bed.commit(access("office"));
+    bed.run(100, 0, 100, MANY);
+    bed.traffic = FleetTraffic::default();
+    bed.run(3, 0, 100, MANY);
+    assert_eq!(bed.command(), "tradewind rule rollback office --to 1");
+}
+
+#[test]
+fn one_request_a_minute_is_enough() {
+    let mut bed = Bed::new(RefusalCause::Access);
+    bed.run_quietly(30, false);
+    bed.commit(access("office"));
+    bed.run_quietly(4, true);
+    assert_eq!(bed.problem(), None);
+    for _ in 0..20 {
+        bed.run_quietly(1, true);
+        assert!(bed.is_error(), "at {}", bed.second);
+    }
+    bed.second += 58;
+    assert!(bed.is_error(), "also between two requests");
+}
+
+#[test]
+fn a_scanner_on_a_quiet_rule_is_not_taken_for_its_clients() {
+    let mut bed = Bed::new(RefusalCause::Access);
+    bed.run_quietly(30, false);
+    bed.commit(access("deny /.git"));
+    for _ in 0..90 {
+        bed.run(1, 0, 10, FEW);
+        assert_eq!(bed.problem(), None);
+    }
+}
+
+#[test]
+fn neither_an_unrelated_edit_nor_a_failed_repair_gets_the_blame() {
+    let mut bed = Bed::after_commit(RefusalCause::Access, access("everybody"));
+    bed.run(30, 100, 0, MANY);
+    bed.commit(access("office"));
+    bed.run(30, 0, 100, MANY);
+    bed.commit(access("office"));
+    assert_eq!(bed.problem().unwrap().revision, Some(Revision(42)));
+    bed.commit(access("another office"));
+    for seconds in [10, 600] {
+        bed.run(seconds, 0, 100, MANY);
+        let problem = bed.problem().unwrap();
+        assert_eq!(problem.revision, Some(Revision(42)));
+        assert!(problem.next.ends_with("the later ones: tradewind rule rollback office --to 1"));
+    }
+    bed.commit(access("everybody"));
+    bed.run(30, 30, 70, MANY);
+    assert_eq!(bed.problem(), None, "a change that was undone is not blamed again");
+}
+
+#[test]
+fn an_unrelated_edit_of_an_old_site_is_not_blamed() {
+    let mut bed = Bed::new(RefusalCause::Access);
+    bed.commit(access("office"));
+    bed.second += 3_600;
+    bed.run(100, 100, 0, MANY);
+    bed.commit(access("office"));
+    bed.run(20, 0, 100, MANY);
+    assert_eq!(bed.problem().unwrap().kind, "mostly_refused");
+}
+
+#[test]
+fn a_new_password_is_a_problem_until_clients_sign_in() {
+    let password = site(ProtectionKind::Authentication, "anna");
+    let mut bed = Bed::after_commit(RefusalCause::NoCredentials, password.clone());
+    bed.run(10, 19, 81, MANY);
+    assert!(bed.is_error());
+    bed.run(5, 21, 79, MANY);
+    assert_eq!(bed.problem(), None);
+
+    let mut bed = Bed::new(RefusalCause::NoCredentials);
+    bed.commit(password);
+    bed.run(60, 0, 1, LOAD_BALANCER);
+    assert_eq!(bed.problem(), None, "nobody was served before");
+}
+
+#[test]
+fn a_deleted_or_moved_rule_is_brought_back() {
+    for (outline, what) in [(None, "deleted it"), (rule_for("shpo"), "changed what it matches")] {
+        let mut bed = Bed::after_commit(RefusalCause::NoRule, rule_for("shop"));
+        bed.run(30, 100, 0, MANY);
+        bed.commit(outline);
+        bed.run(10, 0, 100, MANY);
+        let text = "all requests for shop get 404 (no rule matches) since revision 42 by anna";
+        assert_eq!(bed.problem().unwrap().text, format!("{text}, which {what}"));
+        assert_eq!(bed.command(), "tradewind rule rollback shop --to 1");
+    }
+}
+
+#[test]
+fn a_rollout_is_aborted_and_moved_protection_is_undone_as_a_whole() {
+    let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
+    bed.run(10, 0, 100, MANY);
+    bed.versions[0].1.has_moved_protection = true;
+    assert_eq!(bed.command(), "tradewind rollback 41 --yes");
+    bed.versions[0].1.is_staged = true;
+    assert_eq!(bed.command(), "tradewind rollout abort office");
+    bed.commit(access("office"));
+    let next = bed.problem().unwrap().next;
+    assert!(next.ends_with("undo this change: tradewind rule delete office"), "{next}");
+}
+
+#[test]
+fn a_limit_is_judged_by_the_share_of_the_clients_that_it_refuses() {
+    let others = 0xc000_0200..0xc000_0600;
+    for (refused, admitted, severity) in [
+        (MANY, FEW, Some(Severity::Error)),
+        (MANY, others.clone(), None),
+        (FEW, 0..0, None),
+        (ONE, others.clone(), None),
+        (LOAD_BALANCER, others, None),
+        (LOAD_BALANCER, 0..0, Some(Severity::Warning)),
+    ] {
+        let mut bed = Bed { admitted: admitted.clone(), ..Bed::new(RefusalCause::RateLimit) };
+        bed.run(60, 10, 1_000, refused.clone());
+        assert_eq!(bed.severity(), severity, "{refused:?} of {admitted:?}");
+    }
+}
+
+#[test]
+fn a_limit_that_sees_one_address_names_it() {
+    let mut bed = Bed::new(RefusalCause::RateLimit);
+    bed.run(10, 5, 95, LOAD_BALANCER);
+    let problem = bed.problem().unwrap();
+    assert_eq!(
+        problem.text,
+        "the rate limit of office refuses every client address, and 95 % of the requests for shop; \
+         all clients are counted as 10.0.0.5"
+    );
+    assert!(problem.next.contains("`--trusted-proxies 10.0.0.5`"), "{}", problem.next);
+    assert_eq!(bed.command(), "tradewind get office");
+}
+
+#[test]
+fn a_new_limit_is_blamed_unless_it_only_stops_an_abusive_client() {
+    let limit = site(ProtectionKind::RateLimit, "5/s");
+    let mut bed = Bed::after_commit(RefusalCause::RateLimit, limit.clone());
+    bed.run(10, 10, 90, MANY);
+    assert_eq!(bed.command(), "tradewind rule delete office");
+    bed.run(1_800, 10, 90, MANY);
+    let problem = bed.problem().unwrap();
+    assert_eq!((problem.kind, problem.severity), ("limit_refuses_most", Severity::Error));
+
+    let mut bed = Bed { admitted: MANY, ..Bed::after_commit(RefusalCause::RateLimit, limit) };
+    bed.run(10, 10, 90, ONE);
+    assert_eq!(bed.problem(), None);
+}

@@ -1,0 +1,104 @@
+//! Reads the histories of the rules and sites that refuse requests, so that `engine/refusals` can name
+//! the commit that caused it.
+//!
+//! The histories are in the store, so they survive a restart. Only those of suspects that have changed
+//! within the last hour are read.
+
+use std::time::Duration;
+
+use super::fleet::state::FleetState;
+use super::records::Records;
+use crate::engine::filed::Filed;
+use crate::engine::problems::Problem;
+use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
+use crate::engine::refusal_problems::{Versions, refusal_problems, suspects};
+use crate::engine::refusals::changes::{BLAME_PERIOD, PastVersion};
+use crate::model::ids::{Revision, RuleId, Version};
+use crate::model::ledger::Ledger;
+use crate::model::moment::{Moment, WallTime};
+use crate::model::record::Record;
+use crate::wire::rules::protection::{StoredRules, newest};
+use crate::wire::rules::rollout_proto::rollout_of;
+
+/// Histories that are read for one list of problems.
+const SUSPECTS_MAX: usize = 20;
+
+/// The refusals of the fleet that need attention.
+pub(super) fn problems(records: &Records, fleet: &FleetState, now: Moment) -> Vec<Problem> {
+    let view = records.view();
+    let wall = records.clock.wall();
+    let has_changed = |id: &RuleId| {
+        view.ledger.record(id).is_none_or(|record| age(record.changed, wall) < BLAME_PERIOD)
+    };
+    // The traffic is not locked while the store is read.
+    let suspects = suspects(&fleet.traffic(), now);
+    let changed = suspects.into_iter().filter(has_changed).take(SUSPECTS_MAX);
+    let versions: Versions =
+        changed.map(|id| (id.clone(), past_versions(records, &view.ledger, &id, wall))).collect();
+    refusal_problems(&fleet.traffic(), &versions, now)
+}
+
+/// The versions of a rule, the newest first.
+fn past_versions(
+    records: &Records,
+    ledger: &Ledger,
+    id: &RuleId,
+    now: WallTime,
+) -> Vec<PastVersion> {
+    let versions = in_force(records, id).into_iter().map(|Filed { record, note, .. }| {
+        let rollout = record.body.data().and_then(|data| rollout_of(data));
+        PastVersion {
+            version: record.version,
+            revision: record.revision,
+            age: age(rollout.as_ref().map_or(record.changed, |rollout| rollout.began), now),
+            outline: outline(&record),
+            is_first: record.version == Version::FIRST || record.created == record.changed,
+            is_staged: rollout.is_some(),
+            author: rollout.map_or_else(|| note.author().to_owned(), |rollout| rollout.author),
+            has_moved_protection: false,
+        }
+    });
+    let mut versions: Vec<PastVersion> = versions.collect();
+    if let Some(current) = versions.first_mut() {
+        current.has_moved_protection = has_moved_protection(records, ledger, id, current.revision);
+    }
+    versions
+}
+
+/// Whether this commit removed protection from another rule, and none of its rules has changed since.
+fn has_moved_protection(
+    records: &Records,
+    ledger: &Ledger,
+    id: &RuleId,
+    revision: Revision,
+) -> bool {
+    let commits = records.recent_changes();
+    let Some(commit) = commits.iter().find(|commit| commit.position.revision == revision) else {
+        return false;
+    };
+    let is_unchanged = |id: &RuleId| ledger.record(id).is_some_and(|it| it.revision == revision);
+    let is_loosened = |id: &RuleId| {
+        let versions = in_force(records, id);
+        let [after, before] = [0, 1].map(|place| outline(&versions.get(place)?.record));
+        RuleChange { id: id.clone(), before, after }.loosened().is_some()
+    };
+    let mut rules = commit.rules.iter().map(|rule| &rule.id);
+    commit.rules.len() == commit.rules_total
+        && rules.clone().all(is_unchanged)
+        && rules.any(|other| other != id && is_loosened(other))
+}
+
+/// The versions of a rule that were in force, the newest first. A store that fails is reported as a
+/// problem of its own.
+fn in_force(records: &Records, id: &RuleId) -> Vec<Filed> {
+    let history = records.store.history(id).unwrap_or_default();
+    history.into_iter().map(|entry| entry.filed).filter(Filed::was_in_force).collect()
+}
+
+fn outline(record: &Record) -> Option<Outline> {
+    StoredRules.outline(&newest(record.body.data()?))
+}
+
+fn age(time: WallTime, now: WallTime) -> Duration {
+    Duration::from_millis(now.0.saturating_sub(time.0))
+}

@@ -1,0 +1,153 @@
+//! Records why a request was refused and which rule or site decided, for the access log, the metrics
+//! and the traffic summaries.
+//!
+//! All of this runs after the decision, so only refused requests pay for it.
+
+use std::net::IpAddr;
+
+use http::StatusCode;
+use http::header::AUTHORIZATION;
+
+use crate::filters::{ActiveFilters, AuthMethod};
+use crate::model::clients::ClientSet;
+use crate::model::ids::RuleId;
+use crate::model::network::is_private;
+use crate::model::refusal::{RefusalCause, RefusalReason};
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::reply::Reply;
+use crate::proxy::routes::policy::RulePolicy;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers::X_FORWARDED_FOR;
+use crate::telemetry::auth_failure::AuthFailure;
+use crate::telemetry::refusals::Refusal;
+
+/// Records a failure if it is a refusal, unless its phase has recorded it already.
+#[cold]
+pub(crate) fn record_failure(exchange: &Exchange, failure: Failure) {
+    if exchange.recorder.is_refused() {
+        return;
+    }
+    let (cause, by) = match failure {
+        Failure::Denied(_) | Failure::Closed => return record_denial(exchange),
+        Failure::NoRoute => (RefusalCause::NoRule, None),
+        Failure::RuleFull => (RefusalCause::ConcurrencyLimit, full_level(exchange)),
+        Failure::TooLarge => (RefusalCause::BodyLimit, level_with_body_limit(exchange)),
+        Failure::Overloaded => (RefusalCause::Overload, None),
+        Failure::BadRequest(_)
+        | Failure::TargetTooLong
+        | Failure::Misdirected
+        | Failure::MethodRefused
+        | Failure::SlowRequest => (RefusalCause::BadRequest, None),
+        _ => return,
+    };
+    record(exchange, Refusal { cause, filter: None }, by);
+}
+
+/// Records that a rate limit of this rule or site has refused the request.
+pub(super) fn record_rate_limit(exchange: &Exchange, by: &RuleId) {
+    let refusal = Refusal { cause: RefusalCause::RateLimit, filter: Some("rateLimit") };
+    record(exchange, refusal, Some(by));
+}
+
+/// Records that an authentication method has ended the request with this reply. A method that is
+/// unavailable has failed, and has refused nothing.
+pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, reply: &Reply) {
+    let status = match reply {
+        Reply::Response(response) => response.status(),
+        Reply::Failure(failure) => failure.status(),
+    };
+    let Some(reason) = exchange.recorder.auth_failure() else { return };
+    if status.is_server_error() {
+        return;
+    }
+    // An auth service does not say why it refuses, but these responses ask for a sign-in.
+    let asks_for_sign_in = status.is_redirection()
+        || status == StatusCode::UNAUTHORIZED
+            && !exchange.parts.headers.contains_key(AUTHORIZATION);
+    let cause = match reason {
+        AuthFailure::NoCredentials => RefusalCause::NoCredentials,
+        AuthFailure::ServiceRefused if asks_for_sign_in => RefusalCause::NoCredentials,
+        _ => RefusalCause::Authentication,
+    };
+    let filter = Some(match method {
+        AuthMethod::Basic(_) => "basicAuth",
+        AuthMethod::Forward(_) => "forwardAuth",
+        AuthMethod::Token(_) => "jwt",
+    });
+    let by = owner(exchange, |filters| filters.auth.all().any(|own| std::ptr::eq(own, method)));
+    record(exchange, Refusal { cause, filter }, by);
+}
+
+/// The address by which statistics tell clients apart. Behind a load balancer that is not among the
+/// trusted proxies, it is the address that the load balancer reports. No request is decided by it.
+pub(super) fn counted_address(exchange: &Exchange) -> IpAddr {
+    let address = exchange.client_address();
+    if exchange.trusted.is_some() || !is_private(address) {
+        return address;
+    }
+    let forwarded = exchange.parts.headers.get_all(X_FORWARDED_FOR).iter().next_back();
+    let last = forwarded.and_then(|value| value.to_str().ok()?.rsplit(',').next());
+    last.and_then(|text| text.trim().parse().ok()).unwrap_or(address)
+}
+
+/// Records the denial of an `access` filter, or of a rewrite that would have bypassed protection.
+fn record_denial(exchange: &Exchange) {
+    let Some(route) = &exchange.route else { return };
+    let url = exchange.url();
+    let request = exchange.match_input(&url);
+    let mut answering = route.payload.policy.filters.answer.applying(&exchange.input);
+    let (filter, by) = match answering.find(|it| it.protects() && it.answer(&request).is_some()) {
+        Some(denying) => {
+            let has_it = |filters: &ActiveFilters| {
+                filters.answer.all().any(|own| std::ptr::addr_eq(own, denying))
+            };
+            ("access", owner(exchange, has_it))
+        }
+        None => ("rewrite", Some(&route.id)),
+    };
+    record(exchange, Refusal { cause: RefusalCause::Access, filter: Some(filter) }, by);
+}
+
+fn record(exchange: &Exchange, refusal: Refusal, by: Option<&RuleId>) {
+    let rule = if refusal.cause == RefusalCause::NoRule {
+        let url = exchange.url();
+        exchange.worker.routes.load().former.find(&exchange.match_input(&url)).cloned()
+    } else {
+        exchange.route.as_ref().filter(|route| !route.is_site()).map(|route| route.id.clone())
+    };
+    let reason = RefusalReason { cause: refusal.cause, by: by.cloned() };
+    let client = ClientSet::of(counted_address(exchange));
+    exchange.worker.tally.refusals.count(rule, reason, client);
+    exchange.recorder.refused(refusal, by.cloned());
+}
+
+/// The rule or site that has a filter. Rules with equal settings share their filters, and then the
+/// first level is the one that has decided.
+fn owner(exchange: &Exchange, has_it: impl Fn(&ActiveFilters) -> bool) -> Option<&RuleId> {
+    first_level(exchange, |policy| has_it(&policy.filters))
+}
+
+/// The rule or site whose `maxRequestBody` applies; none if the node's own limit is lower.
+fn level_with_body_limit(exchange: &Exchange) -> Option<&RuleId> {
+    let limit = exchange.route.as_ref()?.payload.policy.limits.max_request_body?;
+    if limit > exchange.worker.bounds.body {
+        return None;
+    }
+    first_level(exchange, |policy| policy.limits.max_request_body.is_some())
+}
+
+/// The rule or site whose `maxInFlight` is reached. If a request has ended meanwhile, it is the first
+/// one that has such a limit.
+fn full_level(exchange: &Exchange) -> Option<&RuleId> {
+    let route = exchange.route.as_ref()?;
+    let full = route.payload.policy.levels.iter().find(|level| level.is_full());
+    full.map(|level| &level.id)
+        .or_else(|| first_level(exchange, |policy| policy.limits.max_in_flight.is_some()))
+}
+
+/// The most specific of the request's rule and sites whose own settings are wanted.
+fn first_level(exchange: &Exchange, is_wanted: impl Fn(&RulePolicy) -> bool) -> Option<&RuleId> {
+    let route = exchange.route.as_ref()?;
+    let level = route.payload.policy.levels.iter().find(|level| is_wanted(&level.policy));
+    Some(level.map_or(&route.id, |level| &level.id))
+}

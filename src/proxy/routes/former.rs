@@ -1,0 +1,113 @@
+//! What rules matched before they were deleted or their `match` was changed, for an hour.
+//!
+//! Only requests that no rule matches are looked up here. This tells the clients that a change has
+//! locked out from scanners, which ask for hosts and paths that never had a rule.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::model::ids::RuleId;
+use crate::model::moment::WallTime;
+use crate::model::rule::Rule;
+use crate::routing::matcher::MatchInput;
+use crate::routing::table::{Route, Table};
+
+/// How long a version is remembered after it was replaced.
+const RETENTION: Duration = Duration::from_secs(3_600);
+/// Versions that are remembered.
+const VERSIONS_MAX: usize = 1_000;
+/// The memory for their expressions. A version that does not fit is not remembered.
+const EXPRESSION_BYTES: usize = 4 << 20;
+
+/// The former versions, as requests look them up. A copy is a few pointers.
+#[derive(Clone)]
+pub(crate) struct FormerRules(Table<FormerVersion>);
+
+/// The control side's state of the former versions.
+pub(super) struct FormerRulesState {
+    rules: FormerRules,
+    /// The keys in the table, the oldest first. They are serial numbers, because a rule can have
+    /// several former versions.
+    keys: VecDeque<RuleId>,
+    serial: u64,
+}
+
+#[derive(Debug)]
+struct FormerVersion {
+    rule: RuleId,
+    replaced: Instant,
+}
+
+impl FormerRules {
+    /// The rule that would have matched this request.
+    pub(crate) fn find(&self, request: &MatchInput<'_>) -> Option<&RuleId> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let header = |name: &str| request.headers?.get(name)?.to_str().ok();
+        let matched = self.0.find_where(request, &header, &|route, _| route.payload.is_recent())?;
+        Some(&matched.route.payload.rule)
+    }
+}
+
+impl FormerRulesState {
+    pub(super) fn new() -> FormerRulesState {
+        let mut table = Table::new(rand::random());
+        table.limit_expressions(EXPRESSION_BYTES);
+        FormerRulesState { rules: FormerRules(table), keys: VecDeque::new(), serial: 0 }
+    }
+
+    /// The versions for the next snapshot.
+    pub(super) fn rules(&self) -> FormerRules {
+        self.rules.clone()
+    }
+
+    /// Remembers a version that `next` has replaced, unless both match the same requests. `None`
+    /// means that the rule was deleted.
+    pub(super) fn replaced<T>(
+        &mut self,
+        former: &Route<T>,
+        had_requests: bool,
+        next: Option<&Rule>,
+    ) {
+        let is_same = next.is_some_and(|next| {
+            next.hosts == former.rule.hosts && next.alternatives == former.rule.alternatives
+        });
+        if is_same || former.is_site() || former.is_maintenance() {
+            return;
+        }
+        let table = &mut self.rules.0;
+        while let Some(oldest) = self.keys.front() {
+            if table.route(oldest).is_some_and(|route| route.payload.is_recent()) {
+                break;
+            }
+            table.remove(oldest);
+            self.keys.pop_front();
+        }
+        let is_full = self.keys.len() >= VERSIONS_MAX;
+        if is_full && !had_requests {
+            // When very many rules are deleted at once, those that had requests are remembered.
+            return;
+        }
+        self.serial += 1;
+        let key = RuleId::parse(&self.serial.to_string()).expect("digits are a valid id");
+        // The table prefers the older of two equal rules, and here the newer version is wanted.
+        let created = WallTime(u64::MAX - self.serial);
+        let version = FormerVersion { rule: former.id.clone(), replaced: Instant::now() };
+        let route = Route::compile(key.clone(), former.rule.clone(), created, |_| version);
+        if route.and_then(|route| table.try_insert(Arc::new(route))).is_err() {
+            return;
+        }
+        self.keys.push_back(key);
+        if is_full && let Some(oldest) = self.keys.pop_front() {
+            table.remove(&oldest);
+        }
+    }
+}
+
+impl FormerVersion {
+    fn is_recent(&self) -> bool {
+        self.replaced.elapsed() < RETENTION
+    }
+}
