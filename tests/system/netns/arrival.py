@@ -108,6 +108,11 @@ def checkers(fleet):
     fleet.operator.does(guide("arrival drain"))
     until(lambda: sees("sin", ["503", "503", "200"]), "HAProxy sees the drain")
     holds(lambda: sees("sin", ["503", "503", "200"]) and sees("fra", ["200"] * 3), "only `ready` in sin fails", 5)
+    fleet.operator.does(guide("arrival undrain"))
+    until(lambda: sees("sin", ["200"] * 3), "HAProxy sees the end of the drain")
+    kill(fleet.processes[ORCHESTRATOR])
+    fleet.operator.does(guide("arrival drain at a node"))
+    until(lambda: sees("sin", ["503", "503", "200"]), "HAProxy sees a drain that was written at a node")
 
 
 def start_pinned_http2_client(fleet):
