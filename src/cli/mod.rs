@@ -32,6 +32,7 @@ mod differences;
 mod drain;
 mod drain_arguments;
 mod entrances;
+mod explain;
 mod fleet;
 mod groups;
 mod history;
@@ -100,7 +101,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Diff(arguments) => wait_for(differences::diff(&arguments)),
         Command::Validate(paths) => apply::validate(&paths),
         Command::Schema => schema::print(),
-        Command::Explain(arguments) => wait_for(inspect::explain(&arguments)),
+        Command::Explain(arguments) => wait_for(explain::run(&arguments)),
         Command::Rule(command) => wait_for(rules::run(&command)),
         Command::Rollback(arguments) => wait_for(rollback::run(&arguments)),
         Command::Rollout(command) => wait_for(rollout::run(&command)),

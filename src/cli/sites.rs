@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::inspect::settings_table;
+use super::inspect::word;
 use crate::console::client::{Client, Stored};
+use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
 use crate::identity::hosts::covers;
@@ -48,6 +49,15 @@ pub(super) async fn show_effective(
         };
         groups.iter().map(text).collect::<Vec<_>>().join("\n\n")
     })
+}
+
+/// Settings, each with the rule or the site that says it.
+fn settings_table(settings: &[Value]) -> String {
+    let rows = settings.iter().map(|one| {
+        let value = one["value"].as_str().map_or_else(|| one["value"].to_string(), str::to_owned);
+        vec![word(one, "setting"), one_line(&value).into_owned(), word(one, "from")]
+    });
+    output::table(&["SETTING", "VALUE", "FROM"], rows.collect())
 }
 
 /// The patterns of a rule, each with a host that the same sites have.

@@ -1,13 +1,11 @@
-//! The request that `GET /v1/explain` asks about, from its query, and the rules that do not take it.
+//! The request that `GET /v1/explain` asks about, from its query.
 
 use http::header::{HOST, HeaderName, HeaderValue};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Method, Request, Uri, Version};
 use percent_encoding::percent_decode_str;
-use serde_json::{Value, json};
 
-use crate::model::ids::RuleId;
-use crate::proxy::phases::explain::ClientAddress;
+use crate::proxy::phases::explain::request::ClientAddress;
 
 /// The request that a query describes:
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201&client=203.0.113.9`.
@@ -68,9 +66,4 @@ fn with_host(url: Uri, host: &HeaderValue) -> Option<Uri> {
 fn header(text: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = text.split_once(':')?;
     Some((name.trim().parse().ok()?, value.trim().parse().ok()?))
-}
-
-/// Rules with why they do not take the request.
-pub(crate) fn rejected_json(rejected: &[(RuleId, String)]) -> Value {
-    rejected.iter().map(|(rule, why)| json!({ "rule": rule.as_str(), "why": why })).collect()
 }

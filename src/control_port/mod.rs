@@ -13,6 +13,7 @@ pub(crate) mod bodies;
 pub(crate) mod caller;
 pub(crate) mod connections;
 pub(crate) mod described_request;
+pub(crate) mod explanation;
 pub(crate) mod exposition;
 pub(crate) mod host_rights;
 pub(crate) mod lasting;

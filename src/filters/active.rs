@@ -16,6 +16,7 @@ use super::error_response::ReplaceError;
 use super::filter_input::FilterInput;
 use super::header_spelling::is_read_as;
 use super::received_request::ReceivedRequest;
+use super::source::FilterSource;
 use super::vary::{headers_in, vary_by};
 use crate::model::ids::RuleId;
 use crate::model::rule::{Alternative, Filter, Redirect, Rewrite};
@@ -72,6 +73,7 @@ pub(super) struct Step<T: ?Sized> {
     pub(super) when: Option<usize>,
     /// The place of its kind among all.
     pub(super) order: usize,
+    pub(super) source: FilterSource,
     pub(super) does: Arc<T>,
 }
 
@@ -140,6 +142,7 @@ pub(super) struct Activation<'a> {
     conditions: &'a [Alternative],
     when: Option<usize>,
     order: usize,
+    source: FilterSource,
 }
 
 impl ActiveFilters {
@@ -158,9 +161,10 @@ impl ActiveFilters {
             })
             .collect();
         for (order, activate) in kinds.iter().enumerate() {
-            for &(filter, conditions, when) in &numbered {
+            for (index, &(filter, conditions, when)) in numbered.iter().enumerate() {
+                let source = FilterSource { level: 0, index };
                 let mut activation =
-                    Activation { filters: &mut active, rule, conditions, when, order };
+                    Activation { filters: &mut active, rule, conditions, when, order, source };
                 activate(filter, &mut activation);
             }
         }
@@ -216,37 +220,45 @@ impl When {
 }
 
 impl Activation<'_> {
+    fn step<T: ?Sized>(&self, does: Arc<T>) -> Step<T> {
+        Step { when: self.when, order: self.order, source: self.source, does }
+    }
+
     /// It may respond before a target is looked for.
     pub(super) fn answer(&mut self, does: Arc<impl AnswerRequest + 'static>) {
-        self.filters.answer.0.push(Step { when: self.when, order: self.order, does });
+        let step = self.step::<dyn AnswerRequest>(does);
+        self.filters.answer.0.push(step);
     }
 
     /// It limits how many requests are let in.
     pub(super) fn limit(&mut self, limit: impl FnOnce(usize) -> ActiveLimit) {
-        let limits = &mut self.filters.limits.0;
-        let does = Arc::new(limit(limits.len()));
-        limits.push(Step { when: self.when, order: self.order, does });
+        let step = self.step(Arc::new(limit(self.filters.limits.0.len())));
+        self.filters.limits.0.push(step);
     }
 
     /// It asks who the client is.
     pub(super) fn authenticate(&mut self, method: AuthMethod) {
         let does = Arc::new(method);
-        self.filters.auth.0.push(Step { when: self.when, order: self.order, does });
+        let step = self.step(does);
+        self.filters.auth.0.push(step);
     }
 
     /// It changes URL and Host for the target.
     pub(super) fn rewrite(&mut self, does: Arc<Rewrite>) {
-        self.filters.rewrite.0.push(Step { when: self.when, order: self.order, does });
+        let step = self.step(does);
+        self.filters.rewrite.0.push(step);
     }
 
     /// It edits heads of requests.
     pub(super) fn edit_request(&mut self, does: Arc<impl EditHead + 'static>) {
-        self.filters.request.0.push(Step { when: self.when, order: self.order, does });
+        let step = self.step::<dyn EditHead>(does);
+        self.filters.request.0.push(step);
     }
 
     /// It edits heads of responses, but for the proxy's own errors.
     pub(super) fn edit_response(&mut self, does: Arc<impl EditHead + 'static>) {
-        self.filters.response.0.push(Step { when: self.when, order: self.order, does });
+        let step = self.step::<dyn EditHead>(does);
+        self.filters.response.0.push(step);
     }
 
     /// The response depends on the request headers that the templates of this filter read.
@@ -260,17 +272,20 @@ impl Activation<'_> {
     /// It sets the CORS headers of all responses.
     pub(super) fn cors(&mut self, does: Arc<impl CrossOrigin + 'static>) {
         self.filters.cors_depends_on_origin |= self.conditions.iter().any(reads_origin);
-        self.filters.cors.0.push(Step { when: self.when, order: self.order, does });
+        let step = self.step::<dyn CrossOrigin>(does);
+        self.filters.cors.0.push(step);
     }
 
     /// It compresses responses.
     pub(super) fn compress(&mut self, does: Arc<impl CompressResponse + 'static>) {
-        self.filters.compression.0.push(Step { when: self.when, order: self.order, does });
+        let step = self.step::<dyn CompressResponse>(does);
+        self.filters.compression.0.push(step);
     }
 
     /// It replaces errors.
     pub(super) fn replace_error(&mut self, does: Arc<impl ReplaceError + 'static>) {
-        self.filters.errors.0.push(Step { when: self.when, order: self.order, does });
+        let step = self.step::<dyn ReplaceError>(does);
+        self.filters.errors.0.push(step);
     }
 }
 

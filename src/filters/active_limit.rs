@@ -125,6 +125,11 @@ impl ActiveLimit {
         }
     }
 
+    /// Whether clients are told apart by their addresses alone.
+    pub(crate) fn is_by_address(&self) -> bool {
+        self.key == ClientKey::Address
+    }
+
     /// The name of this client in everything that leaves the node.
     pub(crate) fn reported(&self, client: &LimitClient) -> String {
         if self.key.may_be_secret() {

@@ -30,7 +30,8 @@ impl Coding {
     /// The best one first: zstd takes the least time for its size.
     pub(crate) const ALL: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
 
-    pub(super) fn name(self) -> &'static str {
+    /// Its name in `Content-Encoding`.
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Coding::Zstd => "zstd",
             Coding::Brotli => "br",

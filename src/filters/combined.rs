@@ -7,11 +7,14 @@
 use http::HeaderName;
 
 use super::active::{ActiveFilters, EditHead, Stage, Step};
+use super::source::FilterSource;
 
 /// The filters of one level, and how far the numbers of its conditions are moved.
 struct Level<'l> {
     filters: &'l ActiveFilters,
     moved: usize,
+    /// Its place among the levels.
+    number: usize,
 }
 
 impl ActiveFilters {
@@ -28,7 +31,7 @@ impl ActiveFilters {
         let mut conditions = Vec::new();
         let mut levels: Vec<Level<'_>> = Vec::new();
         for filters in rule.into_iter().chain(sites.iter().copied()).chain(&protecting) {
-            levels.push(Level { filters, moved: conditions.len() });
+            levels.push(Level { filters, moved: conditions.len(), number: levels.len() });
             conditions.extend(filters.conditions.iter().cloned());
         }
         let (of_rule, of_sites) = levels.split_at(usize::from(rule.is_some()));
@@ -60,7 +63,7 @@ impl ActiveFilters {
 
     /// The filters that protect, without the others.
     fn protection(&self) -> ActiveFilters {
-        let own = [Level { filters: self, moved: 0 }];
+        let own = [Level { filters: self, moved: 0, number: 0 }];
         let mut answer = most_specific_first(&own, |filters| &filters.answer);
         answer.0.retain(|step| step.does.protects());
         ActiveFilters {
@@ -78,7 +81,7 @@ fn most_specific_first<T: ?Sized>(
     stage: fn(&ActiveFilters) -> &Stage<T>,
 ) -> Stage<T> {
     let steps = |level: &Level<'_>| -> Vec<Step<T>> {
-        stage(level.filters).0.iter().map(|step| step.moved(level.moved)).collect()
+        stage(level.filters).0.iter().map(|step| step.moved(level)).collect()
     };
     Stage(levels.iter().flat_map(steps).collect())
 }
@@ -91,9 +94,9 @@ fn edits(
 ) -> Stage<dyn EditHead> {
     let mut named: Vec<HeaderName> = Vec::new();
     let mut kept: Vec<Vec<Step<dyn EditHead>>> = Vec::new();
-    for Level { filters, moved } in levels {
-        let steps = &stage(filters).0;
-        kept.push(steps.iter().map(|step| step.moved(*moved).without(&named)).collect());
+    for level in levels {
+        let steps = &stage(level.filters).0;
+        kept.push(steps.iter().map(|step| step.moved(level).without(&named)).collect());
         let unconditional = steps.iter().filter(|step| step.when.is_none());
         named.extend(unconditional.flat_map(|step| step.does.names()));
     }
@@ -101,9 +104,10 @@ fn edits(
 }
 
 impl<T: ?Sized> Step<T> {
-    fn moved(&self, by: usize) -> Step<T> {
-        let when = self.when.map(|number| number + by);
-        Step { when, order: self.order, does: self.does.clone() }
+    fn moved(&self, to: &Level<'_>) -> Step<T> {
+        let when = self.when.map(|number| number + to.moved);
+        let source = FilterSource { level: to.number, ..self.source };
+        Step { when, order: self.order, source, does: self.does.clone() }
     }
 }
 

@@ -18,6 +18,8 @@ pub(super) struct Kind {
     pub(super) read: fn(&mut Section<'_>, &mut Reading<'_>, &mut Findings) -> Option<Filter>,
     /// Adds what it does to the stages; passes over filters of other kinds.
     pub(super) activate: Activate,
+    /// Its settings in a few words, without secrets; `None` for filters of other kinds.
+    pub(super) describe: fn(&Filter) -> Option<String>,
 }
 
 /// What the settings of filters are read with.

@@ -10,6 +10,7 @@ pub(crate) mod client_name;
 mod coding;
 mod combined;
 pub(crate) mod compressed_head;
+pub(crate) mod condition_text;
 pub(crate) mod entity_tag;
 mod error_response;
 mod filter_input;
@@ -17,6 +18,7 @@ pub(crate) mod header_spelling;
 mod kind;
 mod origin;
 mod received_request;
+mod source;
 mod vary;
 
 mod auth;
@@ -31,19 +33,21 @@ use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::section::Section;
 use crate::schema::tree::Tree;
 
-pub(crate) use active::{ActiveFilters, Answer, EditHead, Stage};
+pub(crate) use active::{ActiveFilters, Answer, AnswerRequest, EditHead, Stage};
 pub(crate) use active_limit::{ActiveLimit, ClientBuckets, LimitClient};
 pub(crate) use auth::{AuthMethod, BasicAuth, ForwardAuth, RememberBy, TokenAuth, TokenSource};
 pub(crate) use coding::{AcceptEncoding, Coding, CompressResponse};
 pub(crate) use error_response::ErrorResponse;
 pub(crate) use filter_input::FilterInput;
 pub(crate) use kind::{Reading, RuleMatch};
+pub(crate) use kinds::access::reason as access_reason;
 pub(crate) use kinds::header_edits::fixed_headers;
 pub(crate) use kinds::redirect::read_redirect;
 pub(crate) use origin::is_app_origin;
 pub(crate) use received_request::{
     ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies,
 };
+pub(crate) use source::{FilterSource, SourcedStep};
 pub(crate) use template::{has_named_value, show as shown};
 pub(crate) use vary::{vary_by, vary_by_templates};
 
@@ -120,6 +124,14 @@ fn kind_of(entry: &Section<'_>) -> Result<&'static str, Flaw> {
 /// What the filters of this rule do, whose expressions have been compiled before.
 pub(crate) fn activate(rule: &RuleId, filters: &[Filter]) -> ActiveFilters {
     ActiveFilters::of(rule, filters, &KINDS.map(|kind| kind.activate))
+}
+
+/// The key of a filter, and its settings in a few words, without its `when`.
+pub(crate) fn describe(filter: &Filter) -> (&'static str, String) {
+    let (filter, _) = filter.parts();
+    let described = KINDS.iter().find_map(|kind| Some((kind.name, (kind.describe)(filter)?)));
+    // Only a program that uses `model` as a library can make a filter of another kind.
+    described.unwrap_or(("filter", String::new()))
 }
 
 /// The keys of all filters, in the order in which requests pass them.

@@ -71,7 +71,8 @@ impl Pipeline {
         response
     }
 
-    /// The phases that a request has to pass before a target receives it.
+    /// The phases that a request has to pass before a target receives it. `phases/explain/walk.rs`
+    /// follows this list, and a test compares the two.
     pub(crate) async fn before_target(&self, exchange: &mut Exchange) -> Result<(), Reply> {
         // These apply whichever rule would take the request.
         acme::answer_challenge(&self.challenges, exchange)?;

@@ -1,13 +1,17 @@
-// The form that explains a request: the rule that matches, those that do not, and the targets.
+// The form that explains a request: the verdict, the phases that lead to it, and the targets.
+//
+// The server words the verdict and the steps, so `tradewind explain` prints the same text.
 
 import { next } from "./commands.js";
-import { h, show } from "./dom.js";
+import { h, name, show } from "./dom.js";
 import { count, duration, isKnown, percent, shortUrl, visible } from "./format.js";
 import { regionName } from "./matrix.js";
 import { get } from "./requests.js";
 
 /** Rejected rules that are named. */
 const REJECTED = 20;
+/** The colours of the results of steps. */
+const TONES = { refuses: "bad", depends: "warn" };
 
 export async function explain(form) {
   const place = document.getElementById("explanation");
@@ -20,6 +24,8 @@ export async function explain(form) {
   for (const line of data.get("headers").split("\n")) {
     if (line.trim()) query.append("header", line.trim());
   }
+  const client = data.get("client")?.trim();
+  if (client) query.set("client", client);
   show(place, h("p", { class: "note" }, "Looking it up …"));
   try {
     show(place, answer(await get(`v1/explain?${query}`)));
@@ -29,19 +35,17 @@ export async function explain(form) {
 }
 
 function answer(found) {
+  const { verdict, steps } = found;
   const rejected = found.rejected ?? [];
-  const rule = found.rule;
-  const version = found.version ? ` version ${found.version}` : "";
+  const skipped = steps.filter((step) => step.result === "skipped");
+  const isRefused = steps.some((step) => step.result === "refuses");
   return [
-    h("p", { class: "answer" }, rule ? ["Rule ", h("b", {}, visible(rule)), version, " matches."]
-      : "No rule matches."),
-    found.why ? h("p", { class: "note" }, visible(found.why)) : null,
-    rule ? destinations(found) : null,
-    (found.relayProblems ?? []).map((problem) =>
-      h("p", { class: "note" }, `${visible(problem.text)}. Next: `, next(problem.next))),
-    (found.targets ?? []).filter((target) => target.handicap).map((target) =>
-      h("p", { class: "note" },
-        `Requests go farther than ${visible(shortUrl(target.url))}: ${visible(target.handicap)}.`)),
+    h("p", { class: isRefused ? "answer bad" : "answer" }, sentence(verdict.text)),
+    verdict.next ? h("p", { class: "note" }, "Next: ", next(verdict.next)) : null,
+    stepList(steps.filter((step) => step.result !== "skipped")),
+    verdict.forwarded ? [destinations(found), targetProblems(found)] : null,
+    found.notes.map((note) => h("p", { class: "note" }, sentence(note))),
+    skipped.length === 0 ? null : [h("h3", {}, "Filters that do not apply"), stepList(skipped)],
     rejected.length === 0 ? null : [
       h("h3", {}, "Rules that do not match"),
       h("dl", {}, rejected.slice(0, REJECTED).map((one) =>
@@ -50,6 +54,34 @@ function answer(found) {
         ? h("p", { class: "note" }, `and ${count(rejected.length - REJECTED)} more`) : null,
     ],
   ];
+}
+
+/** Each phase with the rule or site that it comes from, and its result. */
+function stepList(steps) {
+  return h("dl", {}, steps.map((step) => [
+    h("dt", {}, h("code", {}, visible(step.phase)),
+      step.from ? h("div", { class: "off" }, `${step.fromKind} `, name(visible(step.from))) : null),
+    h("dd", { class: TONES[step.result] }, withCode(step.text)),
+  ]));
+}
+
+/** What is wrong with the targets and with the relays that lead to them. */
+function targetProblems(found) {
+  const about = (key, text) => (found.targets ?? []).filter((target) => target[key]).map((target) =>
+    h("p", { class: "note" }, `${text} ${visible(shortUrl(target.url))}: ${visible(target[key])}.`));
+  return [
+    (found.relayProblems ?? []).map((problem) =>
+      h("p", { class: "note" }, `${visible(problem.text)}. Next: `, next(problem.next))),
+    about("relaysDisagree", "The relays disagree about"),
+    about("handicap", "Requests go farther than"),
+  ];
+}
+
+const sentence = (text) => withCode(`${text.charAt(0).toUpperCase()}${text.slice(1)}.`);
+
+/** A text in which backticks enclose code. */
+function withCode(text) {
+  return visible(text).split("`").map((part, at) => (at % 2 === 1 ? h("code", {}, part) : part));
 }
 
 /** Each region's targets: at a node what it would choose, else where the last requests went. */
@@ -64,8 +96,8 @@ function destinations(found) {
   }
   return h("table", { class: "destinations" },
     h("thead", {}, h("tr", {}, [here ? "from this node to" : "from", here ? "in" : "to"]
-      .map((name) => h("th", { scope: "col" }, name)),
-    ["share", "latency"].map((name) => h("th", { scope: "col", class: "number" }, name)))),
+      .map((title) => h("th", { scope: "col" }, title)),
+    ["share", "latency"].map((title) => h("th", { scope: "col", class: "number" }, title)))),
     h("tbody", {}, (here ? own : rows).map((row) => h("tr", {},
       h("td", {}, here ? shortUrl(row.url) : regionName(row.region ?? "")),
       h("td", {}, here ? regionName(row.region ?? "") : shortUrl(row.url)),

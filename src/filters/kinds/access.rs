@@ -5,17 +5,19 @@ use std::sync::Arc;
 use http::StatusCode;
 
 use crate::filters::active::{Activation, Answer, AnswerRequest};
+use crate::filters::condition_text;
 use crate::filters::kind::{Kind, Reading};
 use crate::model::limits::ALTERNATIVES_PER_RULE;
 use crate::model::rule::{Alternative, Filter, FilterSettings, same};
 use crate::routing::matcher::MatchInput;
 use crate::routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
+use crate::routing::protection::evidence::{self, Evidence};
 use crate::schema::conditions;
 use crate::schema::problems::{Findings, ProblemCode};
 use crate::schema::section::Section;
 
 pub(crate) const KIND: Kind =
-    Kind { name: "access", needs_targets: false, repeats: false, read, activate };
+    Kind { name: "access", needs_targets: false, repeats: false, read, activate, describe };
 
 /// What `access` says.
 #[derive(Debug, PartialEq)]
@@ -73,6 +75,43 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     let access = ActiveAccess { allow, deny, refusal: *refusal };
     activation.answer(Arc::new(access));
 }
+
+fn describe(filter: &Filter) -> Option<String> {
+    let Access { allow, deny, .. } = filter.settings()?;
+    let denied = (!deny.is_empty()).then(|| format!("denies {}", condition_text::any_of(deny)));
+    let allowed =
+        (!allow.is_empty()).then(|| format!("allows only {}", condition_text::any_of(allow)));
+    Some(denied.into_iter().chain(allowed).collect::<Vec<_>>().join("; "))
+}
+
+/// Why an `access` filter lets a request in or refuses it; `None` for other filters.
+pub(crate) fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
+    let Access { allow, deny, .. } = filter.parts().0.settings()?;
+    let matches = |list: &str, alternatives: &[Alternative], index: usize| {
+        format!("it matches `{list}[{index}]` ({})", condition_text::of(&alternatives[index]))
+    };
+    let read_as = condition_text::read_as;
+    match evidence::possibly(deny, request) {
+        Evidence::Met { alternative, reading } => {
+            return Some(matches("deny", deny, alternative) + &read_as(reading.as_deref()));
+        }
+        Evidence::TooManyReadings => return Some(TOO_MANY_READINGS.to_owned()),
+        Evidence::Unmet { .. } if allow.is_empty() => {
+            return Some("it matches nothing in `deny`".to_owned());
+        }
+        Evidence::Unmet { .. } => {}
+    }
+    Some(match evidence::certainly(allow, request) {
+        Evidence::Met { alternative, .. } => matches("allow", allow, alternative),
+        Evidence::Unmet { reading } => {
+            let allowed = condition_text::any_of(allow);
+            format!("it matches nothing in `allow` ({allowed}){}", read_as(reading.as_deref()))
+        }
+        Evidence::TooManyReadings => TOO_MANY_READINGS.to_owned(),
+    })
+}
+
+const TOO_MANY_READINGS: &str = "its path is too long to check every way in which it can be read";
 
 impl FilterSettings for Access {
     fn equals(&self, other: &dyn FilterSettings) -> bool {

@@ -11,7 +11,7 @@ use crate::schema::problems::{Findings, ProblemCode};
 use crate::schema::section::Section;
 
 pub(crate) const KIND: Kind =
-    Kind { name: "basicAuth", needs_targets: false, repeats: false, read, activate };
+    Kind { name: "basicAuth", needs_targets: false, repeats: false, read, activate, describe };
 
 fn read(
     settings: &mut Section<'_>,
@@ -43,6 +43,10 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Some(basic) = filter.settings::<BasicAuth>() {
         activation.authenticate(AuthMethod::Basic(basic.clone()));
     }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<BasicAuth>().map(|_| "password".to_owned())
 }
 
 impl FilterSettings for BasicAuth {

@@ -20,7 +20,7 @@ use crate::schema::quantity::Size;
 use crate::schema::section::{Normal, Section};
 
 pub(crate) const KIND: Kind =
-    Kind { name: "compression", needs_targets: false, repeats: false, read, activate };
+    Kind { name: "compression", needs_targets: false, repeats: false, read, activate, describe };
 
 /// What `compression` says.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,6 +48,10 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Some(compression) = filter.settings::<Compression>() {
         activation.compress(Arc::new(compression.clone()));
     }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<Compression>().map(|_| "compresses responses".to_owned())
 }
 
 impl FilterSettings for Compression {

@@ -31,7 +31,7 @@ use crate::schema::section::Section;
 use crate::schema::text;
 
 pub(crate) const KIND: Kind =
-    Kind { name: "cors", needs_targets: false, repeats: false, read, activate };
+    Kind { name: "cors", needs_targets: false, repeats: false, read, activate, describe };
 
 /// What `cors` says.
 #[derive(Clone, Debug, PartialEq)]
@@ -90,6 +90,10 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     let cors = Arc::new(ActiveCors::of(settings));
     activation.answer(cors.clone());
     activation.cors(cors);
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<Cors>().map(|_| "sets the CORS headers of the response".to_owned())
 }
 
 impl FilterSettings for Cors {

@@ -12,7 +12,7 @@ use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::{Normal, Section};
 
 pub(crate) const KIND: Kind =
-    Kind { name: "errors", needs_targets: false, repeats: false, read, activate };
+    Kind { name: "errors", needs_targets: false, repeats: false, read, activate, describe };
 
 /// What `errors` says.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,6 +66,13 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Some(errors) = filter.settings::<Errors>() {
         activation.replace_error(Arc::new(errors.clone()));
     }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let Errors(pages) = filter.settings()?;
+    let statuses: Vec<_> =
+        pages.iter().flat_map(|page| &page.statuses).map(Normal::normal).collect();
+    Some(format!("has error pages for {}", statuses.join(", ")))
 }
 
 impl FilterSettings for Errors {

@@ -17,7 +17,7 @@ use crate::schema::section::Section;
 use crate::schema::text;
 
 pub(crate) const KIND: Kind =
-    Kind { name: "forwardAuth", needs_targets: false, repeats: false, read, activate };
+    Kind { name: "forwardAuth", needs_targets: false, repeats: false, read, activate, describe };
 
 fn read(
     settings: &mut Section<'_>,
@@ -77,6 +77,10 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Some(forward) = filter.settings::<ForwardAuth>() {
         activation.authenticate(AuthMethod::Forward(forward.clone()));
     }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<ForwardAuth>().map(|forward| format!("auth service {}", forward.rule))
 }
 
 impl FilterSettings for ForwardAuth {

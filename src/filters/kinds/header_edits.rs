@@ -165,6 +165,22 @@ impl ActiveEdits {
     }
 }
 
+/// Names the headers that are edited. Their values are left out, because they may be secrets.
+pub(super) fn describe(edits: &HeaderEdits) -> String {
+    let names = |edits: &[(String, HeaderText)]| {
+        edits.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let security = if edits.security { "the usual security headers" } else { "" };
+    let lists = [
+        ("removes", edits.remove.join(", ")),
+        ("sets", names(&edits.set)),
+        ("adds", names(&edits.add)),
+        ("adds", security.to_owned()),
+    ];
+    let given = lists.iter().filter(|(_, names)| !names.is_empty());
+    given.map(|(verb, names)| format!("{verb} {names}")).collect::<Vec<_>>().join("; ")
+}
+
 /// Whether a client can get another spelling of a header to the target. The proxy drops those of the
 /// headers that it writes itself, and `remove: [x_forwarded_for]` must not remove its own header.
 fn has_spellings_to_remove(name: &str) -> bool {

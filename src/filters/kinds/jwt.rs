@@ -16,7 +16,7 @@ use crate::schema::section::Section;
 use crate::schema::text;
 
 pub(crate) const KIND: Kind =
-    Kind { name: "jwt", needs_targets: false, repeats: false, read, activate };
+    Kind { name: "jwt", needs_targets: false, repeats: false, read, activate, describe };
 
 fn read(
     settings: &mut Section<'_>,
@@ -76,6 +76,10 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Some(token) = filter.settings::<TokenAuth>() {
         activation.authenticate(AuthMethod::Token(token.clone()));
     }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<TokenAuth>().map(|_| "token (JWT)".to_owned())
 }
 
 impl FilterSettings for TokenAuth {

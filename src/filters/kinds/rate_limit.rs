@@ -17,7 +17,7 @@ use crate::schema::section::{Normal, Section};
 use crate::schema::text;
 
 pub(crate) const KIND: Kind =
-    Kind { name: "rateLimit", needs_targets: false, repeats: true, read, activate };
+    Kind { name: "rateLimit", needs_targets: false, repeats: true, read, activate, describe };
 
 /// What `rateLimit` says.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,6 +78,19 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
         (rate.normal().into_owned(), RateLimit { count: rate.count, window, burst: *burst });
     let (rule, how) = (activation.rule.clone(), (*is_shared, *is_dry_run));
     activation.limit(|place| ActiveLimit::new((rule, place), limit, key.clone(), how));
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let LimitSettings { rate, key, is_shared, is_dry_run, .. } = filter.settings()?;
+    let key = match key {
+        ClientKey::Address => "client".to_owned(),
+        ClientKey::Header(name) => format!("header {name}"),
+        ClientKey::Cookie(name) => format!("cookie {name}"),
+        ClientKey::Template(parts) => template::show(parts),
+    };
+    let scope = if *is_shared { " across the fleet" } else { "" };
+    let dry_run = if *is_dry_run { " (dry run)" } else { "" };
+    Some(format!("{} per {key}{scope}{dry_run}", rate.normal()))
 }
 
 impl FilterSettings for LimitSettings {

@@ -14,7 +14,7 @@ use crate::schema::section::Section;
 use crate::schema::text;
 
 pub(crate) const KIND: Kind =
-    Kind { name: "redirect", needs_targets: false, repeats: false, read, activate };
+    Kind { name: "redirect", needs_targets: false, repeats: false, read, activate, describe };
 
 fn read(
     settings: &mut Section<'_>,
@@ -29,6 +29,10 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
         activation.answer(Arc::new(redirect.clone()));
         activation.vary_by_templates(filter);
     }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<Redirect>().map(|redirect| format!("redirects with {}", redirect.status))
 }
 
 impl FilterSettings for Redirect {

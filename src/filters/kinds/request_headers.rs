@@ -10,7 +10,7 @@ use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 
 pub(crate) const KIND: Kind =
-    Kind { name: "requestHeaders", needs_targets: true, repeats: false, read, activate };
+    Kind { name: "requestHeaders", needs_targets: true, repeats: false, read, activate, describe };
 
 fn read(
     settings: &mut Section<'_>,
@@ -36,4 +36,9 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Filter::RequestHeaders(edits) = filter {
         activation.edit_request(Arc::new(ActiveEdits::of_requests(edits)));
     }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let Filter::RequestHeaders(edits) = filter else { return None };
+    Some(super::header_edits::describe(edits))
 }

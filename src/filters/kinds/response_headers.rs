@@ -10,8 +10,14 @@ use crate::model::rule::Filter;
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "responseHeaders", needs_targets: false, repeats: false, read, activate };
+pub(crate) const KIND: Kind = Kind {
+    name: "responseHeaders",
+    needs_targets: false,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 fn read(
     settings: &mut Section<'_>,
@@ -28,4 +34,9 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
         activation.vary_by_templates(filter);
         activation.edit_response(Arc::new(ActiveEdits::of(edits)));
     }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let Filter::ResponseHeaders(edits) = filter else { return None };
+    Some(super::header_edits::describe(edits))
 }

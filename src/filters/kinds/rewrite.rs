@@ -14,7 +14,7 @@ use crate::schema::section::Section;
 use crate::schema::text;
 
 pub(crate) const KIND: Kind =
-    Kind { name: "rewrite", needs_targets: true, repeats: false, read, activate };
+    Kind { name: "rewrite", needs_targets: true, repeats: false, read, activate, describe };
 
 fn read(
     settings: &mut Section<'_>,
@@ -40,6 +40,10 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
         activation.rewrite(Arc::new(rewrite.clone()));
         activation.vary_by_templates(filter);
     }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    matches!(filter, Filter::Rewrite(_)).then(|| "rewrites the URL".to_owned())
 }
 
 /// Another path is given whole or by its prefix, and that only where there is always one.

@@ -1,91 +1,64 @@
-//! GET /v1/explain: which rule and which targets a request would get, and why.
+//! GET /v1/explain: what this node would do with a request, and the state of the rule's targets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::{RawQuery, State};
 use axum::response::Response;
-use http::StatusCode;
+use http::{Request, StatusCode};
 use serde_json::{Value, json};
 
 use super::state::PeerState;
-use crate::control_port::described_request::{described_request, rejected_json};
+use crate::control_port::described_request::described_request;
+use crate::control_port::explanation::explanation_json;
 use crate::control_port::problem;
 use crate::model::ids::RuleId;
 use crate::model::latency::AddressLatency;
-use crate::model::relay_problem::{RelayFault, RelayProblem, RelayStatus};
-use crate::proxy::phases::explain::{self as routes, ExplainedTarget};
+use crate::model::relay_problem::{RelayProblem, RelayStatus};
+use crate::proxy::phases::explain::targets::ExplainedTarget;
+use crate::proxy::phases::explain::{self, NodeState};
 use crate::routing::explain::Explained;
-use crate::wire::rules::combined_settings::{Level, combined, settings_json};
+use crate::wire::rules::combined_settings::Level;
 
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201`.
 pub(super) async fn explain(
     State(server): State<Arc<PeerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let request = match described_request(query.as_deref().unwrap_or_default()) {
-        Ok(request) => request,
-        Err(detail) => return bad(&detail),
-    };
-    let table = server.published.load_full();
-    let explained = routes::explain(&table, &request, server.clock.now());
-    let found = server.make(|| routes::find(&table, &request)).await;
-    let rejected = found.map_or_else(|_| json!([]), |found| rejected_json(&found.rejected));
-    let found = match explained {
-        Ok(Some(found)) => found,
-        Ok(None) => return no_rule("no rule matches this request: 404", rejected),
-        Err(why) => {
-            return no_rule(&format!("rejected before a rule is looked up, {why}: 400"), rejected);
+    match described_request(query.as_deref().unwrap_or_default()) {
+        Ok(request) => {
+            problem::json(StatusCode::OK, &server.make(|| answer(&server, &request)).await)
         }
-    };
-    let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
-    targets.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
-    let out = sets_out(&targets);
-    let relay_problems = relay_problems(&server, &found);
-    let mut body = json!({
-        "node": server.node.as_str(),
-        "rule": found.rule.as_str(),
-        "version": found.version.map(|version| version.get()),
-        "alternative": found.alternative,
-        "action": "targets",
-        "why": "the first match by host, path, method, scheme, headers, query and age",
-        "rejected": rejected,
-        "sites": found.sites.iter().map(RuleId::as_str).collect::<Vec<_>>(),
-        "protectedBy": found.protecting.iter().map(RuleId::as_str).collect::<Vec<_>>(),
-        "settings": settings(&server, &found),
-        "setsOut": out,
-        "targets": targets.into_iter().map(|it| target_json(&server, &found.rule, it)).collect::<Vec<_>>(),
-        "relayProblems": relay_problems,
-    });
-    if let Some(response) = found.response {
-        body["action"] = json!(response.action);
-        body["status"] = json!(response.status);
-        body["location"] = json!(response.location);
-        if response.action == "maintenance" {
-            body["why"] = json!("maintenance takes precedence over all other rules of the host");
-        }
-        if response.action == "ready" {
-            body["why"] = json!("a ready rule takes precedence over all other rules");
-            let answer = table.route(&found.rule).and_then(|it| table.readiness.answer(&table, it));
-            body["notReady"] = json!(answer.map(|answer| answer.cause.as_str()));
-        }
-        if response.action == "rejected" {
-            body["why"] = json!("it would protect the request, and this node rejects it");
-        }
+        Err(detail) => problem::bad_query(&detail),
     }
-    problem::json(StatusCode::OK, &body)
 }
 
-/// What applies to the request, and which rule or site says it; empty without a site.
-fn settings(server: &PeerState, found: &routes::Explanation) -> Value {
-    if found.sites.is_empty() {
-        return json!([]);
+fn answer(server: &PeerState, request: &Request<()>) -> Value {
+    let tls = server.traffic.tls(&server.traffic.listeners());
+    let node = NodeState {
+        limiter: &server.shared_limits.limiter,
+        clock: server.clock,
+        https_port: tls.and_then(|tls| tls.redirect_port),
+    };
+    let mut found = explain::explain(&server.published.load_full(), request, Some(node));
+    if let Some(rule) = &found.rule {
+        let mut usable = found.targets.iter().filter(|target| target.weight > 0);
+        if usable.all(|target| is_blocked(server, rule, target)) {
+            found.block_by_relays();
+        }
     }
     let view = server.view.load();
     let level = |id: &RuleId| Level::of(id, view.status.rule_set.effective(id)?.body.data()?);
-    let rule = Some(&found.rule).filter(|rule| !found.sites.contains(rule));
-    let levels: Vec<Level> = rule.into_iter().chain(&found.sites).filter_map(level).collect();
-    settings_json(&combined(&levels))
+    let mut body = explanation_json(&found, level);
+    body["node"] = json!(server.node.as_str());
+    if let Some(rule) = &found.rule {
+        let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
+        targets.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
+        body["setsOut"] = json!(sets_out(&targets));
+        body["relayProblems"] = relay_problems(server, rule, &found.targets).into();
+        body["targets"] = targets.into_iter().map(|it| target_json(server, rule, it)).collect();
+    }
+    body
 }
 
 /// The sets without a usable target, whose share the other sets take over.
@@ -99,10 +72,10 @@ fn sets_out(targets: &[&ExplainedTarget]) -> BTreeSet<String> {
 }
 
 /// The worst problem with the relays of each region in which the rule has targets.
-fn relay_problems(server: &PeerState, found: &routes::Explanation) -> Vec<Value> {
-    let used = found.targets.iter().filter(|target| target.weight > 0);
+fn relay_problems(server: &PeerState, rule: &RuleId, targets: &[ExplainedTarget]) -> Vec<Value> {
+    let targets = targets.iter().filter(|target| target.weight > 0);
     let mut problems: Vec<RelayProblem> =
-        used.filter_map(|target| relay_problem(server, &found.rule, target)).collect();
+        targets.filter_map(|target| relay_problem(server, rule, target)).collect();
     problems.sort_by(|a, b| (&a.region, a.fault).cmp(&(&b.region, b.fault)));
     problems.dedup_by(|later, first| later.region == first.region);
     let shown = |problem: &RelayProblem| {
@@ -123,8 +96,33 @@ fn relay_problem(
     server.relay_access().problem(&target.region, rule, target.is_refused_by_relays)
 }
 
-fn relay_json(relay: &RelayStatus) -> Value {
-    json!({ "node": relay.name.node, "address": relay.name.address, "state": relay.as_str() })
+/// Whether no relay leads to a target of another region.
+fn is_blocked(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> bool {
+    relay_problem(server, rule, target).is_some_and(|problem| problem.fault.blocks_requests())
+}
+
+fn relay_json(relay: &RelayStatus, target: &ExplainedTarget) -> Value {
+    json!({
+        "node": relay.name.node,
+        "address": relay.name.address,
+        "state": relay.as_str(),
+        "targetFails": target.failing_at_relays.contains(&relay.name.address),
+    })
+}
+
+/// Says so if a target fails its health check at some reachable relays, and not at others.
+fn disagreement(relays: &[RelayStatus], failing_at: &[String]) -> Option<String> {
+    let reachable = relays.iter().filter(|relay| relay.is_reachable);
+    let (failing, others): (Vec<_>, Vec<_>) =
+        reachable.partition(|relay| failing_at.contains(&relay.name.address));
+    if failing.is_empty() || others.is_empty() {
+        return None;
+    }
+    let names = |relays: &[&RelayStatus]| {
+        relays.iter().map(|relay| relay.name.node.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let (failing, others) = (names(&failing), names(&others));
+    Some(format!("its health check fails at {failing}, so requests go through {others}"))
 }
 
 fn target_json(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> Value {
@@ -156,9 +154,11 @@ fn target_json(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> V
         json["relays"] = json!(server.relays.count(&target.region));
         json["behindRelayMs"] = json!(target.behind_relay_ms.map(round));
         let relays = server.relay_access().states(&target.region);
-        json["relayNodes"] = relays.iter().map(relay_json).collect();
-        let fault = relay_problem(server, rule, target).map(|problem| problem.fault);
-        json["blockedByRelays"] = json!(fault.is_some_and(RelayFault::blocks_requests));
+        json["relayNodes"] = relays.iter().map(|relay| relay_json(relay, target)).collect();
+        json["blockedByRelays"] = json!(is_blocked(server, rule, target));
+        if let Some(text) = disagreement(&relays, &target.failing_at_relays) {
+            json["relaysDisagree"] = json!(text);
+        }
     }
     if let Some(handicap) = target.handicap {
         json["handicap"] = json!(handicap.to_string());
@@ -173,10 +173,26 @@ fn round(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }
 
-fn no_rule(why: &str, rejected: Value) -> Response {
-    problem::json(StatusCode::OK, &json!({ "rule": null, "why": why, "rejected": rejected }))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::relay_problem::RelayName;
 
-fn bad(detail: &str) -> Response {
-    problem::bad_query(detail)
+    #[test]
+    fn relays_disagree_if_the_check_fails_at_some_of_those_that_are_reachable() {
+        let relay = |node: &str, is_reachable| RelayStatus {
+            name: RelayName { node: node.to_owned(), address: format!("{node}:7600") },
+            is_reachable,
+            is_draining: false,
+        };
+        let relays = [relay("a", true), relay("b", true), relay("c", false)];
+        let said = |failing: &[&str]| {
+            let failing: Vec<String> = failing.iter().map(|node| format!("{node}:7600")).collect();
+            disagreement(&relays, &failing)
+        };
+        assert_eq!(said(&["a"]).unwrap(), "its health check fails at a, so requests go through b");
+        for agreeing in [&[][..], &["a", "b"], &["c"]] {
+            assert_eq!(said(agreeing), None, "{agreeing:?}");
+        }
+    }
 }

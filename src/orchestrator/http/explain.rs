@@ -1,9 +1,11 @@
-//! GET /v1/explain: which rule takes a request, from the ledger.
+//! GET /v1/explain: what the rules of the ledger do with a request.
 //!
-//! Nodes choose the targets: `GET /v1/explain` at a node shows them. Here, it is where the last
-//! requests of the rule went from each region.
+//! It activates the rules of the request's host in a routing table of its own, which serves no
+//! traffic, and explains with the same code as a node. Nodes choose the targets, so the orchestrator
+//! adds where the last requests of the rule went from each region.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::{RawQuery, State};
@@ -12,22 +14,29 @@ use http::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::control_port::described_request::{described_request, rejected_json};
+use crate::control_port::described_request::described_request;
+use crate::control_port::explanation::explanation_json;
 use crate::control_port::problem;
 use crate::engine::followers::Follower;
 use crate::engine::problems::Problem;
+use crate::engine::protection::outline::OutlineReader;
 use crate::engine::relay_problems::relay_problems_of_rule;
 use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
 use crate::model::plural::plural;
-use crate::model::rule::TargetAddress;
+use crate::model::record::Record;
+use crate::model::rule::{NodeSelector, TargetAddress};
 use crate::model::traffic::share;
 use crate::orchestrator::fleet::state::{FleetState, relay_regions};
 use crate::orchestrator::records::Records;
-use crate::proxy::phases::explain::{Found, find, host_of};
-use crate::routing::table::{Route, Table};
-use crate::wire::rules::combined_settings::{Level, combined, settings_json};
+use crate::proxy::phases::explain::explanation::Explanation;
+use crate::proxy::phases::explain::{self, request::host_of};
+use crate::proxy::routes::sites::Routes;
+use crate::proxy::routes::table::{RouteChange, RoutesState};
+use crate::wire::rules::combined_settings::Level;
 use crate::wire::rules::document::{decode_rule_data, may_be_for_host};
+use crate::wire::rules::protection::StoredRules;
+use crate::wire::rules::rollout_proto::rollout_of;
 
 /// What the endpoint needs.
 #[derive(Clone)]
@@ -67,8 +76,22 @@ pub(crate) async fn explain(
 /// The rule of a request, with what the nodes do with it.
 fn from_fleet(records: &Records, fleet: &FleetState, request: &Request<()>) -> Value {
     let ledger = records.view().ledger.clone();
-    let mut explained = from_ledger(&ledger, request);
-    let rule = explained["rule"].as_str().and_then(RuleId::parse);
+    let routes = routes_for(&ledger, &host_of(request).unwrap_or_default());
+    let mut found = explain::explain(&routes, request, None);
+    let mut notes = Vec::new();
+    for id in involved(&found) {
+        notes.extend(differences_between_nodes(&ledger, &routes, id));
+        if let rejecting @ 1.. = rejecting(records, fleet, id) {
+            let nodes = plural(rejecting, "node");
+            notes.push(format!(
+                "this version of `{id}` is rejected by {nodes}: see `tradewind status`"
+            ));
+        }
+    }
+    found.trace.notes.extend(notes);
+    let mut explained =
+        explanation_json(&found, |id| Level::of(id, ledger.record(id)?.body.data()?));
+    let rule = found.rule;
     let rejecting = rule.as_ref().map_or(0, |rule| rejecting(records, fleet, rule));
     if let (Some(why), 1..) = (explained["why"].as_str(), rejecting) {
         let nodes = plural(rejecting, "node");
@@ -80,6 +103,23 @@ fn from_fleet(records: &Records, fleet: &FleetState, request: &Request<()>) -> V
     explained["relayProblems"] = relays.iter().map(shown).collect();
     explained["regions"] = rule.map_or_else(|| json!([]), |rule| regions(records, fleet, &rule));
     explained
+}
+
+/// The rules and sites that an explanation rests on.
+fn involved(found: &Explanation) -> BTreeSet<&RuleId> {
+    found.rule.iter().chain(&found.sites).chain(&found.protecting).collect()
+}
+
+/// Why some nodes do not use a rule or site as it is explained here.
+fn differences_between_nodes(ledger: &Ledger, routes: &Routes, id: &RuleId) -> Option<String> {
+    let why = if ledger.record(id)?.body.data().and_then(rollout_of).is_some() {
+        "is in a rollout, so nodes use different versions of it"
+    } else if routes.route(id)?.rule.nodes != NodeSelector::default() {
+        "applies only at the nodes that its `nodes` selects"
+    } else {
+        return None;
+    };
+    Some(format!("`{id}` {why}. Ask one node with `tradewind explain URL --node NAME`"))
 }
 
 /// What nodes report about the relays that lead to the targets of a rule.
@@ -142,52 +182,27 @@ fn regions(records: &Records, fleet: &FleetState, rule: &RuleId) -> Value {
     listed.collect()
 }
 
-fn from_ledger(ledger: &Ledger, request: &Request<()>) -> Value {
-    let found = host_of(request).and_then(|host| {
-        let rules = rules_for(ledger, &host);
-        let sites = rules.sites(&host).into_iter().map(|site| site.id.clone()).collect();
-        Ok((find(&rules, request)?, sites))
-    });
-    let (Found { rule, rejected }, sites): (_, Vec<RuleId>) = match found {
-        Ok(found) => found,
-        Err(why) => {
-            let why = format!("rejected before a rule is looked up, {why}: 400");
-            return json!({ "rule": null, "why": why, "rejected": [] });
-        }
-    };
-    let version = rule.as_ref().and_then(|id| ledger.record(id)).map(|record| record.version.get());
-    let why = match &rule {
-        Some(_) => "the first match by host, path, method, scheme, headers, query and age",
-        None => "no rule matches this request: 404",
-    };
-    json!({
-        "rule": rule.as_ref().map(|id| id.to_string()),
-        "version": version,
-        "why": why,
-        "rejected": rejected_json(&rejected),
-        "sites": sites.iter().map(RuleId::as_str).collect::<Vec<_>>(),
-        "settings": settings(ledger, rule.as_ref(), &sites),
-    })
-}
-
-/// What applies to the request, and which rule or site says it; empty without a site.
-fn settings(ledger: &Ledger, rule: Option<&RuleId>, sites: &[RuleId]) -> Value {
-    let level = |id: &RuleId| Level::of(id, ledger.record(id)?.body.data()?);
-    let levels = rule.into_iter().chain(sites).filter(|_| !sites.is_empty()).filter_map(level);
-    settings_json(&combined(&levels.collect::<Vec<_>>()))
-}
-
-/// The rules that may be for a host, in the order of nodes.
-fn rules_for(ledger: &Ledger, host: &str) -> Table<()> {
-    let mut table = Table::new(rand::random());
-    for record in ledger.records_from("", "") {
-        let data = record.body.data().filter(|data| may_be_for_host(data, host));
-        let Some(Ok(rule)) = data.map(|data| decode_rule_data(data)) else { continue };
-        // Nodes reject a rule whose expressions cannot be compiled, too.
-        if let Ok(route) = Route::compile(record.id.clone(), Arc::new(rule), record.created, |_| ())
-        {
-            table.insert(Arc::new(route));
+/// The rules that may be for a host and those of their auth services, as a node activates them.
+/// Nothing probes their targets or loads their password files.
+fn routes_for(ledger: &Ledger, host: &str) -> Arc<Routes> {
+    let mut ids = BTreeSet::new();
+    for record in ledger.records().filter(|record| record.is_live_rule()) {
+        let Some(data) = record.body.data().filter(|data| may_be_for_host(data, host)) else {
+            continue;
+        };
+        ids.insert(record.id.clone());
+        if StoredRules.protects(data) {
+            ids.extend(StoredRules.outline(data).into_iter().flat_map(|rule| rule.auth_rules));
         }
     }
-    table
+    let change = |record: &Record| {
+        let rule = Some(Arc::new(decode_rule_data(record.body.data()?).ok()?));
+        let (id, created) = (record.id.clone(), record.created);
+        Some(RouteChange { id, version: Some(record.version), rule, created })
+    };
+    let mut state = RoutesState::new(Arc::default());
+    // Nodes reject a rule whose expressions cannot be compiled, too.
+    state.apply(ids.iter().filter_map(|id| change(ledger.record(id)?)).collect());
+    state.publish();
+    state.published().load_full()
 }

@@ -10,7 +10,7 @@ pub(super) mod recorder;
 pub(super) mod reply;
 mod request;
 pub(crate) mod shedding;
-mod template_headers;
+pub(super) mod template_headers;
 pub(super) mod trace;
 pub(super) mod upgrade;
 pub(super) mod url;

@@ -10,19 +10,19 @@ use crate::filters::{AuthMethod, Stage};
 use crate::proxy::transport::headers::{self, REQUEST_ID};
 
 /// Where the headers of a request come from.
-pub(super) struct HeaderSources<'e> {
-    pub(super) received: &'e HeaderMap,
+pub(crate) struct HeaderSources<'e> {
+    pub(crate) received: &'e HeaderMap,
     /// What authentication has found out so far.
-    pub(super) added: &'e [(HeaderName, HeaderValue)],
-    pub(super) generated_id: Option<&'e HeaderValue>,
+    pub(crate) added: &'e [(HeaderName, HeaderValue)],
+    pub(crate) generated_id: Option<&'e HeaderValue>,
     /// The authentication methods of the rule and its sites, whether or not they apply.
-    pub(super) auth: Option<&'e Stage<AuthMethod>>,
-    pub(super) is_from_trusted_proxy: bool,
+    pub(crate) auth: Option<&'e Stage<AuthMethod>>,
+    pub(crate) is_from_trusted_proxy: bool,
 }
 
 impl<'e> HeaderSources<'e> {
     /// The first value of the header with this lower-case name.
-    pub(super) fn first(&self, name: &str) -> Option<&'e HeaderValue> {
+    pub(crate) fn first(&self, name: &str) -> Option<&'e HeaderValue> {
         let added = self.added.iter().find(|(added, _)| is_read_as(name, added.as_str()));
         if let Some((_, value)) = added {
             return Some(value);

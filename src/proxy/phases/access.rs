@@ -3,7 +3,7 @@
 
 use http::Method;
 
-use crate::filters::{ActiveFilters, Answer};
+use crate::filters::{Answer, AnswerRequest};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::reply::Reply;
@@ -20,17 +20,18 @@ pub(crate) fn check(exchange: &Exchange) -> Result<(), Reply> {
     let url = exchange.url();
     let asked = exchange.match_input(&url);
     let filler = Filler { url: &url, asked: &asked, input: &exchange.input, headers: exchange };
-    first_answer(filters, exchange.prefix, &filler, &exchange.parts.method).map_or(Ok(()), Err)
+    let reply = |filter| reply_of(filter, exchange.prefix, &filler, &exchange.parts.method);
+    filters.answer.applying(&exchange.input).find_map(reply).map_or(Ok(()), Err)
 }
 
-/// The reply of the first filter that has one. `prefix` is the length that the rule has matched.
-pub(super) fn first_answer(
-    filters: &ActiveFilters,
+/// The reply of one filter, if it has one. `prefix` is the length that the rule has matched.
+pub(super) fn reply_of(
+    filter: &dyn AnswerRequest,
     prefix: Option<usize>,
     filler: &Filler<'_>,
     method: &Method,
 ) -> Option<Reply> {
-    filters.answer.applying(filler.input).find_map(|filter| match filter.answer(filler.asked)? {
+    match filter.answer(filler.asked)? {
         Answer::Refuse(status) => Some(Failure::Denied(status).into()),
         Answer::Close => Some(Failure::Closed.into()),
         Answer::Redirect(rule) => match filler.redirect(rule) {
@@ -40,5 +41,5 @@ pub(super) fn first_answer(
             Err(failure) => Some(failure.into()),
         },
         Answer::Head(head) => Some(head.map(|()| ProxyBody::empty()).into()),
-    })
+    }
 }

@@ -19,7 +19,7 @@ pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
         worker.metrics.shed.fetch_add(1, Relaxed);
         return Err(Failure::Overloaded);
     }
-    if parts.method == Method::CONNECT || parts.method == Method::TRACE {
+    if is_refused_method(&parts.method) {
         return Err(Failure::MethodRefused);
     }
     let bad = |why: BadRequest| Failure::BadRequest(why.as_str());
@@ -42,4 +42,9 @@ pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
     }
     exchange.stored_url = StoredUrl::new(&authority, &path, &parts.uri);
     Ok(())
+}
+
+/// Whether no rule can take requests with this method.
+pub(super) fn is_refused_method(method: &Method) -> bool {
+    method == Method::CONNECT || method == Method::TRACE
 }

@@ -1,7 +1,7 @@
 //! Responses that this node makes without a target.
 
 use http::header::ALLOW;
-use http::{Method, Response};
+use http::{Method, Response, request};
 
 use crate::filters::vary_by_templates;
 use crate::model::rule::Action;
@@ -16,13 +16,17 @@ use crate::telemetry::request_record::Outcome;
 
 /// Answers an OPTIONS request that may not be forwarded any further (RFC 9110, section 7.6.2).
 pub(crate) fn answer_last_hop(exchange: &Exchange) -> Result<(), Reply> {
-    let parts = &exchange.parts;
-    if parts.method == Method::OPTIONS && max_forwards(&parts.headers) == Some(0) {
+    if is_last_hop(&exchange.parts) {
         let mut response = Response::new(ProxyBody::empty());
         response.headers_mut().insert(ALLOW, reply::ALLOWED);
         return Err(response.into());
     }
     Ok(())
+}
+
+/// Whether a request is one that `answer_last_hop` answers.
+pub(super) fn is_last_hop(parts: &request::Parts) -> bool {
+    parts.method == Method::OPTIONS && max_forwards(&parts.headers) == Some(0)
 }
 
 /// Answers for a rule that redirects, has a fixed response or reports readiness.

@@ -92,9 +92,13 @@ pub(crate) fn respond_elsewhere(
 /// request of HTTP/1.0 without a host has no such URL.
 pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<(), Reply> {
     let Some(port) = port else { return Ok(()) };
-    let url = exchange.url();
+    to_https(port, &exchange.url()).map_or(Ok(()), |response| Err(response.into()))
+}
+
+/// The response of `require_https`, if this URL gets one.
+pub(super) fn to_https(port: u16, url: &RequestUrl<'_>) -> Option<Response<ProxyBody>> {
     if url.scheme == "https" || url.authority.host.is_empty() {
-        return Ok(());
+        return None;
     }
     let redirect = Redirect {
         scheme: Some("https".to_owned()),
@@ -104,7 +108,7 @@ pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<()
         status: StatusCode::PERMANENT_REDIRECT.as_u16(),
         templates: None,
     };
-    Err(respond(&redirect, None, &url).into())
+    Some(respond(&redirect, None, url))
 }
 
 fn is_elsewhere(

@@ -3,7 +3,7 @@
 
 use http::header::HeaderValue;
 use http::uri::PathAndQuery;
-use http::{Method, StatusCode, Version, request, uri};
+use http::{Method, StatusCode, Uri, Version, request, uri};
 
 use crate::model::rule::Rewrite;
 use crate::proxy::exchange::url::BadRequest;
@@ -14,15 +14,40 @@ use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::headers::{self, X_FORWARDED_PREFIX};
 use crate::routing::protection::readings;
 
+/// What a rewrite reads of a request.
+pub(super) struct Rewriting<'r> {
+    pub(super) filler: Filler<'r>,
+    pub(super) parts: &'r request::Parts,
+    /// How many bytes of the path the rule's prefix matched.
+    pub(super) prefix: Option<usize>,
+    pub(super) is_from_trusted_proxy: bool,
+}
+
 /// Sets the URL for the targets of the rule, if it has any.
 pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
     let Some(route) = &exchange.route else { return Ok(()) };
     if route.payload.upstreams.is_empty() {
         return Ok(());
     }
-    exchange.outgoing = match route.payload.policy.filters.rewrite.applying(&exchange.input).next()
-    {
-        Some(rewrite) => rewritten_within_protection(exchange, rewrite)?,
+    let filters = &route.payload.policy.filters;
+    exchange.outgoing = match filters.rewrite.applying(&exchange.input).next() {
+        Some(rewrite) => {
+            let url = exchange.url();
+            let asked = exchange.match_input(&url);
+            let input = &exchange.input;
+            let filler = Filler { url: &url, asked: &asked, input, headers: &*exchange };
+            let request = Rewriting {
+                filler,
+                parts: &exchange.parts,
+                prefix: exchange.prefix,
+                is_from_trusted_proxy: exchange.trusted.is_some(),
+            };
+            rewritten_within_protection(&request, rewrite, |chosen, neutral| {
+                let routes = exchange.worker.routes.load();
+                let method = &exchange.parts.method;
+                rewrite_protection::is_bypassed(&routes, filters, &filler, method, chosen, neutral)
+            })?
+        }
         None => OutgoingUrl {
             uri: unchanged_path(&exchange.parts)?.into(),
             host: exchange.stored_url.authority.clone(),
@@ -32,30 +57,30 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
     Ok(())
 }
 
-fn rewritten_within_protection(
-    exchange: &Exchange,
+/// The URL for the target. `is_bypassed` is `rewrite_protection::is_bypassed` for this request.
+pub(super) fn rewritten_within_protection(
+    request: &Rewriting<'_>,
     rewrite: &Rewrite,
+    is_bypassed: impl FnOnce(&Uri, &Uri) -> bool,
 ) -> Result<OutgoingUrl, Failure> {
-    let outgoing = rewritten(exchange, rewrite)?;
+    let outgoing = rewritten(request, rewrite)?;
     if let Some(neutral) = rewrite_protection::with_neutral_values(rewrite) {
-        let neutral = rewritten(exchange, &neutral)?;
-        if rewrite_protection::is_bypassed(exchange, &outgoing.uri, &neutral.uri) {
+        let neutral = rewritten(request, &neutral)?;
+        if is_bypassed(&outgoing.uri, &neutral.uri) {
             return Err(Failure::Denied(StatusCode::FORBIDDEN));
         }
     }
     Ok(outgoing)
 }
 
-fn rewritten(exchange: &Exchange, rewrite: &Rewrite) -> Result<OutgoingUrl, Failure> {
-    let url = exchange.url();
-    let asked = exchange.match_input(&url);
-    let filler = Filler { url: &url, asked: &asked, input: &exchange.input, headers: exchange };
-    let rewrite = filler.rewrite(rewrite)?;
+fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, Failure> {
+    let url = request.filler.url;
+    let rewrite = request.filler.rewrite(rewrite)?;
     // The part of the normal path that the prefix of the rule matched; `/` matches nothing.
-    let taken = &url.path[..exchange.prefix.unwrap_or(0)];
+    let taken = &url.path[..request.prefix.unwrap_or(0)];
     let uri = match rewrite.path_for(url.uri, taken) {
         Some(text) => path_and_query(text)?,
-        None => unchanged_path(&exchange.parts)?,
+        None => unchanged_path(request.parts)?,
     };
     // `/public/..;/admin` must not leave the part of the target that the rule maps requests to.
     if rewrite.removes_prefix() && readings::climbs(&url.path) {
@@ -66,7 +91,7 @@ fn rewritten(exchange: &Exchange, rewrite: &Rewrite) -> Result<OutgoingUrl, Fail
         None => url.authority.field(),
     };
     let removes_prefix = !taken.is_empty() && rewrite.removes_prefix();
-    let removed_prefix = if removes_prefix { forwarded_prefix(exchange, taken) } else { None };
+    let removed_prefix = if removes_prefix { forwarded_prefix(request, taken) } else { None };
     Ok(OutgoingUrl { uri: uri.into(), host, removed_prefix })
 }
 
@@ -84,10 +109,10 @@ fn unchanged_path(parts: &request::Parts) -> Result<PathAndQuery, Failure> {
 
 /// The prefix that links in the response need: what trusted proxies removed before, then what this
 /// rule removes.
-fn forwarded_prefix(exchange: &Exchange, removed: &str) -> Option<Box<HeaderValue>> {
+fn forwarded_prefix(request: &Rewriting<'_>, removed: &str) -> Option<Box<HeaderValue>> {
     let mut before = Vec::new();
-    if exchange.trusted.is_some() {
-        let prefixes = headers::members(&exchange.parts.headers, &X_FORWARDED_PREFIX);
+    if request.is_from_trusted_proxy {
+        let prefixes = headers::members(&request.parts.headers, &X_FORWARDED_PREFIX);
         before = prefixes.collect::<Vec<_>>().join(&b", "[..]);
     }
     let before = before.strip_suffix(b"/").unwrap_or(&before);

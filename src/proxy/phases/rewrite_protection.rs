@@ -4,14 +4,15 @@
 //! The rewritten URL is looked up as if the client had requested it. Protection that the fixed text of the
 //! template meets as well is ignored: a rule may lead to `/internal/…` on purpose while `access` denies it.
 
-use http::uri::Uri;
+use http::{Method, Uri};
 
 use crate::filters::{ActiveFilters, FilterInput};
 use crate::model::rule::{Rewrite, TemplatePart, UrlTemplates};
-use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::url::{self, RequestUrl};
 use crate::proxy::phases::route;
+use crate::proxy::phases::url_template::Filler;
 use crate::proxy::routes::sites::Routes;
+use crate::routing::matcher::MatchInput;
 
 /// A value that no condition is likely to name.
 const NEUTRAL_VALUE: &str = "tw0";
@@ -43,26 +44,31 @@ pub(super) fn with_neutral_values(rewrite: &Rewrite) -> Option<Rewrite> {
 
 /// Whether a request for `chosen` would meet protection that neither this request has passed nor one for
 /// `neutral` would meet.
-pub(super) fn is_bypassed(exchange: &Exchange, chosen: &Uri, neutral: &Uri) -> bool {
-    let routes = exchange.worker.routes.load();
-    let mut met = obstacles(&routes, exchange, chosen);
-    if let Some(filters) = exchange.filters() {
-        met.retain(|obstacle| !checks(filters, &exchange.input).any(|passed| passed == *obstacle));
-    }
+pub(super) fn is_bypassed(
+    routes: &Routes,
+    filters: &ActiveFilters,
+    request: &Filler<'_>,
+    method: &Method,
+    chosen: &Uri,
+    neutral: &Uri,
+) -> bool {
+    let mut met = obstacles(routes, request, method, chosen);
+    met.retain(|obstacle| !checks(filters, request.input).any(|passed| passed == *obstacle));
     if met.is_empty() {
         return false;
     }
-    let intended = obstacles(&routes, exchange, neutral);
+    let intended = obstacles(routes, request, method, neutral);
     met.iter().any(|obstacle| !intended.contains(obstacle))
 }
 
 /// What would refuse, authenticate or count this request if it were for another path and query.
-fn obstacles(routes: &Routes, exchange: &Exchange, uri: &Uri) -> Vec<Obstacle> {
+fn obstacles(routes: &Routes, request: &Filler<'_>, method: &Method, uri: &Uri) -> Vec<Obstacle> {
     // `Filler` makes only valid paths.
     let path = url::normal_path(uri.path()).unwrap_or(uri.path().into());
-    let url = RequestUrl { path, uri, ..exchange.url() };
-    let asked = exchange.match_input(&url);
-    let matched = route::rule_for(routes, &url, &exchange.parts.method, &asked);
+    let authority = request.url.authority.clone();
+    let url = RequestUrl { scheme: request.url.scheme, authority, path, uri };
+    let asked = MatchInput { path: &url.path, query: uri.query(), ..*request.asked };
+    let matched = route::rule_for(routes, &url, method, &asked);
     let sites = routes.sites(&url.authority.host);
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
     let mut found = Vec::from_iter(further.rejected.map(|_| Obstacle::RejectedRule));

@@ -145,6 +145,19 @@ impl RuleSources {
         RuleSources(levels.flat_map(|level| &level.0).cloned().collect())
     }
 
+    /// Whether the password file or the keys of a method could not be loaded.
+    pub(crate) fn lacks_source_of(&self, method: &AuthMethod) -> bool {
+        self.0.iter().any(|dependency| match (&**dependency, method) {
+            (Dependency::Users(name, source), AuthMethod::Basic(basic)) => {
+                basic.file.as_ref() == Some(name) && source.is_missing()
+            }
+            (Dependency::Keys(keys, source), AuthMethod::Token(token)) => {
+                token.keys == *keys && source.is_missing()
+            }
+            _ => false,
+        })
+    }
+
     /// The users in a password file, or `None` while it cannot be read.
     pub(crate) async fn users(&self, file: &str) -> Option<Arc<Vec<User>>> {
         let source = self.0.iter().find_map(|dependency| match &**dependency {

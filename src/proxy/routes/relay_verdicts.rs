@@ -33,6 +33,11 @@ impl RelayVerdicts {
         self.failing_at.iter().any(|(failing, until)| failing == relay && now < *until)
     }
 
+    /// The relays at which the check fails.
+    pub(crate) fn failing(&self, now: Moment) -> impl Iterator<Item = &RelayAddress> {
+        self.failing_at.iter().filter(move |(_, until)| now < *until).map(|(relay, _)| relay)
+    }
+
     /// Whether the check fails at any relay.
     pub(crate) fn fails_anywhere(&self, now: Moment) -> bool {
         self.failing_at.iter().any(|(_, until)| now < *until)

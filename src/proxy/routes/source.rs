@@ -85,6 +85,12 @@ impl<T> Source<T> {
         self.state.borrow().loads == 0 && self.first_load.requested.elapsed() < LOAD_WAIT
     }
 
+    /// Whether requests find no content, and do not wait for any.
+    pub(crate) fn is_missing(&self) -> bool {
+        let is_empty = self.state.borrow().content.is_none();
+        is_empty && !self.is_loading()
+    }
+
     /// What was wrong at the last load.
     pub(crate) fn fault(&self) -> Option<Fault> {
         self.state.borrow().fault.clone()

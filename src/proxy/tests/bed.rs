@@ -22,6 +22,7 @@ use crate::proxy::listener::quic::sockets::Http3Sockets;
 use crate::proxy::listener::sockets::{Inherited, Sockets};
 use crate::proxy::listener::threads::{ProxyConfig, ProxyHandle, Tls};
 use crate::proxy::phases::acme::Challenges;
+use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::proxy::routes::table::{RouteChange, RoutesState};
 use crate::proxy::upstream::dial::Distance;
 use crate::proxy::upstream::relays::Relaying;
@@ -60,6 +61,7 @@ pub(super) struct Setup {
     pub(super) shedding: Arc<Shedding>,
     pub(super) challenges: Arc<ArcSwap<Challenges>>,
     pub(super) relaying: Relaying,
+    pub(super) limiter: Arc<RateLimiter>,
 }
 
 /// HTTP/3 with so many threads, maybe in place of another bed.
@@ -83,6 +85,7 @@ impl Default for Setup {
             shedding: Arc::default(),
             challenges: Arc::default(),
             relaying: Relaying::default(),
+            limiter: Arc::default(),
         }
     }
 }
@@ -145,7 +148,7 @@ impl Bed {
             distance: setup.distance,
             routes: state.published(),
             challenges: setup.challenges,
-            limiter: Arc::default(),
+            limiter: setup.limiter,
             logins: Arc::default(),
             metrics: metrics.clone(),
             access_log: setup.access_log,

@@ -17,6 +17,7 @@ mod connections;
 mod cors;
 mod dialling;
 mod draining;
+mod explanations;
 mod filters;
 mod forwarding;
 mod framing;

@@ -28,9 +28,9 @@ fn led(bed: &Bed, url: &str) -> Option<String> {
          x-forwarded-proto: {scheme}\r\n\r\n"
     ));
     let request = Request::get(url).version(Version::HTTP_10).body(()).unwrap();
-    let explained = explain::explain(&bed.state.published().load(), &request, bed.clock.now());
+    let explained = explain::explain(&bed.state.published().load(), &request, None);
     let rule = if status(&answer) == 200 { "rest" } else { "one" };
-    assert_eq!(explained.unwrap().unwrap().rule.as_str(), rule, "{url}: {answer}");
+    assert_eq!(explained.rule.unwrap().as_str(), rule, "{url}: {answer}");
     field(&answer, "location").map(str::to_string)
 }
 

@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
 use crate::model::ids::RuleId;
-use crate::model::moment::{Moment, WallTime};
+use crate::model::moment::WallTime;
 use crate::proxy::phases::explain::explain;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::routes::table::{RouteChange, RoutesState};
@@ -144,8 +144,8 @@ impl Configuration {
     /// Whether a request reaches a target; `None` if its path is refused as malformed.
     fn forwards(&self, path: &str) -> Option<bool> {
         let request = Request::get(path).header("host", "shop.example").body(()).unwrap();
-        let explained = explain(&self.routes, &request, Moment::START).ok()?;
-        Some(explained.unwrap().response.is_none())
+        let verdict = explain(&self.routes, &request, None).verdict;
+        (verdict.action != "invalid").then(|| verdict.is_forwarded())
     }
 }
 
@@ -185,9 +185,10 @@ fn no_spelling_reaches_a_page_that_its_plain_path_does_not() {
             assert_eq!(rules.forwards(page), Some(!is_protected), "{page}, {context}");
             for _ in 0..if is_protected { 20 } else { 0 } {
                 let path = random_spelling(page, rng);
+                let forwards = rules.forwards(&path);
                 for ((name, looks_up), count) in TARGETS.iter().zip(&mut refused_spellings) {
                     if path != page && looks_up(&path) == looks_up(page) {
-                        assert_ne!(rules.forwards(&path), Some(true), "{name}: {path}, {context}");
+                        assert_ne!(forwards, Some(true), "{name}: {path}, {context}");
                         *count += 1;
                     }
                 }

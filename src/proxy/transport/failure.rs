@@ -179,6 +179,7 @@ impl Failure {
             Failure::AuthUnavailable => "authentication is unavailable",
             Failure::ProtectionRejected => "a rule that protects this request cannot be used here",
             Failure::Limited(_) => "too many requests; come again later",
+            Failure::Denied(StatusCode::UNAUTHORIZED) => "the request needs valid credentials",
             Failure::Denied(_) | Failure::Closed => "the request is not allowed",
             Failure::Internal => "the proxy has an internal error",
         }

@@ -145,7 +145,7 @@ impl ProtectingCondition {
             && !self.not.iter().any(|condition| condition.holds(request, reading))
     }
 
-    fn has_path(&self) -> bool {
+    pub(super) fn has_path(&self) -> bool {
         !matches!(self.path, Path::Any) || self.not.iter().any(ProtectingCondition::has_path)
     }
 

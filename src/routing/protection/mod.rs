@@ -5,6 +5,7 @@
 //! has to satisfy the protection of each of these readings. Nothing here changes what a target receives.
 
 pub(crate) mod conditions;
+pub(crate) mod evidence;
 mod lenient_regex;
 mod path_condition;
 pub(crate) mod readings;

@@ -49,6 +49,7 @@ fn question(method: &str, path: &str) -> Question {
         ("GET", "/page/{}") => Question::Urls(&["app.js"]),
         ("GET", "/v1/explain") => Question::Urls(&[
             "?url=http://wiki.wiki.example/",
+            "?url=http://wiki.wiki.example/&header=authorization:Basic+eDp4",
             "?url=http://new.wiki.example/",
             "?url=http://overlay.wiki.example/",
         ]),

@@ -7,7 +7,6 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::model::moment::Moment;
 use crate::proxy::phases::explain::explain;
 use crate::proxy::routes::sites::Routes;
 use crate::wire::rules::document::{rule_data_from_json, rule_data_to_json};
@@ -69,8 +68,7 @@ impl TestNode {
 fn status(routes: &Routes, url: &str) -> u16 {
     let (host, path) = url.split_at(url.find('/').unwrap());
     let request = Request::get(path).header("host", host).body(()).unwrap();
-    let Some(explained) = explain(routes, &request, Moment::START).unwrap() else { return 404 };
-    explained.response.map_or(200, |response| response.status)
+    explain(routes, &request, None).verdict.status.map_or(200, |status| status.as_u16())
 }
 
 fn bytes(data: &Value) -> Bytes {

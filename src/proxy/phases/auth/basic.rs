@@ -38,10 +38,7 @@ async fn verify(
         None => None,
     };
     let lacks_file = settings.file.is_some() && in_file.is_none();
-    if lacks_file && settings.users.is_empty() {
-        return Err(AuthFailure::UsersUnavailable);
-    }
-    let (name, password) = credentials(&exchange.parts.headers)?;
+    let (name, password) = credentials(settings, lacks_file, &exchange.parts.headers)?;
     let users = UserList { in_rule: settings.users.clone(), in_file };
     match state.passwords.check(users, &name, password, exchange).await {
         Ok(()) => Ok(name),
@@ -52,7 +49,15 @@ async fn verify(
     }
 }
 
-fn credentials(headers: &HeaderMap) -> Result<(String, String), AuthFailure> {
+/// The name and the password that have to be checked.
+pub(super) fn credentials(
+    settings: &BasicAuth,
+    lacks_file: bool,
+    headers: &HeaderMap,
+) -> Result<(String, String), AuthFailure> {
+    if lacks_file && settings.users.is_empty() {
+        return Err(AuthFailure::UsersUnavailable);
+    }
     let sent = headers.get(AUTHORIZATION).ok_or(AuthFailure::NoCredentials)?;
     let (name, password) =
         passwords::credentials(sent.as_bytes()).ok_or(AuthFailure::MalformedCredentials)?;

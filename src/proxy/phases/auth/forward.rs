@@ -17,6 +17,7 @@ use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::reply::Reply;
 use crate::proxy::forward::attempts;
 use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::routes::sites::Routes;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::unused_body;
 use crate::telemetry::auth_failure::AuthFailure;
@@ -28,10 +29,8 @@ pub(super) async fn check(
     settings: &ForwardAuth,
     exchange: &mut Exchange,
 ) -> Result<Identity, Reply> {
-    let service = exchange.worker.routes.load().route(&settings.rule).cloned();
-    let service = service
-        .filter(|route| !route.payload.upstreams.is_empty())
-        .ok_or_else(|| unavailable(exchange))?;
+    let service = service(&exchange.worker.routes.load(), settings).cloned();
+    let service = service.ok_or_else(|| unavailable(exchange))?;
     let request = ServiceRequest::about(exchange)?;
     let asked_at = exchange.worker.clock.now();
     let keys = ApprovalKeys::of(state, settings, &service, &request, exchange);
@@ -52,6 +51,14 @@ pub(super) async fn check(
     exchange.auth_cookies.extend(service_cookies::selected(settings, &head.headers));
     discard(body).await;
     Ok(identity)
+}
+
+/// The rule of the auth service, if it exists and has targets.
+pub(super) fn service<'r>(
+    routes: &'r Routes,
+    settings: &ForwardAuth,
+) -> Option<&'r Arc<ActiveRoute>> {
+    routes.route(&settings.rule).filter(|route| !route.payload.upstreams.is_empty())
 }
 
 /// Sends the request to the service. If that fails, nobody is let in.

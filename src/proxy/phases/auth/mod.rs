@@ -5,6 +5,7 @@
 //! - `jwt` finds the token with `token_source`, and verifies it with `proxy/jwt/`.
 //! - `forward` sends a `service_request`, remembers the `approval`, and passes on `service_cookies`.
 //! - `shared_caches` marks responses that are meant for one user.
+//! - `preview` is the part of each method that `explain` can run.
 
 mod approval;
 mod basic;
@@ -13,6 +14,7 @@ mod forward;
 mod identity;
 mod jwt;
 mod password;
+pub(super) mod preview;
 mod results;
 mod service_cookies;
 mod service_request;

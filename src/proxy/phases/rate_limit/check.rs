@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::limiter::RateLimiter;
 use crate::model::clients::ClientSample;
+use crate::model::rate_limit::RateLimit;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::phases::refusal;
 use crate::proxy::transport::failure::{Failure, Quota};
@@ -29,13 +30,17 @@ pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), Fa
     }
     admitted.map_err(|(refusing, wait)| {
         refusal::record_rate_limit(exchange, &refusing.rule);
-        let limit = refusing.limit;
-        Failure::Limited(Quota {
-            count: limit.count,
-            window: whole_seconds(limit.window),
-            wait: whole_seconds(wait).max(1),
-        })
+        Failure::Limited(quota(refusing.limit, wait))
     })
+}
+
+/// What a client is told about a limit that it has reached.
+pub(crate) fn quota(limit: RateLimit, wait: Duration) -> Quota {
+    Quota {
+        count: limit.count,
+        window: whole_seconds(limit.window),
+        wait: whole_seconds(wait).max(1),
+    }
 }
 
 /// Rounds up.

@@ -88,6 +88,27 @@ impl RateLimiter {
         refusal.map_or(Ok(()), Err)
     }
 
+    /// How long a client has to wait if it has reached a limit. Changes no bucket and counts nothing.
+    pub(crate) fn wait_of(
+        &self,
+        limit: &ActiveLimit,
+        client: &LimitClient,
+        clock: &Clock,
+    ) -> Option<Duration> {
+        let now = clock.now();
+        let inherited = self.inherited(limit, client, clock, now);
+        let buckets = limit.buckets(client);
+        let mut locked = self.buckets.lock(all_ids(buckets));
+        let id = deciding_id(buckets, &mut locked);
+        let mut copy = locked.shard(id).get(id).cloned().unwrap_or_else(|| Bucket::new(now));
+        drop(locked);
+        copy.set_shared(limit.is_shared.then_some(limit.limit));
+        if let Some((edited_at, used)) = inherited {
+            copy.inherit(edited_at, used);
+        }
+        copy.check(&limit.limit, now).err()
+    }
+
     /// What was used of shared limits since the last call. If it does not fit into one report, clients with
     /// admitted requests come first, and among them those that have used the largest part of their limit.
     pub(crate) fn report(&self, now: Moment) -> Vec<Usage> {

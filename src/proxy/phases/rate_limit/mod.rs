@@ -5,4 +5,4 @@ mod check;
 pub(crate) mod limiter;
 mod refusals;
 
-pub(crate) use check::count;
+pub(crate) use check::{count, quota};

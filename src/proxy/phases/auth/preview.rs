@@ -1,0 +1,49 @@
+//! What an authentication method decides before it verifies credentials, for `explain`.
+//!
+//! Invariant: no password or token is verified, and no auth service is asked. Otherwise a reader of
+//! the cluster could try passwords there, past access rules and rate limits.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+
+use super::{basic, forward, identity, token_source};
+use crate::filters::{AuthMethod, Stage};
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::routes::sites::Routes;
+use crate::telemetry::auth_failure::AuthFailure;
+
+/// What is left to decide about a request that a method does not refuse at once.
+pub(crate) enum Pending<'r> {
+    Password,
+    Token,
+    /// The decision of the auth service with this rule.
+    Approval(&'r Arc<ActiveRoute>),
+}
+
+/// Runs one of `methods` up to the point at which it verifies credentials. `lacks_source` says that
+/// its password file or its keys could not be loaded.
+pub(crate) fn preview<'r>(
+    method: &AuthMethod,
+    methods: &Stage<AuthMethod>,
+    headers: &HeaderMap,
+    routes: &'r Routes,
+    lacks_source: bool,
+) -> Result<Pending<'r>, AuthFailure> {
+    let mut headers = headers.clone();
+    identity::remove_from_client(methods, &mut headers);
+    match method {
+        AuthMethod::Basic(settings) => {
+            basic::credentials(settings, lacks_source, &headers).map(|_| Pending::Password)
+        }
+        AuthMethod::Token(_) if lacks_source => Err(AuthFailure::KeysUnavailable),
+        AuthMethod::Token(settings) => {
+            let token = token_source::find(&settings.source, &headers);
+            token.map(|_| Pending::Token).ok_or(AuthFailure::NoCredentials)
+        }
+        AuthMethod::Forward(settings) => {
+            let service = forward::service(routes, settings);
+            service.map(Pending::Approval).ok_or(AuthFailure::ServiceUnavailable)
+        }
+    }
+}

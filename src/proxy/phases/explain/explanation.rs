@@ -1,0 +1,219 @@
+//! The result of explaining a request: the steps that it passes, and what becomes of it.
+
+use http::header::LOCATION;
+use http::{Response, StatusCode};
+
+use super::targets::ExplainedTarget;
+use crate::model::ids::{RuleId, Version};
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::transport::failure::Failure;
+
+/// What a node does with a request, and why.
+pub(crate) struct Explanation {
+    /// The rule that matches. It is a site if that answers a request which no rule matches, or the
+    /// rejected rule or site that would protect the request.
+    pub(crate) rule: Option<RuleId>,
+    pub(crate) version: Option<Version>,
+    pub(crate) alternative: usize,
+    /// The sites of the host, the most specific one first.
+    pub(crate) sites: Vec<RuleId>,
+    /// Further sites and rules, of which only the protecting filters apply.
+    pub(crate) protecting: Vec<RuleId>,
+    /// The other rules of the host, each with the reason why it does not take the request.
+    pub(crate) other_rules: Vec<(RuleId, String)>,
+    pub(crate) trace: Trace,
+    pub(crate) verdict: Verdict,
+    /// The targets of the rule, whether or not the request reaches them. Only a node knows them.
+    pub(crate) targets: Vec<ExplainedTarget>,
+}
+
+/// What is found on the way through the phases.
+#[derive(Default)]
+pub(crate) struct Trace {
+    pub(crate) steps: Vec<Step>,
+    /// What has to be true for the verdict and is not checked, such as "the password is right".
+    pub(crate) assumptions: Vec<String>,
+    /// What the explanation does not know, as sentences.
+    pub(crate) notes: Vec<String>,
+}
+
+/// One phase or filter, and what it does with the request.
+#[derive(Clone, Debug)]
+pub(crate) struct Step {
+    /// The key of a filter or of a field of the rule, the flag of a node, or `admission`.
+    pub(crate) phase: &'static str,
+    /// `None` for what the node does without a rule.
+    pub(crate) from: Option<Owner>,
+    pub(crate) result: StepResult,
+    pub(crate) text: String,
+}
+
+/// The rule or site that a step comes from.
+#[derive(Clone, Debug)]
+pub(crate) struct Owner {
+    pub(crate) id: RuleId,
+    /// `rule` or `site`.
+    pub(crate) noun: &'static str,
+}
+
+/// What a step does with the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StepResult {
+    /// The request goes on.
+    Passes,
+    /// The result depends on something that is not checked, such as a password.
+    Depends,
+    /// The request ends with an error.
+    Refuses,
+    /// The node answers the request itself.
+    Responds,
+    /// The request does not meet the `when` of the filter.
+    Skipped,
+}
+
+/// What becomes of a request.
+#[derive(Clone, Debug)]
+pub(crate) struct Verdict {
+    /// `targets`, or what ends the request before them; the protocol's manual lists the words.
+    pub(crate) action: &'static str,
+    /// The step that decides.
+    pub(crate) step: Step,
+    /// The status of the node's own response; `None` if a target responds.
+    pub(crate) status: Option<StatusCode>,
+    pub(super) failure: Option<Failure>,
+    pub(crate) location: Option<String>,
+    /// How to find out more.
+    pub(crate) next: Option<String>,
+}
+
+/// Ends the walk through the phases if it is an error, as a `Reply` ends a request.
+pub(super) type Flow = Result<(), Box<Verdict>>;
+
+/// The action of a request that passes all phases before the choice of a target.
+pub(super) const TARGETS: &str = "targets";
+
+impl Explanation {
+    /// The verdict as one sentence.
+    pub(crate) fn summary(&self) -> String {
+        let Verdict { step, status, failure, .. } = &self.verdict;
+        let outcome = match status {
+            None => "the request goes to a target".to_owned(),
+            Some(_) if *failure == Some(Failure::Closed) => {
+                format!("no response: {}", step.cited())
+            }
+            Some(status) => {
+                let reason = status.canonical_reason().map(|reason| format!(" {reason}"));
+                format!("{}{}: {}", status.as_u16(), reason.unwrap_or_default(), step.cited())
+            }
+        };
+        match self.trace.assumptions.as_slice() {
+            [] => outcome,
+            assumptions => format!("if {}: {outcome}", assumptions.join(" and ")),
+        }
+    }
+
+    /// Records that the request cannot reach any target, because their relays are not usable.
+    pub(crate) fn block_by_relays(&mut self) {
+        if self.verdict.status.is_some() {
+            return;
+        }
+        let failure = Failure::NoRelay;
+        let step = Step { text: failure.detail().to_owned(), ..self.verdict.step.clone() };
+        self.verdict = *step.refuses(TARGETS, failure);
+        for step in self.trace.steps.iter_mut().filter(|step| step.phase == TARGETS) {
+            step.clone_from(&self.verdict.step);
+        }
+    }
+}
+
+impl Verdict {
+    /// Whether the request passes all phases before the choice of a target.
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.action == TARGETS
+    }
+
+    /// The status as a number, which is 0 if the connection is closed without a response.
+    pub(crate) fn status_code(&self) -> Option<u16> {
+        let is_closed = self.failure == Some(Failure::Closed);
+        self.status.map(|status| if is_closed { 0 } else { status.as_u16() })
+    }
+
+    pub(super) fn with_next(mut self: Box<Self>, next: impl Into<String>) -> Box<Verdict> {
+        self.next = Some(next.into());
+        self
+    }
+}
+
+impl Trace {
+    pub(super) fn assume(&mut self, assumption: String) {
+        if !self.assumptions.contains(&assumption) {
+            self.assumptions.push(assumption);
+        }
+    }
+}
+
+impl Step {
+    /// A step that lets the request go on.
+    pub(super) fn new(
+        phase: &'static str,
+        from: Option<&ActiveRoute>,
+        text: impl Into<String>,
+    ) -> Step {
+        let owner = |route: &ActiveRoute| Owner {
+            id: route.id.clone(),
+            noun: if route.is_site() { "site" } else { "rule" },
+        };
+        Step { phase, from: from.map(owner), result: StepResult::Passes, text: text.into() }
+    }
+
+    pub(super) fn with_result(self, result: StepResult) -> Step {
+        Step { result, ..self }
+    }
+
+    /// The verdict that this step ends the request with an error.
+    pub(super) fn refuses(self, action: &'static str, failure: Failure) -> Box<Verdict> {
+        let mut verdict = self.with_result(StepResult::Refuses).decides(action);
+        verdict.status = Some(failure.status());
+        verdict.failure = Some(failure);
+        verdict
+    }
+
+    /// The verdict that this step answers the request with a status.
+    pub(super) fn responds(self, action: &'static str, status: StatusCode) -> Box<Verdict> {
+        let mut verdict = self.with_result(StepResult::Responds).decides(action);
+        verdict.status = Some(status);
+        verdict
+    }
+
+    /// The verdict that this step answers with a redirect, whose destination it appends to its text.
+    pub(super) fn redirects(mut self, response: &Response<ProxyBody>) -> Box<Verdict> {
+        let location = response.headers().get(LOCATION);
+        let location = location.map(|text| String::from_utf8_lossy(text.as_bytes()).into_owned());
+        self.text = format!("{} {}", self.text, location.as_deref().unwrap_or_default());
+        let mut verdict = self.responds("redirect", response.status());
+        verdict.location = location;
+        verdict
+    }
+
+    pub(super) fn decides(self, action: &'static str) -> Box<Verdict> {
+        Box::new(Verdict {
+            action,
+            step: self,
+            status: None,
+            failure: None,
+            location: None,
+            next: None,
+        })
+    }
+
+    /// The text with its source: "needs a password: `basicAuth` of the site `office`".
+    fn cited(&self) -> String {
+        match &self.from {
+            Some(Owner { id, noun }) => {
+                format!("{}: `{}` of the {noun} `{id}`", self.text, self.phase)
+            }
+            None => self.text.clone(),
+        }
+    }
+}

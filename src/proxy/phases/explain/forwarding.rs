@@ -1,0 +1,150 @@
+//! Explains what follows authentication: the rewrite, the rule's own response, and the way to a target.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use http::StatusCode;
+
+use super::explanation::{Flow, Step, TARGETS, Trace, Verdict};
+use super::response::edit_headers;
+use super::routed::Routed;
+use super::targets::{self, ExplainedTarget};
+use crate::model::plural::plural;
+use crate::model::readiness::NotReady;
+use crate::model::rule::{Action, Balance, Respond};
+use crate::proxy::phases::rewrite::{Rewriting, rewritten_within_protection};
+use crate::proxy::phases::{redirect, rewrite_protection};
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers;
+use crate::schema::quantity::show_size;
+
+/// The first `rewrite` that applies.
+pub(super) fn rewrite(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    if request.route.payload.upstreams.is_empty() {
+        return Ok(());
+    }
+    let filters = request.filters();
+    let mut rewrites = filters.rewrite.sourced(&request.input);
+    let Some(filter) = rewrites.find(|it| request.applies(it, trace)) else { return Ok(()) };
+    let headers = request.authenticated_headers();
+    let filler = request.filler(&headers);
+    let Routed { routes, parts, prefix, .. } = *request;
+    let rewriting = Rewriting { filler, parts, prefix, is_from_trusted_proxy: false };
+    let outgoing = rewritten_within_protection(&rewriting, filter.does, |chosen, neutral| {
+        rewrite_protection::is_bypassed(routes, filters, &filler, &parts.method, chosen, neutral)
+    });
+    let outgoing = outgoing.map_err(|failure| {
+        let text = match failure {
+            Failure::Denied(_) => "a header or query parameter would lead it to a protected path",
+            other => other.detail(),
+        };
+        request.step(filter.source, text).refuses("rewrite", failure)
+    })?;
+    let mut text = format!("the target receives {}", outgoing.uri);
+    if let Some(host) = outgoing.host.filter(|host| host != request.url.authority.whole) {
+        text.push_str(&format!(" with the host {}", String::from_utf8_lossy(host.as_bytes())));
+    }
+    trace.steps.push(request.step(filter.source, text));
+    Ok(())
+}
+
+/// A rule that redirects, has a fixed response or reports readiness.
+pub(super) fn answer_without_targets(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    let step = |phase, text: &str| Step::new(phase, Some(request.route), text);
+    let fixed = |action, respond: &Respond, text| {
+        let status = StatusCode::from_u16(respond.status).unwrap_or(StatusCode::OK);
+        step(action, text).responds(action, status)
+    };
+    Err(match &request.route.rule.action {
+        Action::Forward(_) | Action::Site | Action::Drain(_) => return Ok(()),
+        Action::Ready(_) => report_readiness(request, trace),
+        Action::Respond(respond) => fixed("respond", respond, "the proxy responds itself"),
+        Action::Maintenance(respond) if respond.status == 503 => {
+            fixed("maintenance", respond, "the host is in maintenance")
+        }
+        Action::Maintenance(respond) => {
+            fixed("maintenance", respond, "the proxy responds, whatever other rules the host has")
+        }
+        Action::Redirect(rule) => {
+            let headers = request.authenticated_headers();
+            match request.filler(&headers).redirect(rule) {
+                Ok(rule) => {
+                    let response = redirect::respond(&rule, request.prefix, request.url);
+                    step("redirect", "redirects to").redirects(&response)
+                }
+                Err(failure) => step("redirect", failure.detail()).refuses("invalid", failure),
+            }
+        }
+    })
+}
+
+/// The answer of a `ready` rule, which only a node knows.
+fn report_readiness(request: &Routed<'_>, trace: &mut Trace) -> Box<Verdict> {
+    let Routed { routes, route, .. } = *request;
+    let step = |text: String| Step::new("ready", Some(route), text);
+    if request.node.is_none() {
+        trace.assume("the node is ready and its region is not drained".to_owned());
+    } else if let Some(NotReady { cause, failed_rule, .. }) = routes.readiness.answer(routes, route) {
+        let mut text = format!("the node reports that it is not ready: `{}`", cause.as_str());
+        if let Some(rule) = failed_rule {
+            text.push_str(&format!(", because the rule `{rule}` has no usable target"));
+        }
+        let verdict = step(text).responds("ready", StatusCode::SERVICE_UNAVAILABLE);
+        return verdict.with_next("tradewind check");
+    }
+    step("the node reports that it is ready".to_owned()).responds("ready", StatusCode::OK)
+}
+
+/// `limits.maxRequestBody`, `limits.maxInFlight`, and the edits of the request's headers.
+pub(super) fn prepare_attempts(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    // Further protection adds no limits.
+    let sites = request.routes.sites(&request.url.authority.host).len();
+    let levels = || request.levels.iter().take(1 + sites);
+    let body = levels().find_map(|level| Some((level, level.rule.limits.max_request_body?)));
+    if let Some((level, room)) = body {
+        let step = |text: String| Step::new("limits", Some(level), text);
+        let size = show_size(room);
+        if headers::content_length(&request.parts.headers).is_some_and(|length| length > room) {
+            let text = format!("the body is larger than {size}");
+            return Err(step(text).refuses("limits", Failure::TooLarge));
+        }
+        trace.steps.push(step(format!("allows a body of up to {size}")));
+    }
+    for level in levels() {
+        let Some(limit) = level.rule.limits.max_in_flight else { continue };
+        let step = |text: String| Step::new("limits", Some(level), text);
+        let requests = plural(limit, "request");
+        if level.payload.stats.in_flight.load(Relaxed) >= limit {
+            let text = format!("the limit of {requests} at once is reached");
+            return Err(step(text).refuses("limits", Failure::RuleFull));
+        }
+        trace.steps.push(step(format!("allows {requests} at once at each node")));
+    }
+    edit_headers(request, &request.filters().request, trace);
+    Ok(())
+}
+
+/// The verdict for a request that has passed all phases. Only a node has `known` targets.
+pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> Box<Verdict> {
+    let step = |text: String| Step::new(TARGETS, Some(request.route), text);
+    let rule = &request.route.rule;
+    let is_available = match request.node {
+        Some(_) => targets::is_any_available(known),
+        None => rule.targets().iter().any(|target| target.weight > 0),
+    };
+    if !is_available {
+        let text = "no target is available: each one fails its health check or has weight 0";
+        return step(text.to_owned()).refuses(TARGETS, Failure::NoTarget);
+    }
+    let policy = match rule.balance {
+        Balance::Latency => "by latency",
+        Balance::LeastRequests => "by the fewest requests in progress",
+        Balance::RoundRobin => "in turn",
+        Balance::First => "in their order",
+        Balance::Hash(_) => "by a hash",
+    };
+    let text = match rule.targets() {
+        [only] => format!("sends the request to {}", only.address),
+        several => format!("chooses one of {} {policy}", plural(several.len(), "target")),
+    };
+    step(text).decides(TARGETS)
+}

@@ -1,0 +1,21 @@
+//! Explains what the pipeline would do with a request, without serving or counting it.
+//!
+//! Each decision is made by the function that the pipeline itself calls; this folder only puts the
+//! results into words. Nodes and orchestrators both explain with it.
+//!
+//! - `explanation` is the result, and `walk` follows the order of `pipeline.rs`.
+//! - `request` is the request that is asked about, and `routed` adds its rule and its sites.
+//! - `protection` has access rules, rate limits and authentication, and `forwarding` what follows.
+//! - `response` has the filters that change the response, and `targets` the state of the targets.
+
+pub(crate) mod explanation;
+mod forwarding;
+mod protection;
+pub(crate) mod request;
+mod response;
+mod routed;
+pub(crate) mod targets;
+mod walk;
+
+pub(crate) use routed::NodeState;
+pub(crate) use walk::explain;

@@ -1,0 +1,192 @@
+//! Explains the phases that can keep a request out: access rules, rate limits and authentication.
+
+use http::StatusCode;
+use http::header::{AUTHORIZATION, HeaderValue, LOCATION};
+
+use super::explanation::{Flow, Step, StepResult, Trace, Verdict};
+use super::routed::Routed;
+use super::targets;
+use crate::filters::{AuthMethod, FilterSource, ReceivedRequest, TokenSource, access_reason};
+use crate::proxy::exchange::reply::Reply;
+use crate::proxy::phases::access;
+use crate::proxy::phases::auth::preview::{Pending, preview};
+use crate::proxy::phases::rate_limit;
+use crate::proxy::transport::failure::Failure;
+use crate::telemetry::auth_failure::AuthFailure;
+
+/// The action of a request that authentication ends.
+const AUTHENTICATION: &str = "authentication";
+
+/// `access`, the filter `redirect`, and the preflights of `cors`.
+pub(super) fn check_access(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    let headers = request.received_headers();
+    let filler = request.filler(&headers);
+    for filter in request.filters().answer.sourced(&request.input) {
+        let source = filter.source;
+        // `cors` has a step among those of the response, unless it answers a preflight.
+        let is_cors = request.described(source).phase == "cors";
+        if is_cors && !filter.applies || !request.applies(&filter, trace) {
+            continue;
+        }
+        let reason = access_reason(request.filter(source), request.asked);
+        match access::reply_of(filter.does, request.prefix, &filler, &request.parts.method) {
+            Some(reply) => return Err(verdict_of(request, source, &reply, reason)),
+            None if is_cors => {}
+            None => trace.steps.push(match reason {
+                Some(reason) => request.step(source, format!("lets the request in: {reason}")),
+                None => request.step(source, "does nothing: it would lead to the same URL"),
+            }),
+        }
+    }
+    Ok(())
+}
+
+fn verdict_of(
+    request: &Routed<'_>,
+    source: FilterSource,
+    reply: &Reply,
+    reason: Option<String>,
+) -> Box<Verdict> {
+    let step = |text: String| request.step(source, text);
+    match (reply, reason) {
+        (Reply::Failure(Failure::Closed), Some(reason)) => {
+            step(format!("closes the connection: {reason}")).refuses("close", Failure::Closed)
+        }
+        (Reply::Failure(failure), Some(reason)) => {
+            step(format!("refuses the request: {reason}")).refuses("access", *failure)
+        }
+        (Reply::Failure(failure), None) => {
+            step(failure.detail().into()).refuses("access", *failure)
+        }
+        (Reply::Response(response), _) if response.headers().contains_key(LOCATION) => {
+            step("redirects to".into()).redirects(response)
+        }
+        (Reply::Response(response), _) => {
+            step("answers the preflight".into()).responds("preflight", response.status())
+        }
+    }
+}
+
+/// `rateLimit`. A node also says whether the client has reached a limit at this moment.
+pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    let address = request.asked.client.map(|address| address.to_canonical().to_string());
+    let client = HeaderValue::try_from(address.unwrap_or_default());
+    let received = ReceivedRequest {
+        parts: request.parts,
+        client: &client.unwrap_or(HeaderValue::from_static("")),
+        scheme: request.url.scheme,
+        input: &request.input,
+        template_headers: &request.received_headers(),
+    };
+    for filter in request.filters().limits.sourced(&request.input) {
+        if !request.applies(&filter, trace) {
+            continue;
+        }
+        let limit = filter.does;
+        let rate = request.described(filter.source).text;
+        let client = limit.client(&received);
+        let wait = request.node.and_then(|node| node.limiter.wait_of(limit, &client, &node.clock));
+        let Some(wait) = wait else {
+            trace
+                .steps
+                .push(request.step(filter.source, format!("counts toward a limit of {rate}")));
+            continue;
+        };
+        let quota = rate_limit::quota(limit.limit, wait);
+        let text = format!("the client has used up its {rate}, and has to wait {} s", quota.wait);
+        let step = request.step(filter.source, text);
+        if !limit.is_dry_run {
+            return Err(step.refuses("rateLimit", Failure::Limited(quota)));
+        }
+        trace.steps.push(step);
+    }
+    Ok(())
+}
+
+/// `basicAuth`, `forwardAuth` and `jwt`, as far as they decide without verifying credentials.
+pub(super) fn authenticate(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    let methods = &request.filters().auth;
+    for filter in methods.sourced(&request.input) {
+        if !request.applies(&filter, trace) {
+            continue;
+        }
+        let method = filter.does;
+        let sources = &request.route.payload.policy.auth_sources;
+        let lacks_source = request.node.is_some() && sources.lacks_source_of(method);
+        let step = |text: String| request.step(filter.source, text);
+        let pending =
+            preview(method, methods, &request.parts.headers, request.routes, lacks_source);
+        let (text, assumption) = match pending.map_err(|why| refusal(method, why, step))? {
+            Pending::Password if lacks_source => (
+                "this node cannot read the password file, so only the users in the rule get in"
+                    .into(),
+                "the password is right".into(),
+            ),
+            Pending::Password => (
+                "checks the password, which `explain` does not".into(),
+                "the password is right".into(),
+            ),
+            Pending::Token => {
+                ("verifies the token, which `explain` does not".into(), "the token is valid".into())
+            }
+            Pending::Approval(service) => {
+                let id = &service.id;
+                let known = request.node.map(|node| targets::targets(service, node.clock.now()));
+                if known.is_some_and(|known| !targets::is_any_available(&known)) {
+                    let text = format!("no target of the auth service `{id}` is available");
+                    return Err(unavailable(step(text)));
+                }
+                let text = format!("asks the auth service `{id}`; a refusal goes to the client");
+                (text, format!("the auth service `{id}` approves"))
+            }
+        };
+        trace.steps.push(step(text).with_result(StepResult::Depends));
+        trace.assume(assumption);
+    }
+    Ok(())
+}
+
+fn refusal(method: &AuthMethod, why: AuthFailure, step: impl Fn(String) -> Step) -> Box<Verdict> {
+    let (text, example) = match (method, why) {
+        (AuthMethod::Basic(basic), AuthFailure::UsersUnavailable) => {
+            let file = basic.file.as_deref().unwrap_or_default();
+            return unavailable(step(format!("this node cannot read the password file `{file}`")));
+        }
+        (AuthMethod::Token(_), AuthFailure::KeysUnavailable) => {
+            return unavailable(step("this node has no keys of the token's issuer".into()));
+        }
+        (AuthMethod::Forward(forward), _) => {
+            let text = format!("the auth service `{}` is not a rule with targets", forward.rule);
+            return unavailable(step(text));
+        }
+        (AuthMethod::Basic(_), AuthFailure::NoCredentials) => {
+            ("needs a password".to_owned(), ANY_PASSWORD.to_owned())
+        }
+        (AuthMethod::Basic(_), _) => (
+            "needs a password, and `authorization` holds no Basic credentials".to_owned(),
+            ANY_PASSWORD.to_owned(),
+        ),
+        (AuthMethod::Token(token), _) => token_needed(&token.source),
+    };
+    let next = format!("to see what follows authentication, add the header `{example}`");
+    step(text).refuses(AUTHENTICATION, Failure::Denied(StatusCode::UNAUTHORIZED)).with_next(next)
+}
+
+/// A header with credentials that can be decoded: `x:x`.
+const ANY_PASSWORD: &str = "authorization: Basic eDp4";
+
+/// Says where a token has to be, and gives a header that has one.
+fn token_needed(source: &TokenSource) -> (String, String) {
+    let header = source.header.as_ref().map(|name| format!("the header `{name}`"));
+    let cookie = source.cookie.as_ref().map(|name| format!("the cookie `{name}`"));
+    let places: Vec<String> = header.into_iter().chain(cookie).collect();
+    let example = match (&source.header, &source.cookie) {
+        (None, Some(cookie)) => format!("cookie: {cookie}=x"),
+        (header, _) => format!("{}: Bearer x", header.as_ref().unwrap_or(&AUTHORIZATION)),
+    };
+    (format!("needs a token (JWT) in {}", places.join(" or ")), example)
+}
+
+fn unavailable(step: Step) -> Box<Verdict> {
+    step.refuses(AUTHENTICATION, Failure::AuthUnavailable).with_next("tradewind check")
+}

@@ -1,0 +1,81 @@
+//! The request that is explained: its URL, its client, and the headers that templates would read.
+
+use std::net::IpAddr;
+
+use http::header::{HeaderName, HeaderValue};
+use http::{HeaderMap, Request, request, uri};
+
+use crate::filters::{AuthMethod, Stage, TemplateHeaders};
+use crate::proxy::exchange::template_headers::HeaderSources;
+use crate::proxy::exchange::url::{self, BadRequest, RequestUrl};
+use crate::proxy::transport::headers::REQUEST_ID;
+use crate::routing::matcher::MatchInput;
+
+/// The address of the client, as an extension of a described request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientAddress(pub(crate) IpAddr);
+
+/// The headers of a described request for templates. Values that only a real request has are replaced
+/// by the name of their header in upper case.
+pub(super) struct DescribedHeaders<'r> {
+    received: &'r HeaderMap,
+    auth: &'r Stage<AuthMethod>,
+    identity: Vec<(HeaderName, HeaderValue)>,
+    generated_id: Option<HeaderValue>,
+}
+
+/// The host of a described request as rules see it; `None` if the request is malformed.
+pub(crate) fn host_of(request: &Request<()>) -> Option<String> {
+    let authority = url::authority(request.uri(), request.headers(), request.version());
+    authority.ok().map(|authority| authority.host.into_owned())
+}
+
+/// The URL as admission parses it.
+pub(super) fn url_of(parts: &request::Parts) -> Result<RequestUrl<'_>, BadRequest> {
+    let authority = url::authority(&parts.uri, &parts.headers, parts.version)?;
+    let path = url::path(&parts.uri, &parts.method)?;
+    let scheme = if parts.uri.scheme() == Some(&uri::Scheme::HTTPS) { "https" } else { "http" };
+    Ok(RequestUrl { scheme, authority, path, uri: &parts.uri })
+}
+
+/// The request as the conditions of rules see it.
+pub(super) fn match_input<'r>(
+    parts: &'r request::Parts,
+    url: &'r RequestUrl<'_>,
+) -> MatchInput<'r> {
+    MatchInput {
+        client: parts.extensions.get().map(|ClientAddress(address)| *address),
+        headers: Some(&parts.headers),
+        ..url.match_input(&parts.method)
+    }
+}
+
+impl<'r> DescribedHeaders<'r> {
+    /// The headers after the methods in `succeeded`, which are some of those in `auth`.
+    pub(super) fn new<'m>(
+        received: &'r HeaderMap,
+        auth: &'r Stage<AuthMethod>,
+        succeeded: impl Iterator<Item = &'m AuthMethod>,
+    ) -> DescribedHeaders<'r> {
+        let placeholder =
+            |name: &HeaderName| HeaderValue::try_from(name.as_str().to_uppercase()).ok();
+        let names = succeeded.flat_map(AuthMethod::headers);
+        let identity = names.filter_map(|name| Some((name.clone(), placeholder(name)?))).collect();
+        let generated_id =
+            if received.contains_key(REQUEST_ID) { None } else { placeholder(&REQUEST_ID) };
+        DescribedHeaders { received, auth, identity, generated_id }
+    }
+}
+
+impl TemplateHeaders for DescribedHeaders<'_> {
+    fn first(&self, name: &str) -> &[u8] {
+        let sources = HeaderSources {
+            received: self.received,
+            added: &self.identity,
+            generated_id: self.generated_id.as_ref(),
+            auth: Some(self.auth),
+            is_from_trusted_proxy: false,
+        };
+        sources.first(name).map_or(&[], HeaderValue::as_bytes)
+    }
+}

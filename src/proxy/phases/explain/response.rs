@@ -1,0 +1,86 @@
+//! Explains the filters that change a response, in the order of `Pipeline::after_target`.
+
+use super::explanation::{Step, Trace, Verdict};
+use super::routed::Routed;
+use crate::filters::{AcceptEncoding, EditHead, ErrorResponse, Stage};
+use crate::model::rule::Filter;
+use crate::proxy::transport::failure::Failure;
+
+/// Adds the steps for the response that this verdict leads to.
+pub(super) fn edit_response(request: &Routed<'_>, verdict: &Verdict, trace: &mut Trace) {
+    let filters = request.filters();
+    match verdict.failure {
+        Some(Failure::Closed) => return,
+        Some(failure) => {
+            edit_headers(request, &filters.own_errors, trace);
+            replace_error(request, failure, trace);
+        }
+        None => {
+            if verdict.is_forwarded() {
+                let pages = filters.errors.sourced(&request.input).filter(|it| it.applies);
+                trace.steps.extend(pages.map(|filter| request.described(filter.source)));
+            }
+            edit_headers(request, &filters.response, trace);
+        }
+    }
+    if let Some(cors) = filters.cors.sourced(&request.input).find(|it| request.applies(it, trace)) {
+        trace.steps.push(request.described(cors.source));
+    }
+    let may_have_body =
+        verdict.failure.is_none() && !matches!(verdict.action, "redirect" | "preflight");
+    if may_have_body {
+        compress(request, trace);
+    }
+}
+
+/// Adds a step for each `requestHeaders` or `responseHeaders` filter of a stage.
+pub(super) fn edit_headers(request: &Routed<'_>, stage: &Stage<dyn EditHead>, trace: &mut Trace) {
+    let steps: Vec<_> = stage.sourced(&request.input).collect();
+    // Filters with templates have a further step, which only adds `Vary`.
+    for same in steps.chunk_by(|one, next| one.source == next.source) {
+        let source = same[0].source;
+        let (Filter::RequestHeaders(edits) | Filter::ResponseHeaders(edits)) =
+            request.filter(source).parts().0
+        else {
+            continue;
+        };
+        if !request.applies(&same[0], trace) {
+            continue;
+        }
+        let edited: Vec<_> = same.iter().flat_map(|step| step.does.names()).collect();
+        let written = edits.set.iter().chain(&edits.add).map(|(name, _)| name).chain(&edits.remove);
+        let overridden: Vec<&str> =
+            written.map(String::as_str).filter(|name| edited.iter().all(|it| it != name)).collect();
+        let mut step = request.described(source);
+        if !overridden.is_empty() {
+            let names = overridden.join(", ");
+            step.text.push_str(&format!(" (a more specific rule or site overrides {names})"));
+        }
+        trace.steps.push(step);
+    }
+}
+
+fn replace_error(request: &Routed<'_>, failure: Failure, trace: &mut Trace) {
+    let error = ErrorResponse {
+        status: failure.status(),
+        of_target: false,
+        as_json: false,
+        detail: failure.detail(),
+        request_id: "",
+    };
+    let mut pages = request.filters().errors.sourced(&request.input);
+    if let Some(filter) = pages.find(|it| it.applies && it.does.page(&error).is_some()) {
+        let text = format!("has the error page for {}", error.status.as_u16());
+        trace.steps.push(Step { text, ..request.described(filter.source) });
+    }
+}
+
+fn compress(request: &Routed<'_>, trace: &mut Trace) {
+    let mut filters = request.filters().compression.sourced(&request.input);
+    let Some(filter) = filters.find(|it| request.applies(it, trace)) else { return };
+    let text = match AcceptEncoding::of(&request.parts.headers).best(filter.does.codings()) {
+        Some(coding) => format!("compresses a suitable response with {}", coding.name()),
+        None => "compresses nothing: `accept-encoding` names none of its codings".to_owned(),
+    };
+    trace.steps.push(request.step(filter.source, text));
+}

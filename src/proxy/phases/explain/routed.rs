@@ -1,0 +1,98 @@
+//! A described request with its rule and its sites: what an `Exchange` is to the real phases.
+
+use std::sync::Arc;
+
+use http::request;
+
+use super::explanation::{Step, StepResult, Trace};
+use super::request::DescribedHeaders;
+use crate::filters::{self, ActiveFilters, FilterInput, FilterSource, SourcedStep, condition_text};
+use crate::model::rule::Filter;
+use crate::proxy::exchange::url::RequestUrl;
+use crate::proxy::phases::rate_limit::limiter::RateLimiter;
+use crate::proxy::phases::url_template::Filler;
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::routes::sites::Routes;
+use crate::routing::matcher::MatchInput;
+use crate::routing::protection::evidence::{self, Evidence};
+use crate::telemetry::clock::Clock;
+
+/// What only a node knows. Without it, an explanation follows from the rules alone.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeState<'n> {
+    pub(crate) limiter: &'n RateLimiter,
+    pub(crate) clock: Clock,
+    /// The port of `--redirect-https`.
+    pub(crate) https_port: Option<u16>,
+}
+
+/// A request for which a rule or a site was found.
+pub(super) struct Routed<'r> {
+    pub(super) routes: &'r Routes,
+    pub(super) node: Option<NodeState<'r>>,
+    pub(super) parts: &'r request::Parts,
+    pub(super) url: &'r RequestUrl<'r>,
+    pub(super) asked: &'r MatchInput<'r>,
+    /// The rule combined with its sites and with the further protection.
+    pub(super) route: &'r ActiveRoute,
+    /// The rule, the sites and the further protection, as `FilterSource::level` numbers them.
+    pub(super) levels: Vec<&'r Arc<ActiveRoute>>,
+    pub(super) prefix: Option<usize>,
+    pub(super) input: FilterInput,
+}
+
+impl<'r> Routed<'r> {
+    pub(super) fn filters(&self) -> &'r ActiveFilters {
+        &self.route.payload.policy.filters
+    }
+
+    /// The filter as its rule or site has it.
+    pub(super) fn filter(&self, source: FilterSource) -> &'r Filter {
+        &self.levels[source.level].rule.filters[source.index]
+    }
+
+    /// The headers for templates before authentication.
+    pub(super) fn received_headers(&self) -> DescribedHeaders<'r> {
+        DescribedHeaders::new(&self.parts.headers, &self.filters().auth, std::iter::empty())
+    }
+
+    /// The headers for templates after authentication has succeeded.
+    pub(super) fn authenticated_headers(&self) -> DescribedHeaders<'r> {
+        let auth = &self.filters().auth;
+        DescribedHeaders::new(&self.parts.headers, auth, auth.applying(&self.input))
+    }
+
+    pub(super) fn filler<'f>(&'f self, headers: &'f DescribedHeaders<'_>) -> Filler<'f> {
+        Filler { url: self.url, asked: self.asked, input: &self.input, headers }
+    }
+
+    /// The step of a filter, with the filter's description as its text.
+    pub(super) fn described(&self, source: FilterSource) -> Step {
+        let (phase, text) = filters::describe(self.filter(source));
+        Step::new(phase, Some(self.levels[source.level]), text)
+    }
+
+    /// The step of a filter with this text. It says so if the filter applies only because of another
+    /// reading of the path.
+    pub(super) fn step(&self, source: FilterSource, text: impl Into<String>) -> Step {
+        let mut text = text.into();
+        let (filter, when) = self.filter(source).parts();
+        if filter.protects()
+            && let Evidence::Met { reading: Some(path), .. } = evidence::possibly(when, self.asked)
+        {
+            text.push_str(&format!(" (`when` holds for the path read as `{path}`)"));
+        }
+        Step { text, ..self.described(source) }
+    }
+
+    /// Whether a filter applies. One that does not is recorded as skipped.
+    pub(super) fn applies<T: ?Sized>(&self, step: &SourcedStep<'_, T>, trace: &mut Trace) -> bool {
+        if !step.applies {
+            let when = condition_text::any_of(self.filter(step.source).parts().1);
+            let text = format!("applies only to {when}");
+            let skipped = Step { text, ..self.described(step.source) };
+            trace.steps.push(skipped.with_result(StepResult::Skipped));
+        }
+        step.applies
+    }
+}

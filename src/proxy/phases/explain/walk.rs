@@ -1,0 +1,272 @@
+//! Takes a described request through the phases, in the order of `Pipeline::before_target`.
+//!
+//! A comment names each phase that a line stands for. A test compares these comments with the
+//! pipeline, so that a new phase cannot be forgotten here.
+
+use std::sync::Arc;
+
+use http::{Request, StatusCode, request};
+
+use super::explanation::{Explanation, Flow, Step, StepResult, Trace, Verdict};
+use super::request::{match_input, url_of};
+use super::routed::{NodeState, Routed};
+use super::targets::{self, ExplainedTarget};
+use super::{forwarding, protection, response};
+use crate::filters::condition_text;
+use crate::model::ids::RuleId;
+use crate::model::rule::Alternative;
+use crate::proxy::exchange::url::RequestUrl;
+use crate::proxy::phases::{acme, admission, local, redirect, route};
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::routes::sites::Routes;
+use crate::proxy::transport::failure::Failure;
+use crate::routing::matcher::MatchInput;
+use crate::routing::protection::evidence::{self, Evidence};
+use crate::routing::rejected::{is_for_host, rejected};
+
+/// How many rules are named beside the one that matches.
+const MAX_OTHER_RULES: usize = 20;
+
+/// What a node with these rules does with a request. This looks at every rule, so it takes a while.
+pub(crate) fn explain(
+    routes: &Routes,
+    request: &Request<()>,
+    node: Option<NodeState<'_>>,
+) -> Explanation {
+    let (parts, ()) = request.clone().into_parts();
+    let url = match url_of(&parts) {
+        Ok(url) => url,
+        Err(why) => {
+            // Admission looks at the method first.
+            let step = Step::new("admission", None, why.as_str());
+            let malformed = step.refuses("invalid", Failure::BadRequest(why.as_str()));
+            return ending_with(*check_method(&parts).err().unwrap_or(malformed), Trace::default());
+        }
+    };
+    let mut trace = Trace::default();
+    let asked = match_input(&parts, &url);
+    let taken = route::rule_for(routes, &url, &parts.method, &asked).map(|it| it.route);
+    let is_readiness_check = taken.is_some_and(|route| route.is_ready_rule());
+    let early = before_routing(&parts, &url, node, is_readiness_check, &mut trace);
+    let mut explanation = routed(routes, &parts, (&url, &asked), node, trace);
+    if let Err(verdict) = early {
+        // The rule and its targets stay in the result: they are what a request over HTTPS gets.
+        explanation.trace = Trace { steps: vec![verdict.step.clone()], ..Trace::default() };
+        explanation.verdict = *verdict;
+    }
+    let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
+    let taken = taken.map(|route| &route.id);
+    let others = rejected(routes.routes(), &asked, &header, taken, MAX_OTHER_RULES);
+    explanation.other_rules = others.into_iter().map(|it| (it.rule, it.why.to_string())).collect();
+    explanation
+}
+
+/// The phases that apply whichever rule would take the request.
+fn before_routing(
+    parts: &request::Parts,
+    url: &RequestUrl<'_>,
+    node: Option<NodeState<'_>>,
+    is_readiness_check: bool,
+    trace: &mut Trace,
+) -> Flow {
+    // Phase: acme::answer_challenge
+    if parts.uri.path().starts_with(acme::PATH) {
+        let text =
+            "the node answers the challenge itself if the fleet orders the host's certificate";
+        trace.steps.push(Step::new("acme", None, text).with_result(StepResult::Depends));
+        trace.assume("the fleet orders no certificate for this host".to_owned());
+    }
+    // Phase: admission::admit
+    check_method(parts)?;
+    // A readiness check is exempt from the next two phases.
+    if is_readiness_check {
+        return Ok(());
+    }
+    // Phase: redirect::require_https
+    if let Some(response) = node.and_then(|node| redirect::to_https(node.https_port?, url)) {
+        let step = Step::new("--redirect-https", None, "the node redirects plain HTTP to");
+        return Err(step.redirects(&response).with_next("explain the URL with https:// instead"));
+    }
+    // Phase: local::answer_last_hop
+    if local::is_last_hop(parts) {
+        let text = "the node answers OPTIONS itself, because `max-forwards` is 0";
+        return Err(Step::new("admission", None, text).responds("respond", StatusCode::OK));
+    }
+    Ok(())
+}
+
+fn check_method(parts: &request::Parts) -> Flow {
+    if admission::is_refused_method(&parts.method) {
+        let text = format!("nodes do not serve the method {}", parts.method);
+        return Err(Step::new("admission", None, text).refuses("invalid", Failure::MethodRefused));
+    }
+    Ok(())
+}
+
+/// Finds the rule and the sites, and runs the phases that follow.
+fn routed<'r>(
+    routes: &'r Routes,
+    parts: &'r request::Parts,
+    (url, asked): (&'r RequestUrl<'r>, &'r MatchInput<'r>),
+    node: Option<NodeState<'r>>,
+    mut trace: Trace,
+) -> Explanation {
+    // Phase: route::find
+    let matched = route::rule_for(routes, url, &parts.method, asked);
+    let sites = routes.sites(&url.authority.host);
+    let further = routes.further_protection(asked, matched.as_ref(), &sites);
+    if let Some(rule) = further.rejected {
+        return of_rejected(rule, trace);
+    }
+    let rule = matched.as_ref().map(|matched| matched.route);
+    trace.steps.extend(matched.as_ref().map(|it| match_step(it.route, it.alternative)));
+    let mut held = None;
+    let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) else {
+        if asked.client.is_none() && routes.routes().any(|it| is_for_some_clients(it, asked)) {
+            trace.notes.push(UNKNOWN_CLIENT.to_owned());
+        }
+        return ending_with(*no_rule(), trace);
+    };
+    trace.steps.extend(further.routes.iter().map(|route| protection_step(route, asked)));
+    let route = matched.route;
+    let request = Routed {
+        routes,
+        node,
+        parts,
+        url,
+        asked,
+        route,
+        levels: rule.iter().chain(&sites).chain(&further.routes).copied().collect(),
+        prefix: matched.prefix,
+        input: route
+            .payload
+            .policy
+            .filters
+            .input(asked, route.captured(matched.alternative, asked)),
+    };
+    let targets = node.map_or_else(Vec::new, |node| targets::targets(route, node.clock.now()));
+    let verdict = decide(&request, &targets, &mut trace);
+    if depends_on_unknown_client(&request) {
+        trace.notes.push(UNKNOWN_CLIENT.to_owned());
+    }
+    let is_found = verdict.failure != Some(Failure::NoRoute);
+    let ids = |routes: &[&Arc<ActiveRoute>]| routes.iter().map(|route| route.id.clone()).collect();
+    Explanation {
+        rule: is_found.then(|| route.id.clone()),
+        version: route.payload.version.filter(|_| is_found),
+        alternative: matched.alternative,
+        sites: ids(&sites),
+        protecting: ids(&further.routes),
+        other_rules: Vec::new(),
+        trace,
+        verdict,
+        targets,
+    }
+}
+
+/// The verdict for a routed request. Adds all steps to the trace, including those of the response.
+fn decide(request: &Routed<'_>, targets: &[ExplainedTarget], trace: &mut Trace) -> Verdict {
+    let verdict = match before_target(request, trace) {
+        Ok(()) => forwarding::choose_target(request, targets),
+        Err(verdict) => verdict,
+    };
+    trace.steps.push(verdict.step.clone());
+    response::edit_response(request, &verdict, trace);
+    *verdict
+}
+
+fn before_target(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    // Phase: access::check
+    protection::check_access(request, trace)?;
+    // Phase: rate_limit::count
+    protection::check_limits(request, trace)?;
+    // Phase: route::require_rule
+    if request.route.is_site() {
+        return Err(no_rule());
+    }
+    // Phase: auth::authenticate
+    protection::authenticate(request, trace)?;
+    // Phase: rewrite::apply
+    forwarding::rewrite(request, trace)?;
+    // Phase: local::answer_without_targets
+    forwarding::answer_without_targets(request, trace)?;
+    // These two end no request.
+    // Phase: affinity::set_hash_key
+    // Phase: preconditions::restore_tags
+    forwarding::prepare_attempts(request, trace)
+}
+
+fn match_step(route: &ActiveRoute, alternative: usize) -> Step {
+    let mut text = match route.payload.version {
+        Some(version) => format!("version {} takes the request", version.get()),
+        None => "takes the request".to_owned(),
+    };
+    if route.rule.alternatives.len() > 1 {
+        text.push_str(&format!(", because it matches `match.any[{alternative}]`"));
+    }
+    Step::new("match", Some(route), text)
+}
+
+/// Says why the protection of a rule or site applies that is neither the request's rule nor its site.
+fn protection_step(route: &ActiveRoute, asked: &MatchInput<'_>) -> Step {
+    let why = if route.is_site() {
+        ", although an older site has the same host pattern".to_owned()
+    } else if let Evidence::Met { reading, .. } =
+        evidence::possibly(&route.rule.alternatives, asked)
+    {
+        condition_text::read_as(reading.as_deref())
+    } else {
+        String::new()
+    };
+    Step::new("match", Some(route), format!("its protection applies, too{why}"))
+}
+
+fn no_rule() -> Box<Verdict> {
+    Step::new("match", None, "no rule matches this request").refuses("none", Failure::NoRoute)
+}
+
+fn of_rejected(rule: RuleId, trace: Trace) -> Explanation {
+    let text = format!("`{rule}` would protect the request, but this node rejects it");
+    let verdict = Step::new("match", None, text).refuses("rejected", Failure::ProtectionRejected);
+    Explanation { rule: Some(rule), ..ending_with(*verdict.with_next("tradewind check"), trace) }
+}
+
+/// The explanation of a request that gets no rule.
+fn ending_with(verdict: Verdict, mut trace: Trace) -> Explanation {
+    trace.steps.push(verdict.step.clone());
+    Explanation {
+        rule: None,
+        version: None,
+        alternative: 0,
+        sites: Vec::new(),
+        protecting: Vec::new(),
+        other_rules: Vec::new(),
+        trace,
+        verdict,
+        targets: Vec::new(),
+    }
+}
+
+fn depends_on_unknown_client(request: &Routed<'_>) -> bool {
+    if request.asked.client.is_some() {
+        return false;
+    }
+    let mut conditions = request.levels.iter().flat_map(|level| level.rule.conditions());
+    conditions.any(has_client_address)
+        || request.filters().limits.applying(&request.input).any(|limit| limit.is_by_address())
+        || request.routes.routes().any(|route| is_for_some_clients(route, request.asked))
+}
+
+/// Whether a rule of the request's host matches by the client's address.
+fn is_for_some_clients(route: &ActiveRoute, asked: &MatchInput<'_>) -> bool {
+    route.rule.alternatives.iter().any(has_client_address) && is_for_host(&route.rule, asked.host)
+}
+
+fn has_client_address(alternative: &Alternative) -> bool {
+    alternative.further.as_ref().is_some_and(|further| {
+        !further.client_addresses.is_empty() || further.not.iter().any(has_client_address)
+    })
+}
+
+const UNKNOWN_CLIENT: &str = "the result may depend on the client's address. None is given (`--from`), so no \
+                              `clientAddress` matches and no limit per address is reached";
