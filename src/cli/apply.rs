@@ -9,12 +9,14 @@ use super::commit::{Options, Wait, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
 use super::never_matching;
 use super::rule_files::{RulePaths, read, warn, warn_of_protected_auth_services};
+use super::site_effects::SiteEffects;
 use crate::console::client::Write;
 use crate::console::confirm::confirm;
 use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 use crate::model::plural::plural;
+use crate::model::rule::Action;
 use crate::schema::quantity::parse_duration;
 use crate::wire::rules::document::{ParsedRule, rule_data_to_json};
 use crate::wire::rules::readiness::check_health_checks;
@@ -69,18 +71,24 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
         ..Write::new(rule.id.clone(), Some(rule.data.clone()))
     };
     let mut writes: Vec<Write> = rules.iter().map(put).collect();
-    let mut differences = Vec::new();
-    if arguments.prune.prune || shows_changes {
-        let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
+    let (mut differences, mut effects) = (Vec::new(), SiteEffects::default());
+    if arguments.prune.prune || shows_changes || has_sites(&rules) {
+        let held = HeldRules::of_orchestrator(&client).await?;
         let gone = held.surplus(&rules, &arguments.prune);
+        effects = held.site_effects(&rules, &gone);
         confirm_deletions(&gone, arguments)?;
         writes.extend(gone);
-        differences = held.changed_by(&rules);
+        if shows_changes {
+            differences = held.changed_by(&rules);
+        }
     }
+    // Before the commit, which may wait for a rollout.
+    effects.warn();
+    effects.print(format);
     let wait = share.map(|share| Wait { share, time: patience });
     commit(&client, &writes, Options { format, dry_run: arguments.dry_run, wait, staging }).await?;
     if !arguments.dry_run {
-        never_matching::warn_after(&client, &rules).await;
+        never_matching::check_after(&client, &rules).await?;
     }
     if shows_changes {
         // New rules are named above.
@@ -88,6 +96,10 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
         changed.for_each(|difference| print_difference(difference, NOT_IN_FILES));
     }
     Ok(())
+}
+
+fn has_sites(rules: &[ParsedRule]) -> bool {
+    rules.iter().any(|rule| rule.rule.action == Action::Site)
 }
 
 /// Shows which rules `--prune` deletes, and asks.
@@ -123,8 +135,13 @@ async fn apply_at(
     let body = Value::Object(body);
     let condition = arguments.if_version.map(condition).into_iter();
     let headers = condition.chain(arguments.note.headers()).collect();
-    let answer = node.json_with(Method::POST, &path, Some(&body), headers).await?;
     let format = arguments.what.client.fleet.output;
+    if has_sites(rules) {
+        let effects = HeldRules::of_node(node).await?.site_effects(rules, &[]);
+        effects.warn();
+        effects.print(format);
+    }
+    let answer = node.json_with(Method::POST, &path, Some(&body), headers).await?;
     if format == Format::Table && arguments.dry_run {
         say!("the node would accept {}", plural(rules.len(), "rule"));
         let differences = HeldRules::of_node(node).await?.changed_by(rules);

@@ -126,6 +126,21 @@ impl Destination {
 }
 
 impl FleetArguments {
+    /// The flags with which a suggested command reaches the same cluster, each after a space and quoted
+    /// for a shell.
+    pub(crate) fn destination_flags(&self) -> String {
+        let flag = |name: &str, value: &str| {
+            let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./:@".contains(it);
+            if value.chars().all(is_plain) {
+                return format!(" --{name} {value}");
+            }
+            format!(" --{name} '{}'", value.replace('\'', r"'\''"))
+        };
+        let orchestrators = self.orchestrator.iter().map(|url| flag("orchestrator", url));
+        let token = self.token_file.iter().map(|path| flag("token-file", &path.to_string_lossy()));
+        orchestrators.chain(token).collect()
+    }
+
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
         self.destination()?.connect().await
     }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::arguments::DiffArguments;
 use super::connection::ClientArguments;
+use super::site_effects::SiteEffects;
 use super::{never_matching, rule_files};
 use crate::console::client::{Client, Write};
 use crate::console::failure::Failure;
@@ -54,8 +55,11 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     never_matching::warn_before(&rules, left);
     let mut differences = held.changed_by(&rules);
     differences.extend(held.deleted(&gone));
+    let effects = held.site_effects(&rules, &gone);
+    effects.warn();
     let format = arguments.what.client.fleet.output;
     if format != Format::Table {
+        differences.iter_mut().for_each(|difference| effects.add_to(difference));
         output::print(format, &json!({ "differences": differences }), String::new)?;
     } else if differences.is_empty() {
         say!("no differences in {}", plural(rules.len(), "rule"));
@@ -65,6 +69,7 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     }
     if format == Format::Table {
         differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
+        effects.print(format);
     }
     let prune = if gone.is_empty() { "" } else { " --prune" };
     let all = plural(rules.len() + gone.len(), "rule");
@@ -136,6 +141,13 @@ impl HeldRules {
             _ => Some(self.difference(&rule.id, Some(&rule.data))),
         });
         changed.collect()
+    }
+
+    /// What the sites affect that are written or deleted.
+    pub(super) fn site_effects(&self, rules: &[ParsedRule], gone: &[Write]) -> SiteEffects {
+        let held = self.0.iter().map(|(id, held)| (id, &held.data)).collect();
+        let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data)));
+        SiteEffects::of(&held, &written.chain(gone.iter().map(|write| (&write.id, None))).collect())
     }
 
     /// A value per rule that is deleted.

@@ -8,6 +8,7 @@ use super::commit::print_applied;
 use super::connection::FleetArguments;
 use super::values::rule_id;
 use crate::console::client::{Changed, Client, RuleChange, Stored, Write};
+use crate::console::confirm::{ask, can_ask};
 use crate::console::failure::Failure;
 use crate::console::output;
 use crate::model::ids::RuleId;
@@ -95,9 +96,35 @@ pub(super) async fn roll_back(
 ) -> Result<(), Failure> {
     let rule = rule_id(id)?;
     let client = arguments.connect_to_write().await?.with_note(note.note());
-    let write = rollback(rule, client.history(id).await?, to)?;
+    let versions = client.history(id).await?;
+    let write = match version_of_new_rule(&versions).filter(|_| to.is_none()) {
+        Some(version) => {
+            offer_deletion(id, version, arguments)?;
+            Write { expected: Some(version), ..Write::new(rule, None) }
+        }
+        None => rollback(rule, versions, to)?,
+    };
     let applied = client.apply(&[write], false).await?;
     print_applied(&applied, arguments.output)
+}
+
+/// The current version of a rule that has not changed since it was created.
+fn version_of_new_rule(versions: &[Stored]) -> Option<u64> {
+    let used: Vec<&Stored> = versions.iter().filter(|one| was_in_force(one)).collect();
+    let (current, first) = (used.first()?, used.last()?);
+    let is_unchanged = used.iter().all(|one| one.data == current.data && one.rollout.is_none());
+    (first.version == 1 && current.data.is_some() && is_unchanged).then_some(current.version)
+}
+
+/// Asks whether to delete a new rule. Without a terminal it fails, and names the command that does.
+fn offer_deletion(id: &str, version: u64, arguments: &FleetArguments) -> Result<(), Failure> {
+    let cause = format!("rule {id} is new, so it has no earlier version");
+    if can_ask() {
+        return ask(&format!("The {cause}. Delete it?"));
+    }
+    let flags = arguments.destination_flags();
+    Err(Failure::failed(format!("{cause}; deleting it undoes the change"))
+        .next(format!("tradewind rule delete {id} --if-version {version}{flags}")))
 }
 
 /// The write that brings an earlier version back. `versions` are the newest first.
@@ -242,6 +269,25 @@ mod tests {
         assert_eq!(written(versions(), Some(4)), Some(("b".to_string(), 4)));
         assert_eq!(written(versions(), Some(9)), None);
         assert_eq!(written(vec![stored(1, Some("a"), "written")], None), None);
+    }
+
+    #[test]
+    fn a_rule_is_new_while_its_whole_history_has_the_same_contents() {
+        let written = |version, data| stored(version, Some(data), "written");
+        assert_eq!(version_of_new_rule(&[written(1, "a")]), Some(1));
+        let lost = stored(2, Some("b"), "conflict");
+        assert_eq!(version_of_new_rule(&[written(2, "a"), lost, written(1, "a")]), Some(2));
+        let others = [
+            vec![written(2, "b"), written(1, "a")],
+            // The earlier versions are forgotten.
+            vec![written(30, "a")],
+            vec![stored(2, None, "retired"), written(1, "a")],
+            vec![staged(1, None, "a")],
+            Vec::new(),
+        ];
+        for versions in others {
+            assert_eq!(version_of_new_rule(&versions), None);
+        }
     }
 
     #[test]

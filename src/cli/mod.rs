@@ -50,6 +50,7 @@ mod rollout_progress;
 mod rule_files;
 mod rules;
 mod schema;
+mod site_effects;
 mod sites;
 mod staging;
 mod sync;

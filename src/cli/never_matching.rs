@@ -5,21 +5,45 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::console::client::Client;
+use crate::console::failure::Failure;
+use crate::engine::protection::outline::OutlineReader;
+use crate::engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
+use crate::model::plural::plural;
 use crate::routing::shadowing::Shadowing;
 use crate::wire::rules::document::{ParsedRule, decode_rule_data};
+use crate::wire::rules::protection::StoredRules;
 
 /// A rule that is in force: its data, and when it began to live, where that is known.
 pub(super) type Held<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);
 
-/// After a write: asks the orchestrator about these rules.
-pub(super) async fn warn_after(client: &Client, rules: &[ParsedRule]) {
+/// After a write: asks the orchestrator about these rules. Fails if one of them was meant to protect
+/// requests that stay open.
+pub(super) async fn check_after(client: &Client, rules: &[ParsedRule]) -> Result<(), Failure> {
     let ids = rules.iter().map(|rule| rule.id.to_string()).collect();
+    let mut open = Vec::new();
     // The write has succeeded, and an orchestrator of an earlier release does not know.
-    for (rule, by) in client.never_matching(ids).await.unwrap_or_default() {
-        warn(&rule, &by);
+    for (id, by) in client.never_matching(ids).await.unwrap_or_default() {
+        warn(&id, &by);
+        let protecting = rules.iter().find(|rule| rule.id.as_str() == id && rule.rule.protects());
+        let Some(rule) = protecting else { continue };
+        let taker = client.get(&by).await.ok().and_then(|taker| taker.data);
+        let outlines =
+            StoredRules.outline(&rule.data).zip(taker.and_then(|it| StoredRules.outline(&it)));
+        if let Some(kinds) = outlines.and_then(|(rule, taker)| unenforced_protection(&rule, &taker))
+        {
+            open.push(format!("  {id}: rule {by} takes its requests without {kinds}"));
+        }
     }
+    if open.is_empty() {
+        return Ok(());
+    }
+    let cause = format!(
+        "the rules are written, but the protection of {} does not apply",
+        plural(open.len(), "rule")
+    );
+    Err(Failure::not_met(cause).evidence(open.join("\n")).next(UNENFORCED_REMEDY))
 }
 
 /// Before a write: compares these rules with each other and with those in force.

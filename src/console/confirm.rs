@@ -6,10 +6,20 @@ use super::failure::Failure;
 
 /// Asks for a yes. Where nobody can be asked, nothing is done: `flag` stands for the yes there.
 pub(crate) fn confirm(question: &str, flag: &str) -> Result<(), Failure> {
-    if !stdin().is_terminal() || !stderr().is_terminal() {
+    if !can_ask() {
         let cause = format!("{question} Nothing was changed: nobody can be asked here");
         return Err(Failure::usage(cause).next(format!("repeat the command with {flag}")));
     }
+    ask(question)
+}
+
+/// Whether there is a terminal on which a person can answer.
+pub(crate) fn can_ask() -> bool {
+    stdin().is_terminal() && stderr().is_terminal()
+}
+
+/// Asks on the terminal, and fails unless the answer is yes.
+pub(crate) fn ask(question: &str) -> Result<(), Failure> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
     let read = stderr().flush().and_then(|()| stdin().read_line(&mut answer));

@@ -36,6 +36,7 @@ fn make(shared: &Shared, now: Moment) -> Value {
             recent.iter().take(CHANGES).map(|one| change(one, &followers, &view.ledger)).collect();
         (node_rows(&followers, &seen), changes)
     };
+    let sites = shared.records.sites.of(&view.ledger);
     let never_matching = shared.records.never_matching.found();
     let drains = shared.records.drained_regions();
     let traffic = shared.fleet.traffic();
@@ -55,6 +56,7 @@ fn make(shared: &Shared, now: Moment) -> Value {
         changes,
     });
     add_readiness(&mut document, &drains, &traffic, now);
+    sites.add_to(&mut document, &rules);
     // For the commands that start a fleet.
     document["source"]["grpcPort"] = shared.cluster.grpc_addr.port().into();
     document["rollouts"] = shared.records.rollouts.documents().into();

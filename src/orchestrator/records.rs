@@ -11,6 +11,7 @@ use super::indexes::maintenance::Maintenance;
 use super::indexes::never_matching::NeverMatching;
 use super::indexes::protection::ProtectionIndex;
 use super::indexes::readiness::ReadinessIndex;
+use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::{Group, Rollouts};
 use super::store::Store;
 use super::store::recent_changes::{RecentChange, RecentChanges};
@@ -32,6 +33,7 @@ pub(crate) struct Records {
     pub(crate) never_matching: Arc<NeverMatching>,
     pub(crate) protection: ProtectionIndex,
     pub(crate) readiness: ReadinessIndex,
+    pub(crate) sites: SitesIndex,
     /// Why the store takes no writes now, although nothing is wrong with the rules.
     pub(crate) trouble: Mutex<Option<String>>,
     pub(crate) clock: Clock,

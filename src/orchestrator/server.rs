@@ -35,6 +35,7 @@ use super::indexes::maintenance::Maintenance;
 use super::indexes::protection::ProtectionIndex;
 use super::indexes::readiness::ReadinessIndex;
 use super::indexes::rollout_settings::RolloutSetting;
+use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::Rollouts;
 use super::metrics::Metrics;
 use super::opening::{self, Places, Start};
@@ -339,6 +340,7 @@ fn share(
         never_matching: Arc::default(),
         protection: ProtectionIndex::default(),
         readiness: ReadinessIndex::default(),
+        sites: SitesIndex::default(),
         trouble: Mutex::default(),
         clock,
     };

@@ -10,6 +10,7 @@ pub(crate) mod commit_note;
 pub(crate) mod delta_parts;
 pub(crate) mod fleet_document;
 mod fleet_figures;
+pub(crate) mod fleet_protection;
 pub(crate) mod fleet_proto;
 mod fleet_refusals;
 pub(crate) mod groups_proto;

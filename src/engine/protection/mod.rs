@@ -8,6 +8,7 @@ pub mod outline;
 pub mod auth_services;
 pub mod older_nodes;
 pub mod order;
+pub mod scope;
 pub mod warnings;
 
 pub(crate) mod host_index;

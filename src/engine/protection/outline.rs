@@ -134,7 +134,7 @@ impl RuleChange {
 }
 
 /// A host pattern as rules have it, for messages.
-pub(super) fn host_text(pattern: Option<&HostPattern>) -> String {
+pub(crate) fn host_text(pattern: Option<&HostPattern>) -> String {
     match pattern {
         None => "every host".to_owned(),
         Some(HostPattern::Exact(name)) => name.clone(),

@@ -8,7 +8,8 @@ use super::host_index::HostIndex;
 use super::older_nodes::{Held, check_formats, open_hosts};
 use super::order::prerequisites;
 use super::outline::{Outline, Protection, ProtectionKind, RuleChange};
-use super::warnings::{applies_nowhere, removed_protection};
+use super::scope::{Scope, ServedHosts, SiteIndex};
+use super::warnings::{applies_nowhere, removed_protection, unenforced_protection};
 use crate::engine::followers::Followers;
 use crate::engine::followers::tests::{at, hello, report};
 use crate::model::follow::{Hello, RejectedRule, Report};
@@ -106,7 +107,8 @@ fn rules_require_new_protection_and_loosened_protection_requires_the_other_chang
 fn a_change_is_warned_of_if_no_site_and_no_rule_of_the_write_takes_over_its_protection() {
     let warned = |changes: &[RuleChange], others: &[Outline]| {
         let other = id("other");
-        let found = removed_protection(changes, others.iter().map(|outline| (&other, outline)));
+        let others = others.iter().map(|outline| (&other, outline));
+        let found = removed_protection(changes, others, ServedHosts::default);
         found.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("\n")
     };
     let before = protected("a.shop b.shop", "anna");
@@ -180,4 +182,60 @@ fn each_host_that_is_open_at_an_older_node_is_an_error() {
     let text = "shop is open at n1: it lacks the authentication of site staff, because the earlier \
                 release there applies only the older site headers";
     assert_eq!(open(("n1", 1, &[])), [text]);
+}
+
+fn scope(outline: Outline) -> Scope {
+    Scope { hosts: outline.hosts, nodes: outline.nodes }
+}
+
+#[test]
+fn a_host_that_loses_its_last_rule_together_with_its_site_is_not_warned_of() {
+    let changes = [change("site", Some(site("a.shop b.shop")), Some(site("a.shop")))];
+    let warned = |replaced: &[&str], remaining: &[&str]| {
+        let scopes = |hosts: &[&str]| hosts.iter().map(|it| scope(rule(it))).collect::<Vec<_>>();
+        let served = || ServedHosts::new(scopes(replaced), scopes(remaining));
+        !removed_protection(&changes, std::iter::empty(), served).is_empty()
+    };
+    assert!(!warned(&["a.shop b.shop"], &["a.shop"]));
+    for remaining in ["b.shop", "*.shop", ""] {
+        assert!(warned(&["a.shop b.shop"], &["a.shop", remaining]), "{remaining:?} serves it");
+    }
+    // Rules in the files of nodes may serve a host that the ledger has never had a rule for.
+    assert!(warned(&[], &["a.shop"]));
+}
+
+#[test]
+fn protection_is_unenforced_unless_the_rule_that_takes_its_requests_has_the_same_kind() {
+    let own = protected("a", "anna");
+    let mut conditional = protected("a", "ben");
+    assert_eq!(unenforced_protection(&own, &conditional), None);
+    conditional.protections[0].when.push(Bytes::from("/admin"));
+    for taker in [rule("a"), conditional] {
+        assert_eq!(unenforced_protection(&own, &taker).as_deref(), Some("authentication"));
+    }
+    assert_eq!(unenforced_protection(&rule("a"), &rule("a")), None);
+}
+
+#[test]
+fn a_site_affects_the_rules_with_which_it_shares_a_host_and_a_node() {
+    let sites = [
+        ("all", rule("")),
+        ("wide", rule("*.shop")),
+        ("narrow", rule("*.a.shop")),
+        ("exact", rule("x.a.shop y.a.shop")),
+        ("far", only_in("sin", rule("x.a.shop"))),
+    ];
+    let index = SiteIndex::new(sites.map(|(name, site)| (id(name), scope(site))));
+    let cases: [(Outline, &[&str]); 5] = [
+        (only_in("fra", rule("x.a.shop y.a.shop")), &["exact", "narrow", "wide", "all"]),
+        (only_in("SIN", rule("x.a.shop")), &["exact", "far", "narrow", "wide", "all"]),
+        (rule("a.shop"), &["wide", "all"]),
+        (rule("shop"), &["all"]),
+        (rule(""), &["exact", "far", "narrow", "wide", "all"]),
+    ];
+    for (rule, expected) in cases {
+        let rule = scope(rule);
+        let found: Vec<&str> = index.sites_of(&rule).iter().map(|(id, _)| id.as_str()).collect();
+        assert_eq!(found, expected, "{rule:?}");
+    }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::host_index::HostIndex;
 use super::outline::{Outline, Protection, ProtectionKind, RuleChange, host_text};
+use super::scope::ServedHosts;
 use crate::engine::followers::Followers;
 use crate::engine::problems::named;
 use crate::model::ids::RuleId;
@@ -33,11 +34,17 @@ pub(crate) enum Compared {
     Settings,
 }
 
+/// What to do about protection that `unenforced_protection` finds.
+pub const UNENFORCED_REMEDY: &str = "move the protecting filters to the rule that takes the requests, or to a \
+                                     site; or delete that rule";
+
 /// The changes that remove protection from hosts. `others` are the rules and sites before the write;
-/// those without protection may be left out.
+/// those without protection may be left out. Hosts that the write leaves without any rule lose
+/// nothing; `served` is called only if some host seems to.
 pub fn removed_protection<'a>(
     changes: &'a [RuleChange],
     others: impl Iterator<Item = (&'a RuleId, &'a Outline)>,
+    served: impl FnOnce() -> ServedHosts,
 ) -> Vec<Warning> {
     let warning = |losses: &[Loss<'_>]| {
         let hosts: Vec<String> = losses.iter().map(|loss| host_text(loss.host)).collect();
@@ -45,7 +52,11 @@ pub fn removed_protection<'a>(
         let kinds = ProtectionKind::list(losses.iter().flat_map(|loss| &loss.kinds).copied());
         (losses[0].rule.clone(), format!("this change removes {kinds} from requests of {hosts}"))
     };
-    let losses = lost_protection(changes, others, Compared::Kinds);
+    let mut losses = lost_protection(changes, others, Compared::Kinds);
+    if !losses.is_empty() {
+        let served = served();
+        losses.retain(|loss| !served.is_vacated(loss.host));
+    }
     losses.chunk_by(|one, next| one.rule == next.rule).map(warning).collect()
 }
 
@@ -82,6 +93,18 @@ pub(crate) fn lost_protection<'a>(
         }
     }
     losses
+}
+
+/// The kinds of protection that a rule has in vain if `taker` takes all of its requests.
+pub fn unenforced_protection(rule: &Outline, taker: &Outline) -> Option<String> {
+    let is_missing = |own: &&Protection| {
+        let is_like = |other: &Protection| {
+            other.kind == own.kind && includes_requests(&other.when, &own.when)
+        };
+        !taker.protections.iter().any(is_like)
+    };
+    let kinds = ProtectionKind::list(rule.protections.iter().filter(is_missing).map(|it| it.kind));
+    (!kinds.is_empty()).then_some(kinds)
 }
 
 /// Why a protecting rule or site applies at no node, if so. A fleet without nodes says nothing.

@@ -13,6 +13,7 @@ use crate::node::blocking::run_blocking;
 use crate::proxy::routes::sites::Routes;
 use crate::wire::rules::protection::{StoredRules, is_site, newest};
 use crate::wire::rules::readiness::{NoHealthCheck, check_health_checks, ready_rule};
+use crate::wire::rules::scope::served_hosts;
 
 /// Fills in which overrides each write requires, and returns the warnings for the writer.
 pub(super) fn prepare_overrides(
@@ -61,7 +62,15 @@ fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> 
             Some((id, StoredRules.outline(&site)?))
         }));
     }
-    let mut warnings = removed_protection(&changes, sites.iter().map(|(id, site)| (id, site)));
+    let served = || {
+        let held = set
+            .ids()
+            .into_iter()
+            .filter_map(|id| Some((id.clone(), set.effective(&id)?.body.data()?.clone())));
+        served_hosts(held, &all.iter().map(|write| (&write.id, write.body.data())).collect())
+    };
+    let sites = sites.iter().map(|(id, site)| (id, site));
+    let mut warnings = removed_protection(&changes, sites, served);
     let outline_of = |id: &RuleId| match all.iter().find(|write| write.id == *id) {
         Some(write) => StoredRules.outline(write.body.data()?),
         None => StoredRules.outline(&data(set, id)?),

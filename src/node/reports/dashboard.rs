@@ -34,6 +34,7 @@ use crate::model::traffic::TrafficSummary;
 use crate::node::options::NodeOptions;
 use crate::node::peers::client::{PeerClient, PeerError};
 use crate::node::reports::readiness::drained_regions;
+use crate::node::reports::site_summary::LastSiteSummary;
 use crate::node::subscriber::writes::Orchestrators;
 use crate::node::view::View;
 use crate::proxy::routes::sites::Routes;
@@ -49,6 +50,7 @@ pub(crate) struct FleetPage {
     relay_address: Option<SocketAddr>,
     view: Arc<ArcSwap<View>>,
     routes: Arc<ArcSwap<Routes>>,
+    sites: LastSiteSummary,
     clock: Clock,
     state: Mutex<State>,
 }
@@ -89,6 +91,7 @@ impl FleetPage {
             relay_address,
             view,
             routes,
+            sites: LastSiteSummary::default(),
             clock,
             state: Mutex::default(),
         })
@@ -185,6 +188,7 @@ impl FleetPage {
             changes: Vec::new(),
         });
         add_readiness(&mut document, &drains, &state.traffic, now);
+        self.sites.of(&routes).add_to(&mut document, &rules);
         document
     }
 

@@ -10,4 +10,5 @@ mod recent_figures;
 mod refusal_summary;
 pub(super) mod relay_problems;
 mod site_figures;
+mod site_summary;
 pub(super) mod traffic_summary;

@@ -8,4 +8,5 @@ pub(super) mod never_matching;
 pub(super) mod protection;
 pub(super) mod readiness;
 pub(super) mod rollout_settings;
+pub(super) mod sites;
 pub(super) mod staged_rules;

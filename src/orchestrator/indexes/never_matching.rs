@@ -3,6 +3,7 @@
 //! Reading a large ledger takes a second: a task of its own does that, and readers take what was
 //! found last. What is certain stands in `routing/shadowing.rs`.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -11,6 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::engine::node_state::Severity;
 use crate::engine::problems::Problem;
+use crate::engine::protection::outline::OutlineReader;
+use crate::engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
 use crate::model::head::Position;
 use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
@@ -18,6 +21,7 @@ use crate::model::record::Record;
 use crate::orchestrator::view::Published;
 use crate::routing::shadowing::Shadowing;
 use crate::wire::rules::document::decode_rule_data;
+use crate::wire::rules::protection::StoredRules;
 
 /// Rules that can never match, each with the one that takes its requests.
 pub(crate) type Pairs = Vec<(RuleId, RuleId)>;
@@ -27,6 +31,8 @@ pub(crate) type Pairs = Vec<(RuleId, RuleId)>;
 pub(crate) struct NeverMatching {
     state: Mutex<State>,
     found: ArcSwap<Pairs>,
+    /// The kinds of protection that rules in `found` have, and the rules that take their requests lack.
+    unenforced: ArcSwap<BTreeMap<RuleId, String>>,
 }
 
 #[derive(Default)]
@@ -41,16 +47,29 @@ impl NeverMatching {
         self.found.load_full()
     }
 
-    /// What was found, as problems.
+    /// What was found, as problems. A rule whose protection does not apply is an error, and comes first.
     pub(crate) fn problems(&self) -> Vec<Problem> {
+        let (found, unenforced) = (self.found(), self.unenforced.load());
         let problem = |(rule, by): &(RuleId, RuleId)| {
-            let text = format!("rule {rule} never matches: rule {by} takes all its requests");
-            let next =
-                format!("change the conditions of one of them, or: tradewind rule delete {rule}");
-            let about = Problem::new(Severity::Warning, "rule_never_matches", text, next);
+            let mut text = format!("rule {rule} never matches: rule {by} takes all its requests");
+            let (severity, next) = match unenforced.get(rule) {
+                Some(kinds) => {
+                    text.push_str(&format!(", without its {kinds}"));
+                    (Severity::Error, UNENFORCED_REMEDY.to_owned())
+                }
+                None => (
+                    Severity::Warning,
+                    format!(
+                        "change the conditions of one of them, or: tradewind rule delete {rule}"
+                    ),
+                ),
+            };
+            let about = Problem::new(severity, "rule_never_matches", text, next);
             Problem { rule: Some(rule.clone()), ..about }
         };
-        self.found().iter().take(NAMED).map(problem).collect()
+        let errors = found.iter().filter(|(rule, _)| unenforced.contains_key(rule));
+        let warnings = found.iter().filter(|(rule, _)| !unenforced.contains_key(rule));
+        errors.chain(warnings).take(NAMED).map(problem).collect()
     }
 
     /// Follows the ledger until the orchestrator ends.
@@ -94,7 +113,9 @@ impl NeverMatching {
             }
         }
         state.at = Some(position);
-        self.found.store(Arc::new(state.shadowing.all()));
+        let found = state.shadowing.all();
+        self.unenforced.store(Arc::new(unenforced(ledger, &found)));
+        self.found.store(Arc::new(found));
         self.found()
     }
 }
@@ -106,6 +127,17 @@ impl State {
             None => self.shadowing.remove(&record.id),
         }
     }
+}
+
+/// The protection that these rules have in vain, by rule.
+fn unenforced(ledger: &Ledger, pairs: &Pairs) -> BTreeMap<RuleId, String> {
+    let data = |id: &RuleId| ledger.record(id)?.body.data();
+    let of_pair = |(rule, by): &(RuleId, RuleId)| {
+        let protecting =
+            StoredRules.outline(data(rule).filter(|data| StoredRules.protects(data))?)?;
+        Some((rule.clone(), unenforced_protection(&protecting, &StoredRules.outline(data(by)?)?)?))
+    };
+    pairs.iter().filter_map(of_pair).collect()
 }
 
 /// Rules that become problems one by one.

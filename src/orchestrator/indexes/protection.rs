@@ -19,6 +19,7 @@ use crate::engine::protection::older_nodes::{
     Held, NodesTooOld, check_formats, check_sites, open_hosts,
 };
 use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
+use crate::engine::protection::scope::ServedHosts;
 use crate::engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
 use crate::engine::write::Intent;
 use crate::model::ids::RuleId;
@@ -28,6 +29,7 @@ use crate::model::record::Record;
 use crate::model::record_kind::RecordKind;
 use crate::wire::rules::protection::{StoredRules, is_site, newest};
 use crate::wire::rules::rollout_proto::{self, StagedData};
+use crate::wire::rules::scope;
 
 /// The index of protecting rules and of sites.
 #[derive(Default)]
@@ -72,7 +74,7 @@ impl ProtectionIndex {
         let protection = self.of(ledger);
         let settled = protection.0.iter().filter_map(|entry| entry.settled.as_ref());
         let others = settled.map(|held| (&held.id, &held.outline));
-        let mut warnings = removed_protection(&changes.0, others);
+        let mut warnings = removed_protection(&changes.0, others, || served_hosts(ledger, intents));
         warnings.extend(protection.ahead_of_rollouts(ledger, intents));
         warnings.extend(changes.protected_auth_services(ledger, intents));
         warnings
@@ -253,6 +255,17 @@ impl Entry {
             next: change.after.map(held),
         })
     }
+}
+
+/// The hosts that have rules before and after a write. It reads every rule of the ledger.
+fn served_hosts(ledger: &Ledger, intents: &[Intent]) -> ServedHosts {
+    let written = intents.iter().filter(|intent| intent.id.kind() == RecordKind::Rule);
+    let written = written.map(|intent| (&intent.id, intent.body.data())).collect();
+    let live = ledger.records().filter(|record| record.is_live_rule());
+    scope::served_hosts(
+        live.filter_map(|it| Some((it.id.clone(), it.body.data()?.clone()))),
+        &written,
+    )
 }
 
 fn is_indexed(data: &[u8]) -> bool {

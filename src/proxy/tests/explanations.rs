@@ -255,6 +255,8 @@ fn the_walk_names_the_phases_of_the_pipeline_in_their_order() {
     let body = pipeline.split("async fn before_target").nth(1).unwrap();
     let calls = body.lines().skip(1).take_while(|line| *line != "    }").map(str::trim);
     let calls = calls.filter(|line| !line.starts_with("//") && line.contains("exchange"));
+    // A line that begins with a dot continues the call above it.
+    let calls = calls.filter(|line| !line.starts_with('.'));
     let phases: Vec<&str> = calls.filter_map(|line| Some(line.split_once('(')?.0)).collect();
     let walk = include_str!("../phases/explain/walk.rs").lines();
     let explained: Vec<&str> =

@@ -16,6 +16,7 @@ pub(crate) mod readiness;
 pub(crate) mod relay_use;
 pub(crate) mod rollout_proto;
 pub(crate) mod schema;
+pub(crate) mod scope;
 pub(crate) mod secrets;
 pub(crate) mod text;
 pub(crate) mod unknown_fields;

@@ -1,0 +1,154 @@
+//! Which hosts and rules the sites of a change affect: `diff` and `apply` print it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::console::output::{Format, say};
+use crate::engine::protection::outline::host_text;
+use crate::engine::protection::scope::{Scope, SiteIndex};
+use crate::model::ids::RuleId;
+use crate::model::plural::plural;
+use crate::wire::rules::protection::is_site;
+use crate::wire::rules::scope::{rule_scope, site_scope};
+
+/// How many hosts and rules of a site are named.
+const MAX_NAMED: usize = 5;
+
+/// The sites that a change writes or deletes.
+#[derive(Default)]
+pub(super) struct SiteEffects {
+    before: BTreeMap<RuleId, Effect>,
+    after: BTreeMap<RuleId, Effect>,
+}
+
+/// What one version of a site affects.
+struct Effect {
+    /// Empty means every host.
+    hosts: Vec<String>,
+    rules: Vec<String>,
+    /// How many rules there are that a site can affect.
+    rules_total: usize,
+}
+
+impl SiteEffects {
+    /// Compares the rules in force with those after a write. A rule in `written` without data is deleted.
+    pub(super) fn of(
+        held: &BTreeMap<&RuleId, &Bytes>,
+        written: &BTreeMap<&RuleId, Option<&Bytes>>,
+    ) -> SiteEffects {
+        let mut after = held.clone();
+        let mut changed = Vec::new();
+        for (id, data) in written {
+            let before = match data {
+                Some(data) => after.insert(id, data),
+                None => after.remove(id),
+            };
+            if before != *data && before.iter().chain(data).any(|data| is_site(data)) {
+                changed.push(*id);
+            }
+        }
+        SiteEffects { before: effects(&changed, held), after: effects(&changed, &after) }
+    }
+
+    /// Prints a line for each site. With output for programs, the lines go to standard error.
+    pub(super) fn print(&self, format: Format) {
+        for line in self.lines() {
+            if format == Format::Table {
+                say!("{line}");
+            } else {
+                eprintln!("{line}");
+            }
+        }
+    }
+
+    /// Warns of the written sites that affect no rule.
+    pub(super) fn warn(&self) {
+        for (id, _) in self.after.iter().filter(|(_, effect)| effect.rules.is_empty()) {
+            eprintln!(
+                "warning: {id}: this site affects no rule; compare its `match.hosts` and `nodes` with \
+                 those of the rules: tradewind rule list"
+            );
+        }
+    }
+
+    /// Adds `affects` and `affected` to the difference of a site.
+    pub(super) fn add_to(&self, difference: &mut Value) {
+        let Some(id) = difference["id"].as_str().and_then(RuleId::parse) else { return };
+        for (key, effects) in [("affects", &self.after), ("affected", &self.before)] {
+            if let Some(effect) = effects.get(&id) {
+                difference[key] = json!({ "hosts": effect.hosts, "rules": effect.rules });
+            }
+        }
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (id, effect) in &self.after {
+            let verb =
+                if effect.hosts.is_empty() { "has no hosts, so it affects" } else { "affects" };
+            let mut line = format!("site {id} {verb} {}", effect.text());
+            if let Some(before) = self.before.get(id).filter(|before| before.hosts != effect.hosts)
+            {
+                line.push_str(&format!("; until now {}", before.text()));
+            }
+            lines.push(line);
+        }
+        for (id, effect) in self.before.iter().filter(|(id, _)| !self.after.contains_key(id)) {
+            lines.push(format!("site {id} no longer affects {}", effect.text()));
+        }
+        lines
+    }
+}
+
+impl Effect {
+    /// For example, `shop.example and 2 of 7 rules (api, shop)`.
+    fn text(&self) -> String {
+        let hosts = match self.hosts.as_slice() {
+            [] => "every host".to_owned(),
+            [only] => only.clone(),
+            hosts => format!("{} ({})", plural(hosts.len(), "host"), first_few(hosts)),
+        };
+        let rules = match self.rules.len() {
+            0 => return format!("{hosts} and no rule"),
+            count @ 2.. if count == self.rules_total => format!("all {count} rules"),
+            count => format!("{count} of {}", plural(self.rules_total, "rule")),
+        };
+        format!("{hosts} and {rules} ({})", first_few(&self.rules))
+    }
+}
+
+/// The effects of those rules in `ids` that are sites.
+fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleId, Effect> {
+    let site = |id: &&RuleId| Some(((*id).clone(), site_scope(rules.get(id)?)?));
+    let sites: Vec<(RuleId, Scope)> = ids.iter().filter_map(site).collect();
+    if sites.is_empty() {
+        return BTreeMap::new();
+    }
+    let scopes: Vec<(&RuleId, Scope)> =
+        rules.iter().filter_map(|(id, data)| Some((*id, rule_scope(data)?))).collect();
+    let effect = |site: &Scope| Effect {
+        hosts: site.hosts.iter().map(|host| host_text(Some(host))).collect(),
+        rules: Vec::new(),
+        rules_total: scopes.len(),
+    };
+    let mut effects: BTreeMap<RuleId, Effect> =
+        sites.iter().map(|(id, site)| (id.clone(), effect(site))).collect();
+    let index = SiteIndex::new(sites);
+    for (rule, scope) in &scopes {
+        for (site, _) in index.sites_of(scope) {
+            if let Some(effect) = effects.get_mut(site) {
+                effect.rules.push(rule.to_string());
+            }
+        }
+    }
+    effects
+}
+
+fn first_few(names: &[String]) -> String {
+    match names.split_at_checked(MAX_NAMED) {
+        Some((first, more @ [_, ..])) => format!("{} and {} more", first.join(", "), more.len()),
+        _ => names.join(", "),
+    }
+}

@@ -1,0 +1,122 @@
+//! Which sites affect which rules, judged by their hosts and their node selectors.
+//!
+//! `diff`, `apply` and the fleet document use this. A request finds its sites in the route table.
+
+use std::cmp::Reverse;
+
+use super::host_index::HostIndex;
+use crate::model::ids::RuleId;
+use crate::model::rule::{HostPattern, NodeSelector, Rule};
+
+/// The hosts and the nodes that a rule or a site is for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Scope {
+    /// Empty means every host.
+    pub hosts: Vec<HostPattern>,
+    /// The nodes at which it is in force.
+    pub nodes: NodeSelector,
+}
+
+/// Sites by their hosts.
+#[derive(Debug, Default)]
+pub struct SiteIndex {
+    sites: Vec<(RuleId, Scope)>,
+    /// The places in `sites`, each with the specificity of the pattern under which it is listed.
+    by_host: HostIndex<(usize, usize)>,
+}
+
+/// The hosts that have rules before and after a write.
+#[derive(Debug, Default)]
+pub struct ServedHosts {
+    replaced: HostIndex<()>,
+    remaining: HostIndex<()>,
+}
+
+impl Scope {
+    /// The scope of a rule or a site.
+    pub fn of(rule: &Rule) -> Scope {
+        Scope { hosts: rule.hosts.clone(), nodes: rule.nodes.clone() }
+    }
+
+    /// Its host patterns; a single `None` stands for every host.
+    pub fn patterns(&self) -> impl Iterator<Item = Option<&HostPattern>> {
+        self.hosts.iter().map(Some).chain(self.hosts.is_empty().then_some(None))
+    }
+
+    /// Whether a node can exist that both are for.
+    fn shares_nodes_with(&self, other: &Scope) -> bool {
+        let (own, other) = (&self.nodes, &other.nodes);
+        let is_other_region =
+            |region: &String| other.regions.iter().any(|it| it.eq_ignore_ascii_case(region));
+        let contradicts = |(name, value): (&String, &String)| {
+            let mut labels = other.labels.iter();
+            labels.any(|it| it.0.eq_ignore_ascii_case(name) && !it.1.eq_ignore_ascii_case(value))
+        };
+        (own.regions.is_empty()
+            || other.regions.is_empty()
+            || own.regions.iter().any(is_other_region))
+            && !own.labels.iter().any(contradicts)
+    }
+}
+
+impl SiteIndex {
+    /// Indexes these sites.
+    pub fn new(sites: impl IntoIterator<Item = (RuleId, Scope)>) -> SiteIndex {
+        let sites: Vec<(RuleId, Scope)> = sites.into_iter().collect();
+        let mut by_host = HostIndex::default();
+        for (place, (_, site)) in sites.iter().enumerate() {
+            site.patterns()
+                .for_each(|pattern| by_host.insert(pattern, (place, specificity(pattern))));
+        }
+        SiteIndex { sites, by_host }
+    }
+
+    /// The sites that apply to some requests of a rule, the most specific one first.
+    pub fn sites_of(&self, rule: &Scope) -> Vec<&(RuleId, Scope)> {
+        let mut found: Vec<(usize, usize)> =
+            rule.patterns().flat_map(|pattern| self.by_host.overlapping(pattern)).collect();
+        found.sort_by_key(|(place, specificity)| (*place, Reverse(*specificity)));
+        found.dedup_by_key(|(place, _)| *place);
+        found.sort_by_key(|(_, specificity)| Reverse(*specificity));
+        let sites = found.into_iter().map(|(place, _)| &self.sites[place]);
+        sites.filter(|(_, site)| site.shares_nodes_with(rule)).collect()
+    }
+
+    /// Whether a site applies to all hosts of a rule, and not only to some.
+    pub fn covers(&self, site: &RuleId, rule: &Scope) -> bool {
+        let is_site = |(place, _): &(usize, usize)| self.sites[*place].0 == *site;
+        rule.patterns().all(|pattern| self.by_host.including(pattern).iter().any(is_site))
+    }
+}
+
+impl ServedHosts {
+    /// `replaced` are the earlier versions of the rules that the write changes or deletes, and
+    /// `remaining` are all rules after it. Neither contains sites.
+    pub fn new(
+        replaced: impl IntoIterator<Item = Scope>,
+        remaining: impl IntoIterator<Item = Scope>,
+    ) -> ServedHosts {
+        let mut served = ServedHosts::default();
+        for rule in replaced {
+            rule.patterns().for_each(|pattern| served.replaced.insert(pattern, ()));
+        }
+        for rule in remaining {
+            rule.patterns().for_each(|pattern| served.remaining.insert(pattern, ()));
+        }
+        served
+    }
+
+    /// Whether the write takes the last rule from these hosts, so that their requests get a 404.
+    pub(super) fn is_vacated(&self, hosts: Option<&HostPattern>) -> bool {
+        !self.replaced.overlapping(hosts).is_empty() && self.remaining.overlapping(hosts).is_empty()
+    }
+}
+
+/// A site with a greater number takes precedence.
+fn specificity(pattern: Option<&HostPattern>) -> usize {
+    match pattern {
+        None => 0,
+        Some(HostPattern::Suffix(suffix)) => suffix.len(),
+        Some(HostPattern::Exact(_)) => usize::MAX,
+    }
+}

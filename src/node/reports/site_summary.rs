@@ -1,0 +1,28 @@
+//! The sites of a node's routing table, for the document that it makes without an orchestrator.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use crate::engine::protection::scope::Scope;
+use crate::proxy::routes::sites::Routes;
+use crate::wire::fleet_protection::SiteSummary;
+
+/// The summary of the routing table that was asked about last.
+#[derive(Default)]
+pub(super) struct LastSiteSummary(Mutex<(Weak<Routes>, Arc<SiteSummary>)>);
+
+impl LastSiteSummary {
+    /// The summary of this table. Its rules are searched only if it is another table than the last one.
+    pub(super) fn of(&self, routes: &Arc<Routes>) -> Arc<SiteSummary> {
+        let (summarized, summary) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if summarized.as_ptr() != Arc::as_ptr(routes) {
+            let sites = routes.routes().filter(|route| route.is_site());
+            let rules = routes.routes().filter(|route| !route.is_site() && !route.is_maintenance());
+            *summary = Arc::new(SiteSummary::new(
+                sites.map(|site| (&site.id, &*site.rule)),
+                rules.map(|route| Scope::of(&route.rule)),
+            ));
+            *summarized = Arc::downgrade(routes);
+        }
+        summary.clone()
+    }
+}

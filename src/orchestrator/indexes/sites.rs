@@ -1,0 +1,54 @@
+//! The sites of the ledger and the rules that they affect, for the fleet document.
+//!
+//! Each rule is read once per version, and the summary is made once per position of the ledger that
+//! somebody asks about. A ledger without sites keeps nothing about its rules.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::ledger_index::LedgerIndex;
+use crate::engine::protection::scope::Scope;
+use crate::model::head::Position;
+use crate::model::ledger::Ledger;
+use crate::model::record::Record;
+use crate::model::rule::Rule;
+use crate::wire::fleet_protection::SiteSummary;
+use crate::wire::rules::document::decode_rule_data;
+use crate::wire::rules::protection::is_site;
+use crate::wire::rules::scope::rule_scope;
+
+/// The index of the sites.
+#[derive(Default)]
+pub(crate) struct SitesIndex(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    sites: LedgerIndex<Rule>,
+    scopes: LedgerIndex<Scope>,
+    summarized: Option<Position>,
+    summary: Arc<SiteSummary>,
+}
+
+impl SitesIndex {
+    /// The summary of this ledger, or of a newer one.
+    pub(crate) fn of(&self, ledger: &Ledger) -> Arc<SiteSummary> {
+        let state = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.summarized < Some(ledger.position()) {
+            let site =
+                |record: &Record| decode_rule_data(data(record).filter(|it| is_site(it))?).ok();
+            state.sites.follow(ledger, site);
+            if state.sites.rules.is_empty() {
+                state.scopes = LedgerIndex::default();
+            } else {
+                state.scopes.follow(ledger, |record| rule_scope(data(record)?));
+            }
+            let summary = SiteSummary::new(state.sites.rules.iter(), state.scopes.rules.values());
+            state.summary = Arc::new(summary);
+            state.summarized = Some(ledger.position());
+        }
+        state.summary.clone()
+    }
+}
+
+fn data(record: &Record) -> Option<&[u8]> {
+    record.body.data().filter(|_| record.is_live_rule()).map(|data| &data[..])
+}

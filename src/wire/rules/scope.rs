@@ -1,0 +1,50 @@
+//! Reads the hosts and nodes of rules from their bytes, without validating them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::protection::newest;
+use super::rollout_proto::{shown, versions};
+use crate::engine::protection::scope::{Scope, ServedHosts};
+use crate::model::ids::RuleId;
+use crate::model::rule::NodeSelector;
+use crate::schema::text;
+use crate::wire::proto;
+
+/// The scope of a site; `None` for other rules.
+pub(crate) fn site_scope(data: &[u8]) -> Option<Scope> {
+    decode(data).filter(|rule| rule.site.is_some()).map(scope)
+}
+
+/// The scope of a rule that sites can protect; `None` for a site and for maintenance.
+pub(crate) fn rule_scope(data: &[u8]) -> Option<Scope> {
+    decode(data).filter(|rule| rule.site.is_none() && rule.maintenance.is_none()).map(scope)
+}
+
+/// The hosts that have rules before and after a write. A rule in `written` without data is deleted.
+pub(crate) fn served_hosts(
+    held: impl Iterator<Item = (RuleId, Bytes)>,
+    written: &BTreeMap<&RuleId, Option<&Bytes>>,
+) -> ServedHosts {
+    let (mut replaced, mut remaining) = (Vec::new(), Vec::new());
+    for (id, data) in held {
+        let scopes = if written.contains_key(&id) { &mut replaced } else { &mut remaining };
+        scopes.extend(versions(&data).iter().filter_map(|version| rule_scope(version)));
+    }
+    remaining.extend(written.values().flatten().filter_map(|data| rule_scope(&newest(data))));
+    ServedHosts::new(replaced, remaining)
+}
+
+fn decode(data: &[u8]) -> Option<proto::RuleData> {
+    proto::RuleData::decode(&*shown(data)).ok()
+}
+
+fn scope(rule: proto::RuleData) -> Scope {
+    let (hosts, nodes) = (rule.r#match.unwrap_or_default().hosts, rule.nodes.unwrap_or_default());
+    Scope {
+        hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
+        nodes: NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() },
+    }
+}

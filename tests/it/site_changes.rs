@@ -1,0 +1,137 @@
+//! What `diff`, `apply` and `rule rollback` say about sites and protection before and after a change.
+
+use serde_json::{Value, json};
+
+use crate::harness::{Fleet, run};
+
+/// An orchestrator without nodes.
+struct Rules(Fleet);
+
+impl Rules {
+    fn start() -> Rules {
+        let mut fleet = Fleet::prepare(1, None);
+        fleet.start_orchestrator();
+        Rules(fleet)
+    }
+
+    /// The exit code and all output of a command.
+    fn run(&self, arguments: &[&str]) -> (i32, String) {
+        let output = run(&[arguments, &["--orchestrator", &self.0.url()]].concat());
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.code().unwrap(), text)
+    }
+
+    fn with_file(&self, arguments: &[&str], rules: &[Value]) -> (i32, String) {
+        let file = self.0.rules_file("rules.json", &json!(rules).to_string());
+        self.run(&[arguments, &["-f", &file]].concat())
+    }
+
+    fn apply(&self, rules: &[Value]) -> String {
+        let (code, text) = self.with_file(&["apply"], rules);
+        assert_eq!(code, 0, "{text}");
+        text
+    }
+}
+
+fn rule(id: &str, hosts: &[&str]) -> Value {
+    let mut data = json!({ "targets": [{ "url": "http://127.0.0.1:9" }] });
+    if !hosts.is_empty() {
+        data["match"] = json!({ "hosts": hosts });
+    }
+    json!({ "id": id, "data": data })
+}
+
+fn protected(mut rule: Value) -> Value {
+    rule["data"]["filters"] =
+        json!([{ "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } }]);
+    rule
+}
+
+fn site(hosts: &[&str]) -> Value {
+    let mut site = protected(rule("office", hosts));
+    site["data"].as_object_mut().unwrap().remove("targets");
+    site["data"]["site"] = json!({});
+    site
+}
+
+#[test]
+fn diff_and_apply_say_what_a_site_affects() {
+    let rules = Rules::start();
+    rules.apply(&[rule("blog", &["blog.example"]), rule("shop", &["shop.example"])]);
+    for (hosts, said) in [
+        (
+            &[][..],
+            "site office has no hosts, so it affects every host and all 2 rules (blog, shop)\n",
+        ),
+        (
+            &["shop.example"],
+            "site office affects shop.example and 1 of 2 rules (shop); until now every",
+        ),
+        (&["shop.exmaple"], "site office affects shop.exmaple and no rule; until now shop.example"),
+    ] {
+        for command in [&["diff"][..], &["apply", "--dry-run"], &["apply"]] {
+            let (_, text) = rules.with_file(command, &[site(hosts)]);
+            assert!(text.contains(said), "{command:?}: {text}");
+            let is_warned = text.contains("warning: office: this site affects no rule");
+            assert_eq!(is_warned, hosts == ["shop.exmaple"], "{command:?}: {text}");
+        }
+        assert!(!rules.apply(&[site(hosts)]).contains("affects"), "it is unchanged");
+    }
+    let together = [site(&["wiki.example"]), rule("wiki", &["wiki.example"])];
+    let (_, text) = rules.with_file(&["diff", "-o", "json"], &together);
+    let shown: Value =
+        serde_json::Deserializer::from_str(&text).into_iter().next().unwrap().unwrap();
+    let affects = json!({ "hosts": ["wiki.example"], "rules": ["wiki"] });
+    assert_eq!(shown["differences"][0]["affects"], affects, "{text}");
+    rules.apply(&together);
+    let (_, text) = rules.with_file(&["diff", "--prune"], &together[1..]);
+    assert!(text.contains("site office no longer affects wiki.example and 1 of 3 rules"), "{text}");
+}
+
+#[test]
+fn a_site_that_leaves_a_host_removes_protection_only_if_a_rule_stays() {
+    let rules = Rules::start();
+    let (both, one) = (&["a.example", "b.example"], &["a.example"]);
+    rules.apply(&[site(both), rule("shop", both)]);
+    let (_, alone) = rules.with_file(&["apply", "--dry-run"], &[site(one)]);
+    assert!(alone.contains("removes access control from requests of b.example"), "{alone}");
+    let with_fallback = [site(one), rule("shop", one), rule("fallback", &[])];
+    assert!(rules.with_file(&["apply", "--dry-run"], &with_fallback).1.contains("removes"));
+    let together = rules.apply(&[site(one), rule("shop", one)]);
+    assert!(!together.contains("warning"), "{together}");
+}
+
+#[test]
+fn protection_that_another_rule_keeps_from_applying_is_an_error() {
+    let rules = Rules::start();
+    let hosts = &["shop.example"];
+    rules.apply(&[rule("old", hosts)]);
+    assert!(rules.apply(&[rule("new", hosts)]).contains("never matches"));
+    let problems = || rules.run(&["check"]).1;
+    assert!(problems().contains("warning: rule new never matches"), "{}", problems());
+
+    let (code, text) = rules.with_file(&["apply"], &[protected(rule("new", hosts))]);
+    assert_eq!(code, 3, "{text}");
+    assert!(text.contains("new: rule old takes its requests without access control"), "{text}");
+    let (code, text) = rules.run(&["check"]);
+    assert_eq!(code, 3, "{text}");
+    assert!(
+        text.contains("without its access control") && !text.contains("warning: rule new"),
+        "{text}"
+    );
+
+    rules.apply(&[protected(rule("old", hosts)), protected(rule("new", hosts))]);
+    assert!(problems().contains("warning: rule new never matches"), "{}", problems());
+}
+
+#[test]
+fn the_rollback_of_a_new_rule_names_the_command_that_deletes_it() {
+    let rules = Rules::start();
+    rules.apply(&[site(&[])]);
+    let (code, text) = rules.run(&["rule", "rollback", "office"]);
+    assert_eq!((code, rules.run(&["get", "office"]).0), (1, 0), "{text}");
+    let command = text.split_once("next: tradewind ").unwrap().1;
+    let deleted = run(&command.split_whitespace().collect::<Vec<_>>());
+    assert!(deleted.status.success(), "{deleted:?}");
+    assert_ne!(rules.run(&["get", "office"]).0, 0);
+}
