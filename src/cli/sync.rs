@@ -1,7 +1,7 @@
 //! `sync docker | kubernetes`: rules that follow containers and objects of a cluster.
 
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 
@@ -13,8 +13,11 @@ use crate::console::failure::Failure;
 use crate::console::runtime::Signals;
 use crate::import::choices::Choices;
 use crate::model::moment::WallTime;
+use crate::model::sync_source::HEARTBEAT_TIMEOUTS;
+use crate::schema::quantity::parse_duration;
 use crate::sync::docker::daemon::Docker;
 use crate::sync::docker::files::TraefikFiles;
+use crate::sync::heartbeats::Heartbeats;
 use crate::sync::kubernetes::Kubernetes;
 use crate::sync::prefix::{Claim, Prefix, Source};
 use crate::telemetry::logs;
@@ -85,6 +88,16 @@ pub(crate) struct SyncArguments {
     /// Take over a prefix from a daemon or cluster that no longer exists
     #[arg(long)]
     take_over: bool,
+    /// `check` reports this process once it has been silent or failing for so long; `off` sends no
+    /// heartbeats
+    #[arg(
+        long,
+        env = "TRADEWIND_HEARTBEAT_TIMEOUT",
+        default_value = "1m",
+        value_name = "DURATION",
+        value_parser = heartbeat_timeout
+    )]
+    heartbeat_timeout: Duration,
     #[command(flatten)]
     note: WriteArguments,
     #[command(flatten)]
@@ -112,13 +125,14 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 docker.files = TraefikFiles::read(traefik_config.as_deref(), traefik_dynamic)?;
                 docker.choices = entrances.choices();
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
-                Err(docker.follow(&mut prefix, &ids).await)
+                Err(Heartbeats::new(&prefix).send_during(docker.follow(&mut prefix, &ids)).await)
             }
             SyncCommand::Kubernetes { kubeconfig, controller, entrances, what } => {
                 let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
                 kubernetes.choices = entrances.added_to(Choices::default());
                 let (mut prefix, ids) = what.prefix(kubernetes.source().await?).await?;
-                Err(kubernetes.follow(&mut prefix, &ids, &now).await)
+                let heartbeats = Heartbeats::new(&prefix);
+                Err(heartbeats.send_during(kubernetes.follow(&mut prefix, &ids, &now)).await)
             }
         }
     };
@@ -130,15 +144,29 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
 
 impl SyncArguments {
     async fn prefix(&self, source: Source) -> Result<(Prefix, String), Failure> {
-        let ids = self.prefix.clone().unwrap_or_else(|| format!("{}-", source.kind));
+        let ids = self.prefix.clone().unwrap_or_else(|| format!("{}-", source.kind.as_str()));
+        let source = source.with_timeout(self.heartbeat_timeout);
+        let name = source.description();
         let client: Client = self.client.connect_to_write().await?;
-        let client = client.with_note(self.note.note_or(&format!("sync with {}", source.name)));
-        let claim = Claim { is_replica: self.replica, takes_over: self.take_over };
-        let name = source.name.clone();
+        let client = client.with_note(self.note.note_or(&format!("sync with {name}")));
+        let claim = Claim {
+            is_replica: self.replica,
+            takes_over: self.take_over,
+            sends_heartbeats: !self.heartbeat_timeout.is_zero(),
+        };
         let prefix = Prefix::new(client, &ids, source, claim)?;
         tracing::info!("rules that begin with {ids} follow {name}");
         Ok((prefix, ids))
     }
+}
+
+/// Reads `--heartbeat-timeout`; zero stands for `off`.
+fn heartbeat_timeout(text: &str) -> Result<Duration, &'static str> {
+    if text == "off" {
+        return Ok(Duration::ZERO);
+    }
+    let timeout = parse_duration(text).ok().filter(|time| HEARTBEAT_TIMEOUTS.contains(time));
+    timeout.ok_or("give a duration from 1s to 24h, such as 5m, or `off`")
 }
 
 fn now() -> WallTime {

@@ -77,6 +77,11 @@ impl Failure {
         }
     }
 
+    /// What the user can do next, if that is known.
+    pub(crate) fn next_step(&self) -> Option<&str> {
+        self.next.as_deref()
+    }
+
     /// The exit code.
     pub(crate) fn code(&self) -> ExitCode {
         ExitCode::from(self.kind as u8)

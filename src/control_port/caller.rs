@@ -296,6 +296,7 @@ const GRPC: &[Endpoint] = &[
     ("POST", "/tradewind.v1.RuleService/PutRule", Right::Write),
     ("POST", "/tradewind.v1.RuleService/ValidateRules", Right::Read),
     ("POST", "/tradewind.v1.RuleService/WatchRules", Right::Read),
+    ("POST", "/tradewind.v1.SyncService/SendHeartbeat", Right::Write),
 ];
 
 #[cfg(test)]

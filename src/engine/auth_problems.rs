@@ -6,42 +6,88 @@ use std::collections::BTreeMap;
 use super::fleet_traffic::FleetTraffic;
 use super::node_state::Severity;
 use super::problems::{Problem, named};
-use crate::model::ids::NodeId;
+use crate::model::ids::{NodeId, RuleId};
 use crate::model::login::{AuthFault, AuthProblem};
 use crate::model::moment::Moment;
 
-/// The problems that nodes have reported lately.
-pub fn auth_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
-    let mut found: BTreeMap<(AuthFault, &str), (&AuthProblem, Vec<&NodeId>)> = BTreeMap::new();
-    for (node, reported) in traffic.nodes(now) {
-        for problem in &reported.auth_problems {
-            let key = (problem.fault, problem.source.as_str());
-            found.entry(key).or_insert((problem, Vec::new())).1.push(node);
-        }
-    }
-    found.into_values().map(|(first, nodes)| problem(first, &nodes)).collect()
+/// One fault of one source, and the nodes that report it.
+pub(super) struct Reported<'a> {
+    problem: &'a AuthProblem,
+    nodes: Vec<&'a NodeId>,
 }
 
-fn problem(first: &AuthProblem, nodes: &[&NodeId]) -> Problem {
-    let (severity, kind) = match first.fault {
-        AuthFault::UnusableFile | AuthFault::NoKeys | AuthFault::NoService => {
-            (Severity::Error, "auth_unavailable")
-        }
-        AuthFault::StaleKeys | AuthFault::BadLines => (Severity::Warning, "auth_degraded"),
+/// The problems that nodes have reported lately.
+pub fn auth_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
+    reported(traffic, now, |_| true).iter().map(Reported::to_problem).collect()
+}
+
+/// The worst of the faults because of which requests of this rule fail.
+pub(super) fn blocking_rule<'a>(
+    traffic: &'a FleetTraffic,
+    rule: &RuleId,
+    now: Moment,
+) -> Option<Reported<'a>> {
+    let is_blocking = |problem: &AuthProblem| {
+        problem.fault.blocks_requests()
+            && (problem.rule == *rule || problem.failing_rules.contains(rule))
     };
-    let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
-    let text = format!("{}: {first}", named(&names, "nodes"));
-    Problem {
-        node: (nodes.len() == 1).then(|| nodes[0].clone()),
-        rule: Some(first.rule.clone()),
-        ..Problem::new(severity, kind, text, first.fault.next_step().to_owned())
+    reported(traffic, now, is_blocking).into_iter().next()
+}
+
+fn reported(
+    traffic: &FleetTraffic,
+    now: Moment,
+    is_wanted: impl Fn(&AuthProblem) -> bool,
+) -> Vec<Reported<'_>> {
+    let mut found: BTreeMap<(AuthFault, &str), Reported<'_>> = BTreeMap::new();
+    for (node, summary) in traffic.nodes(now) {
+        for problem in summary.auth_problems.iter().filter(|problem| is_wanted(problem)) {
+            let key = (problem.fault, problem.source.as_str());
+            found.entry(key).or_insert(Reported { problem, nodes: Vec::new() }).nodes.push(node);
+        }
+    }
+    found.into_values().collect()
+}
+
+impl Reported<'_> {
+    /// The cause, to follow the statement that the requests of a rule fail.
+    pub(super) fn cause(&self) -> String {
+        let AuthProblem { fault, source, .. } = self.problem;
+        let what = match fault {
+            AuthFault::UnusableFile | AuthFault::BadLines => "the file",
+            AuthFault::NoKeys | AuthFault::StaleKeys => "the keys of",
+            AuthFault::NoService | AuthFault::ServiceDown => "the auth service",
+        };
+        format!("{} cannot use {what} {source} for authentication", self.node_names())
+    }
+
+    /// What an operator should do.
+    pub(super) fn next_step(&self) -> String {
+        self.problem.next_step(&self.node_names())
+    }
+
+    fn node_names(&self) -> String {
+        named(&self.nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>(), "nodes")
+    }
+
+    fn to_problem(&self) -> Problem {
+        let (severity, kind) = if self.problem.fault.blocks_requests() {
+            (Severity::Error, "auth_unavailable")
+        } else {
+            (Severity::Warning, "auth_degraded")
+        };
+        let text = format!("{}: {}", self.node_names(), self.problem);
+        Problem {
+            node: (self.nodes.len() == 1).then(|| self.nodes[0].clone()),
+            rule: Some(self.problem.rule.clone()),
+            ..Problem::new(severity, kind, text, self.next_step())
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ids::RuleId;
     use crate::model::traffic::TrafficSummary;
 
     #[test]
@@ -51,6 +97,7 @@ mod tests {
             source: source.to_owned(),
             cause: "the cause".to_owned(),
             rule: RuleId::parse("shop").unwrap(),
+            failing_rules: Vec::new(),
         };
         let reported =
             [of(AuthFault::UnusableFile, "staff"), of(AuthFault::StaleKeys, "https://id")];

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::node_state::{Severity, span};
 use super::problems::{Problem, named};
-use crate::model::certificate::{FleetCertificate, ManagedName};
+use crate::model::certificate::{CA_UNAVAILABLE, FleetCertificate, ManagedName};
 use crate::model::ids::NodeId;
 use crate::model::moment::WallTime;
 use crate::model::plural::plural;
@@ -17,13 +17,19 @@ pub fn certificate_problems<'a>(
     now: WallTime,
 ) -> Vec<Problem> {
     let (mut problems, mut replaced) = (Vec::new(), 0);
+    let mut waiting_for_ca = Vec::new();
     for (state, certificate) in names {
         replaced += usize::from(state.revoke);
         problems.extend(match certificate {
+            None if state.failure.starts_with(CA_UNAVAILABLE) => {
+                waiting_for_ca.push(state);
+                None
+            }
             None => missing(state, orders, now),
             Some(certificate) => late(state, certificate, now),
         });
     }
+    problems.extend(ca_unavailable(&waiting_for_ca, now));
     if replaced > 0 {
         let text = format!(
             "{} still to be replaced: a revoked node, or anyone with a former cluster key, may \
@@ -94,6 +100,14 @@ pub fn older_nodes(nodes: &[&NodeId]) -> Option<Problem> {
     Some(Problem::new(Severity::Warning, "certificates_not_served", text, next))
 }
 
+/// One problem for all names that have no certificate because the CA is down.
+fn ca_unavailable(waiting: &[&ManagedName], now: WallTime) -> Option<Problem> {
+    let first = waiting.iter().min_by_key(|state| state.retry)?;
+    let names: Vec<&str> = waiting.iter().map(|state| state.name.as_str()).collect();
+    let text = format!("there is no certificate for {}: {}", named(&names, "names"), first.failure);
+    Some(Problem::new(Severity::Error, "certificate_missing", text, again(first, now)))
+}
+
 fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Problem> {
     let name = &state.name;
     let problem = |text, next| Problem::new(Severity::Error, "certificate_missing", text, next);
@@ -138,7 +152,13 @@ fn again(state: &ManagedName, now: WallTime) -> String {
         true => String::new(),
         false => format!(" (the next attempt is in {})", span(left)),
     };
-    format!("correct it, then: tradewind certificate renew {name}{by_itself}")
+    let correction = if state.failure.starts_with(CA_UNAVAILABLE) {
+        "check that the CA of --acme is up and that the orchestrator reaches it (a private CA needs \
+         --acme-ca)"
+    } else {
+        "correct it"
+    };
+    format!("{correction}, then: tradewind certificate renew {name}{by_itself}")
 }
 
 #[cfg(test)]

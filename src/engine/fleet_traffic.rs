@@ -11,7 +11,7 @@ use super::refusals::figures::{RefusalFigures, RefusalStep, RefusalSums};
 use super::refusals::history::RefusalHistory;
 use super::rollout::figures::RolloutTraffic;
 use super::times::TIMES;
-use crate::model::expiry::Expiry;
+use crate::model::expiry::{Expiry, FileCertificates};
 use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::latencies::Latencies;
 use crate::model::login::AuthProblem;
@@ -96,6 +96,8 @@ pub struct NodeTraffic {
     pub relay_problems: Vec<RelayProblem>,
     /// A `ready` rule that answers 503 there, if there is one.
     pub not_ready: Option<NotReady>,
+    /// The names in its certificate files, if it reports them.
+    pub file_certificates: Option<FileCertificates>,
 }
 
 /// One target of one version of a rule.
@@ -186,6 +188,7 @@ impl FleetTraffic {
             auth_problems: summary.auth_problems.clone(),
             relay_problems: summary.relay_problems.clone(),
             not_ready: summary.not_ready.clone(),
+            file_certificates: summary.file_certificates.clone(),
         };
         self.nodes.insert(node.clone(), traffic);
     }

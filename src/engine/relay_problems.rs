@@ -4,16 +4,17 @@
 //! Nodes report what they observe, so a rule that only nodes of the target's region use is no
 //! problem. An orchestrator adds what it knows about the nodes of the region.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::fleet_traffic::FleetTraffic;
 use super::node_state::Severity;
+use super::overview::Overview;
 use super::problems::{Problem, named};
 use super::relay_regions::{Diagnosis, RelayRegions};
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::moment::Moment;
 use crate::model::relay_problem::{RelayFault, RelayProblem};
-use crate::model::rule::Rule;
+use crate::model::rule::{Rule, TargetAddress};
 
 /// One problem, and the nodes that report it.
 pub(super) struct Reported<'a> {
@@ -27,7 +28,7 @@ pub fn relay_problems(
     regions: Option<&RelayRegions<'_>>,
     now: Moment,
 ) -> Vec<Problem> {
-    problems(reported(traffic, now, |_, _| true), regions)
+    problems(reported(traffic, now, |_, _| true), regions, now)
 }
 
 /// The problems on the way to the targets of one rule, named for that rule.
@@ -40,7 +41,7 @@ pub fn relay_problems_of_rule(
 ) -> Vec<Problem> {
     let mut found = reported_for_rule(traffic, rule, now);
     found.iter_mut().for_each(|one| one.problem.rule = id.clone());
-    problems(found, Some(regions))
+    problems(found, Some(regions), now)
 }
 
 /// The reports about the regions of a rule's targets, from the regions in which the rule applies.
@@ -59,6 +60,29 @@ pub(super) fn reported_for_rule<'a>(
         regions.contains(&problem.region.as_str())
             && rule.nodes.selects(own_region, &rule.nodes.labels)
     })
+}
+
+/// Whether the failures of a target say nothing about it, because all attempts at it came from regions
+/// with nodes that reach no relay of its region. Nodes of earlier releases report such failures as
+/// the target's, and so does any node for requests that were under way when the last relay died.
+pub(super) fn is_hidden_by_relays(
+    target: &TargetAddress,
+    overview: &Overview,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> bool {
+    let Some(via) = target.via.as_deref() else { return false };
+    // Relays that refuse the requests for one target may forward those for others.
+    let is_blocking = |it: &RelayProblem| {
+        it.region == via && it.fault.blocks_requests() && it.fault != RelayFault::Refused
+    };
+    let nodes = traffic.nodes(now).map(|(_, node)| node);
+    let cut_off = nodes.filter(|node| node.relay_problems.iter().any(is_blocking));
+    let cut_off: BTreeSet<&String> = cut_off.map(|node| &node.region).collect();
+    let is_witness = |(region, address): &(String, TargetAddress)| {
+        address == target && !cut_off.contains(region)
+    };
+    !cut_off.is_empty() && !overview.flows.keys().any(is_witness)
 }
 
 /// The reports for which `is_wanted` holds, which gets the region of the reporting node.
@@ -88,11 +112,19 @@ impl Reported<'_> {
     }
 }
 
-fn problems(reports: Vec<Reported<'_>>, regions: Option<&RelayRegions<'_>>) -> Vec<Problem> {
-    reports.into_iter().filter_map(|one| problem(one, regions)).take(MAX_PROBLEMS).collect()
+fn problems(
+    reports: Vec<Reported<'_>>,
+    regions: Option<&RelayRegions<'_>>,
+    now: Moment,
+) -> Vec<Problem> {
+    reports.into_iter().filter_map(|one| problem(one, regions, now)).take(MAX_PROBLEMS).collect()
 }
 
-fn problem(mut reported: Reported<'_>, regions: Option<&RelayRegions<'_>>) -> Option<Problem> {
+fn problem(
+    mut reported: Reported<'_>,
+    regions: Option<&RelayRegions<'_>>,
+    now: Moment,
+) -> Option<Problem> {
     let fault = reported.problem.fault;
     if let (RelayFault::PartlyUnreachable, Some(regions)) = (fault, regions) {
         // An operator has stopped those on purpose, and the region has others.
@@ -103,9 +135,11 @@ fn problem(mut reported: Reported<'_>, regions: Option<&RelayRegions<'_>>) -> Op
     }
     let problem = &reported.problem;
     let known = match (fault, regions) {
-        (RelayFault::NoRelay | RelayFault::Unreachable, Some(regions)) => {
-            regions.missing_relay(&problem.region)
+        (RelayFault::NoRelay, Some(regions)) => regions.missing_relay(&problem.region),
+        (RelayFault::Unreachable, Some(regions)) => {
+            regions.missing_relay(&problem.region).or_else(|| regions.blocked_port(problem, now))
         }
+        (RelayFault::PartlyUnreachable, Some(regions)) => regions.blocked_port(problem, now),
         _ => None,
     };
     let Diagnosis { cause, next } = known.unwrap_or_else(|| Diagnosis::from(problem));

@@ -1,14 +1,17 @@
-//! Why a region has no relay, judged by the nodes that an orchestrator knows.
+//! Why a region has no relay, or nodes cannot reach one, judged by the nodes that an orchestrator knows.
 //!
-//! A relay that has lost its stream is not judged here: other nodes may still reach it.
+//! A relay that has lost its stream is not taken for dead: other nodes may still reach it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::followers::{Follower, Followers};
-use super::problems::named;
+use super::overview::Overview;
+use super::problems::{Problem, named};
 use crate::model::ids::NodeId;
-use crate::model::relay_problem::RelayProblem;
+use crate::model::moment::Moment;
+use crate::model::relay_problem::{RelayName, RelayProblem};
 
 /// The regions of a fleet and their relays.
 pub struct RelayRegions<'a> {
@@ -65,6 +68,47 @@ impl RelayRegions<'_> {
         })
     }
 
+    /// The diagnosis if a relay that nodes cannot reach is known to run, because it reports to an
+    /// orchestrator. Then something between them is wrong.
+    pub(super) fn blocked_port(&self, problem: &RelayProblem, now: Moment) -> Option<Diagnosis> {
+        let is_running = |relay: &&RelayName| {
+            let follower = NodeId::parse(&relay.node).and_then(|node| self.followers.get(&node));
+            let seen = follower.filter(|it| it.stream.is_some()).and_then(|it| it.last_seen);
+            seen.is_some_and(|seen| now.since(seen) < RUNNING_WITHIN)
+        };
+        let RelayName { node, address } = problem.unreachable.iter().find(is_running)?;
+        Some(Diagnosis {
+            cause: format!("{}, although {node} is running", problem.cause()),
+            next: format!(
+                "open the firewalls for TCP from these nodes to {address}; if they cannot route to \
+                 that address, give {node} another --relay-listen"
+            ),
+        })
+    }
+
+    /// Corrects problems that blame a target although no relay of its region is connected. Nodes of
+    /// earlier releases do not report that they reach no relay.
+    pub fn suspect_lost_relays(&self, overview: &Overview, problems: &mut [Problem]) {
+        for problem in problems {
+            let Some(blamed) = &problem.target else { continue };
+            let mut relayed = overview.targets.keys().filter(|target| target.via.is_some());
+            let target = relayed.find(|target| target.to_string() == *blamed);
+            let Some(region) = target.and_then(|target| target.via.as_deref()) else { continue };
+            let nodes = self.followers.iter().filter(|node| node.hello.region == region);
+            let relays: Vec<&Follower> = nodes.filter(|it| relay_address(it).is_some()).collect();
+            let is_tried_directly =
+                overview.flows.keys().any(|(from, to)| from == region && Some(to) == target);
+            if relays.is_empty() || is_tried_directly || relays.iter().any(|it| it.stream.is_some())
+            {
+                continue;
+            }
+            problem.text.push_str(&format!(
+                "; no relay of region {region} is connected, so the target itself may be healthy"
+            ));
+            problem.next = format!("first start {} again; then {}", names(&relays), problem.next);
+        }
+    }
+
     /// Whether the relay of this name has ended normally, was forgotten, or has left its group.
     pub(super) fn is_shut_down(&self, node: &str) -> bool {
         match NodeId::parse(node).and_then(|node| self.followers.get(&node)) {
@@ -98,3 +142,6 @@ impl RelayRegions<'_> {
 pub(super) fn names(nodes: &[&Follower]) -> String {
     named(&nodes.iter().map(|node| node.hello.node.as_str()).collect::<Vec<_>>(), "nodes")
 }
+
+/// A node reports every second, so one that is frozen is not taken to run for longer than this.
+const RUNNING_WITHIN: Duration = Duration::from_secs(3);

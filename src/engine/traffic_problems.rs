@@ -1,19 +1,29 @@
 //! What needs attention in the traffic of the fleet: rules whose requests fail, and their targets.
 //!
 //! Pure. A target that fails is named with the rule that fails for it, or by itself where its rules
-//! have others. Where no relay leads to a target, the failing rule names the region instead.
+//! have others. Where no relay leads to a target, the failing rule names the region instead, and where
+//! nodes cannot authenticate its requests, it names what they lack.
 
 use std::collections::BTreeSet;
 
+use super::auth_problems;
 use super::fleet_traffic::FleetTraffic;
 use super::node_state::Severity;
-use super::overview::{Overview, Rules, TargetState};
+use super::overview::{Failure, Overview, Rules, TargetState};
 use super::problems::Problem;
-use super::relay_problems::{Reported, reported_for_rule};
+use super::relay_problems::{self, is_hidden_by_relays, reported_for_rule};
 use crate::model::ids::RuleId;
 use crate::model::moment::Moment;
 use crate::model::rule::TargetAddress;
 use crate::model::traffic::Requests;
+
+/// What is known to be wrong with the things that a failing rule depends on.
+struct Causes<'a> {
+    /// The rule's targets that no node gets a response from.
+    targets: Vec<(&'a TargetAddress, Failure)>,
+    relays: Vec<relay_problems::Reported<'a>>,
+    auth: Option<auth_problems::Reported<'a>>,
+}
 
 /// Everything that is wrong with traffic; rules first, the ones with most failures first.
 pub fn traffic_problems(
@@ -39,10 +49,8 @@ pub fn traffic_problems(
         .map(|(id, requests)| {
             let since = traffic.failing_since(id);
             let status = overview.rules.get(id).map_or(0, |sums| sums.failed_with);
-            let rule = rules.get(*id).map(|(_, rule)| rule);
-            let mut relays = rule.map_or_else(Vec::new, |it| reported_for_rule(traffic, it, now));
-            relays.retain(|reported| reported.problem.fault.blocks_requests());
-            rule_fails(id, *requests, status, rules, overview, &relays, since)
+            let causes = Causes::of(id, overview, traffic, rules, now);
+            rule_fails(id, *requests, status, causes, since)
         })
         .collect();
     let named: BTreeSet<String> =
@@ -57,6 +65,9 @@ pub fn traffic_problems(
                 TargetState::Ejected { .. } | TargetState::Slow { .. } => Severity::Warning,
                 TargetState::Used | TargetState::Draining => return None,
             };
+            if is_hidden_by_relays(address, overview, traffic, now) {
+                return None;
+            }
             Some(target_fails(address, severity, &target.state, target.since))
         })
         .collect();
@@ -66,13 +77,35 @@ pub fn traffic_problems(
     problems
 }
 
+impl<'a> Causes<'a> {
+    fn of(
+        id: &RuleId,
+        overview: &Overview,
+        traffic: &'a FleetTraffic,
+        rules: &'a Rules,
+        now: Moment,
+    ) -> Causes<'a> {
+        let rule = rules.get(id).map(|(_, rule)| rule);
+        let mut targets = Vec::new();
+        for address in rule.iter().flat_map(|rule| rule.targets()).map(|target| &target.address) {
+            let state = overview.targets.get(address).map(|known| &known.state);
+            if let Some(TargetState::Unreachable { how }) = state
+                && !is_hidden_by_relays(address, overview, traffic, now)
+            {
+                targets.push((address, *how));
+            }
+        }
+        let mut relays = rule.map_or_else(Vec::new, |rule| reported_for_rule(traffic, rule, now));
+        relays.retain(|reported| reported.problem.fault.blocks_requests());
+        Causes { targets, relays, auth: auth_problems::blocking_rule(traffic, id, now) }
+    }
+}
+
 fn rule_fails(
     id: &RuleId,
     requests: Requests,
     status: u16,
-    rules: &Rules,
-    overview: &Overview,
-    relays: &[Reported<'_>],
+    causes: Causes<'_>,
     since: Option<Moment>,
 ) -> Problem {
     let share = requests.failed_share();
@@ -82,14 +115,7 @@ fn rule_fails(
         format!("{:.0} % of the requests fail", share * 100.0)
     };
     let with = if status == 0 { String::new() } else { format!(" with {status}") };
-    let targets = rules.get(id).map_or(&[][..], |(_, rule)| rule.targets());
-    let broken = targets.iter().filter_map(|target| {
-        match overview.targets.get(&target.address).map(|known| &known.state) {
-            Some(TargetState::Unreachable { how }) => Some((&target.address, *how)),
-            _ => None,
-        }
-    });
-    let mut broken: Vec<_> = broken.collect();
+    let Causes { targets: mut broken, relays, auth } = causes;
     let all = broken.len();
     broken.truncate(CAUSES);
     let mut text = format!("{id}: {what}{with}");
@@ -103,12 +129,16 @@ fn rule_fails(
         let (nodes, region) = (reported.node_names(), &reported.problem.region);
         text.push_str(&format!("; {nodes} cannot reach region {region} over relays"));
     }
-    let next = match (broken.first(), relays.first()) {
-        (Some((address, _)), _) => {
+    if let Some(auth) = &auth {
+        text.push_str(&format!("; {}", auth.cause()));
+    }
+    let next = match (broken.first(), relays.first(), auth) {
+        (Some((address, _)), ..) => {
             format!("check the service at {address}, or: tradewind rule history {id}")
         }
-        (None, Some(reported)) => reported.problem.next_step(),
-        (None, None) => format!("tradewind rule history {id}"),
+        (None, Some(reported), _) => reported.problem.next_step(),
+        (None, None, Some(auth)) => auth.next_step(),
+        (None, None, None) => format!("tradewind rule history {id}"),
     };
     Problem {
         rule: Some(id.clone()),

@@ -13,6 +13,9 @@ use super::marks;
 use super::moment::{WallTime, millis};
 use super::words::words;
 
+/// How `ManagedName::failure` begins if the cause is the CA or the way to it, and not the name.
+pub const CA_UNAVAILABLE: &str = "the certificate authority cannot be used";
+
 /// A record about certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateRecord {

@@ -5,6 +5,26 @@ use super::moment::WallTime;
 /// Something that expires, as people know it, and when.
 pub type Expiry = (String, WallTime);
 
+/// The host names that the certificate files of a node cover.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileCertificates {
+    /// The names whose certificates expire first.
+    pub names: Vec<FileCertificate>,
+    /// Whether there are further names.
+    pub is_partial: bool,
+}
+
+/// The certificate file that a node serves for one name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileCertificate {
+    /// A host name, or a wildcard such as `*.example.com`.
+    pub name: String,
+    /// When it expires.
+    pub ends: WallTime,
+    /// Whether it should have been renewed.
+    pub is_ending: bool,
+}
+
 /// Whether so much of its time is over that it should have been renewed: less than two weeks are left,
 /// and less than a quarter.
 pub fn is_ending(begins: WallTime, ends: WallTime, now: WallTime) -> bool {

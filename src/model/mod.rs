@@ -43,6 +43,7 @@ pub mod relay_problem;
 pub mod responses;
 pub mod rollout;
 pub mod span;
+pub mod sync_source;
 pub mod traffic;
 pub mod writer;
 

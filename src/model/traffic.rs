@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::expiry::FileCertificates;
 use super::ids::{RuleId, Version};
 use super::latencies::{BUCKETS, Latencies};
 use super::login::AuthProblem;
@@ -46,6 +47,8 @@ pub struct TrafficSummary {
     pub relay_problems: Vec<RelayProblem>,
     /// A `ready` rule that answers 503 at the node, if there is one.
     pub not_ready: Option<NotReady>,
+    /// The names in the node's certificate files; none from earlier releases.
+    pub file_certificates: Option<FileCertificates>,
 }
 
 /// A client that has reached a rate limit.

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::inventory;
 use super::problems::problems_with;
 use super::shared::Shared;
 use super::store::recent_changes::RecentChange;
@@ -63,6 +64,7 @@ fn make(shared: &Shared, now: Moment) -> Value {
     document["source"]["requires"] = shared.cluster.token.required().into();
     drop(traffic);
     add_groups(&mut document, shared);
+    inventory::add_to_document(shared, &rules, &mut document);
     document
 }
 

@@ -22,6 +22,7 @@ mod expressions;
 mod fleet_document;
 mod identity;
 mod in_process;
+mod inventory;
 mod metrics;
 mod opening;
 mod problems;

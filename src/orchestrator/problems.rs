@@ -26,6 +26,7 @@ use crate::engine::readiness::{
 };
 use crate::engine::refused_clients::refused_clients;
 use crate::engine::relay_problems::relay_problems;
+use crate::engine::sync_sources::source_problems;
 use crate::engine::traffic_problems::traffic_problems;
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::moment::Moment;
@@ -76,9 +77,10 @@ pub(crate) fn problems_with(
             Some(&relay_regions(&shared.fleet.followers())),
             now,
         ));
-        problems.extend(traffic_problems(overview, &traffic, rules, now));
-        problems.extend(refused_clients(&traffic, now));
         problems.extend(auth_problems(&traffic, now));
+        problems.extend(traffic_problems(overview, &traffic, rules, now));
+        relay_regions(&shared.fleet.followers()).suspect_lost_relays(overview, &mut problems);
+        problems.extend(refused_clients(&traffic, now));
         let certificates = traffic.nodes(now).map(|(node, of)| (node, &*of.expiring));
         problems.extend(certificate_problems(certificates, wall));
         problems.extend(token_problems(&shared.cluster.token.ending(), wall));
@@ -89,6 +91,7 @@ pub(crate) fn problems_with(
     }
     problems.extend(refusal_problems::problems(&shared.records, &shared.fleet, now));
     problems.extend(fleet_certificates(shared));
+    problems.extend(source_problems(&shared.fleet.heartbeats.statuses(&view.ledger), now));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
     problems.extend(readiness(shared, overview, now));

@@ -352,6 +352,11 @@ impl TargetCell {
         self.ejection.failures_in_a_row.load(Relaxed) > 0
     }
 
+    /// How many attempts have failed since the last success or ejection.
+    pub fn failures_in_a_row(&self) -> u32 {
+        self.ejection.failures_in_a_row.load(Relaxed)
+    }
+
     /// Whether it was ejected at some time.
     pub fn was_ejected(&self) -> bool {
         self.ejection.has_happened()

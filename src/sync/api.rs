@@ -46,6 +46,8 @@ pub(super) struct Refused {
     /// None where no answer came.
     pub(super) status: Option<StatusCode>,
     pub(super) why: String,
+    /// No request was sent, because the kubeconfig's `exec` plugin gave no credential.
+    pub(super) is_of_plugin: bool,
 }
 
 impl Api {
@@ -92,10 +94,10 @@ impl Api {
             let token = self.token.read().map_err(lost(path))?;
             return exchange(&self.client, request, token.as_deref(), path).await;
         };
-        let first = plugin.credential(None).await.map_err(Refused::lost)?;
+        let first = plugin.credential(None).await.map_err(Refused::by_plugin)?;
         match self.send_as(&first, request.clone(), path).await {
             Err(refused) if refused.status == Some(StatusCode::UNAUTHORIZED) => {
-                let second = plugin.credential(Some(&first)).await.map_err(Refused::lost)?;
+                let second = plugin.credential(Some(&first)).await.map_err(Refused::by_plugin)?;
                 self.send_as(&second, request, path).await
             }
             result => result,
@@ -164,7 +166,7 @@ fn lost<E: std::fmt::Display>(path: &str) -> impl Fn(E) -> Refused {
 fn refusal(path: &str, status: StatusCode, body: &[u8]) -> Refused {
     let document: Value = serde_json::from_slice(body).unwrap_or_default();
     let message = document["message"].as_str().unwrap_or_default();
-    Refused { status: Some(status), why: format!("{path}: {status}: {message}") }
+    Refused { status: Some(status), ..Refused::lost(format!("{path}: {status}: {message}")) }
 }
 
 impl Token {
@@ -179,7 +181,11 @@ impl Token {
 
 impl Refused {
     pub(super) fn lost(why: impl Into<String>) -> Refused {
-        Refused { status: None, why: why.into() }
+        Refused { status: None, why: why.into(), is_of_plugin: false }
+    }
+
+    fn by_plugin(why: String) -> Refused {
+        Refused { is_of_plugin: true, ..Refused::lost(why) }
     }
 }
 

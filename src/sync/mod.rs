@@ -5,9 +5,11 @@
 
 pub(crate) mod disk;
 pub(crate) mod docker;
+pub(crate) mod heartbeats;
 pub(crate) mod kubernetes;
 pub(crate) mod prefix;
 
 mod api;
 mod api_tls;
 mod exec_plugin;
+mod health;

@@ -5,27 +5,37 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::net::UnixListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use serde_json::json;
-
+use super::health::Health;
 use crate::console::client::{Client, Stored, Write};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::import::translation::Import;
 use crate::model::ids::RuleId;
 use crate::model::readiness::is_drain_rule_id;
-use crate::wire::rules::document::{ParsedRule, rules_from_yaml_or_json};
+use crate::model::sync_source::{Marker, SourceKind, SyncSource};
+use crate::wire::rules::document::ParsedRule;
+use crate::wire::sync_source::{fingerprint, marker_rule};
 
 /// Where rules come from.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
-    /// `docker` or `kubernetes`.
-    pub(crate) kind: &'static str,
+    pub(crate) kind: SourceKind,
     /// What distinguishes the source from every other one of its kind.
     pub(crate) identity: String,
-    /// For people.
+    /// For people: the host name of a daemon, or the id of a cluster.
     pub(crate) name: String,
+}
+
+impl Source {
+    /// The source as orchestrators know it.
+    pub(crate) fn with_timeout(self, timeout: Duration) -> SyncSource {
+        let Source { kind, identity, name } = self;
+        SyncSource { kind, fingerprint: fingerprint(&identity), name, timeout }
+    }
 }
 
 /// What a command line says about the prefix.
@@ -35,20 +45,43 @@ pub(crate) struct Claim {
     pub(crate) is_replica: bool,
     /// The source that had the prefix before is gone.
     pub(crate) takes_over: bool,
+    /// The process sends heartbeats, so orchestrators may expect them.
+    pub(crate) sends_heartbeats: bool,
 }
 
 /// Keeps the rules of a prefix.
 pub(crate) struct Prefix {
-    client: Client,
-    prefix: String,
-    source: Source,
+    shared: SharedPrefix,
     mark: ParsedRule,
+    heartbeat_marker: RuleId,
     takes_over: bool,
     has_started: bool,
     /// The notes that were logged: each is logged once.
     logged_notes: BTreeSet<String>,
     /// Ends with the process.
     _lock: Option<UnixListener>,
+}
+
+/// What the updates of the rules and the heartbeats have in common.
+#[derive(Clone)]
+pub(super) struct SharedPrefix {
+    pub(super) client: Client,
+    /// What the ids of the rules begin with.
+    pub(super) text: String,
+    pub(super) source: SyncSource,
+    pub(super) health: Health,
+    sends_heartbeats: Arc<AtomicBool>,
+}
+
+impl SharedPrefix {
+    /// While this is false, the heartbeat marker is deleted like any other rule of the prefix.
+    pub(super) fn sends_heartbeats(&self) -> bool {
+        self.sends_heartbeats.load(Relaxed)
+    }
+
+    pub(super) fn set_sends_heartbeats(&self, is_sending: bool) {
+        self.sends_heartbeats.store(is_sending, Relaxed);
+    }
 }
 
 /// Why rules were not written.
@@ -65,33 +98,36 @@ impl Prefix {
     pub(crate) fn new(
         client: Client,
         prefix: &str,
-        source: Source,
+        source: SyncSource,
         claim: Claim,
     ) -> Result<Prefix, Failure> {
         let wrong = || Failure::usage(format!("--prefix {prefix}: ids of rules cannot begin so"));
-        // No router and no object gives a rule this name.
-        let id = RuleId::parse(&format!("{prefix}sync.owner")).filter(|_| !prefix.is_empty());
-        let id = id.ok_or_else(wrong)?;
-        let hash = blake3::hash(source.identity.as_bytes()).to_hex();
-        let host = format!("{}.{}.owner.invalid", &hash[..32], source.kind);
-        let mark =
-            json!({ "id": id.as_str(), "data": { "site": {}, "match": { "hosts": [host] } } });
-        let mut mark = rules_from_yaml_or_json(&mark.to_string())
-            .map_err(|problems| Failure::failed(problems.to_string()))?;
+        let mark = marker_rule(Marker::Owner, prefix, &source).ok_or_else(wrong)?;
+        let heartbeat_marker = Marker::Heartbeat.id(prefix).ok_or_else(wrong)?;
         let lock = match claim.is_replica {
             true => None,
-            false => lock(&format!("tradewind-sync/{prefix}/{}", &hash[..32]))?,
+            false => lock(&format!("tradewind-sync/{prefix}/{}", source.fingerprint))?,
+        };
+        let shared = SharedPrefix {
+            client,
+            text: prefix.to_owned(),
+            source,
+            health: Health::starting(),
+            sends_heartbeats: Arc::new(AtomicBool::new(claim.sends_heartbeats)),
         };
         Ok(Prefix {
-            client,
-            prefix: prefix.to_owned(),
-            source,
-            mark: mark.remove(0),
+            shared,
+            mark,
+            heartbeat_marker,
             takes_over: claim.takes_over,
             has_started: false,
             logged_notes: BTreeSet::new(),
             _lock: lock,
         })
+    }
+
+    pub(super) fn shared(&self) -> &SharedPrefix {
+        &self.shared
     }
 
     /// Makes the rules of the prefix equal to these, in one commit; none where they are.
@@ -114,9 +150,13 @@ impl Prefix {
     }
 
     async fn write(&mut self, import: &Import) -> Result<(), NotWritten> {
-        let mut held = self.client.list(&self.prefix).await.map_err(NotWritten::Failed)?;
+        let mut held =
+            self.shared.client.list(&self.shared.text).await.map_err(NotWritten::Failed)?;
         // Drains belong to operators, whatever the prefix is.
         held.retain(|rule| !is_drain_rule_id(&rule.id));
+        if self.shared.sends_heartbeats() {
+            held.retain(|rule| rule.id != self.heartbeat_marker.as_str());
+        }
         let marked = self.check_mark(&held)?;
         let held: BTreeMap<&str, &Stored> =
             held.iter().map(|rule| (rule.id.as_str(), rule)).collect();
@@ -145,7 +185,7 @@ impl Prefix {
         }
         let mark = Write::new(self.mark.id.clone(), Some(self.mark.data.clone()));
         writes.push(Write { expected: Some(marked.map_or(0, |mark| mark.version)), ..mark });
-        let applied = self.client.apply(&writes, false).await.map_err(NotWritten::Failed)?;
+        let applied = self.shared.client.apply(&writes, false).await.map_err(NotWritten::Failed)?;
         for rule in applied.rules.iter().filter(|rule| rule.outcome != "unchanged") {
             let what = if rule.outcome == "retired" { "deleted" } else { "written" };
             tracing::info!(rule = rule.id, version = rule.version, "a rule was {what}");
@@ -159,26 +199,33 @@ impl Prefix {
 
     /// The ids of the rules that the prefix has now.
     pub(crate) async fn ids(&self) -> Result<Vec<String>, Failure> {
-        Ok(self.client.list(&self.prefix).await?.into_iter().map(|rule| rule.id).collect())
+        Ok(self
+            .shared
+            .client
+            .list(&self.shared.text)
+            .await?
+            .into_iter()
+            .map(|rule| rule.id)
+            .collect())
     }
 
     /// Whether all connected nodes have the newest rules in force.
     pub(crate) async fn is_in_force(&self) -> Result<bool, Failure> {
-        let state = self.client.propagation(0, "").await?;
+        let state = self.shared.client.propagation(0, "").await?;
         Ok(state.connected > 0 && state.reached >= state.connected)
     }
 
     /// The mark as it is held. Refuses a prefix that is somebody else's.
     fn check_mark<'a>(&self, held: &'a [Stored]) -> Result<Option<&'a Stored>, NotWritten> {
         let mark = held.iter().find(|rule| rule.id == self.mark.id.as_str());
-        let prefix = &self.prefix;
+        let prefix = &self.shared.text;
         let cause = match mark {
             Some(mark) if mark.data.as_ref() == Some(&self.mark.data) => return Ok(Some(mark)),
             Some(mark) if self.takes_over => return Ok(Some(mark)),
             None if held.is_empty() || self.takes_over => return Ok(None),
             Some(_) => format!(
                 "rules that begin with {prefix} come from another source than {}",
-                self.source.name
+                self.shared.source.description()
             ),
             None => format!(
                 "there are rules that begin with {prefix}, and they would be deleted: {}",

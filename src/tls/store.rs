@@ -207,6 +207,18 @@ impl Certificates {
         used.map(|it| (it.path.clone(), it.begins, it.expires)).collect()
     }
 
+    /// The names for which clients get the certificate of a file, with when it begins and expires, in
+    /// seconds since 1970.
+    pub(crate) fn names_of_files(&self) -> Vec<(String, u64, u64)> {
+        let (set, now) = (self.current.load(), seconds(SystemTime::now()));
+        let mut names = Vec::new();
+        for (index, file) in set.all[..set.of_files].iter().enumerate() {
+            let served = file.names.iter().filter(|name| set.find(name, now) == Some(index));
+            names.extend(served.map(|name| (name.clone(), file.begins, file.expires)));
+        }
+        names
+    }
+
     /// A line for each file that cannot be used, and for each certificate of a file that is not valid at
     /// this time or that no client gets.
     pub(crate) fn warnings(&self, at: SystemTime) -> Vec<String> {

@@ -11,6 +11,7 @@ pub(crate) mod delta_parts;
 pub(crate) mod fleet_document;
 mod fleet_figures;
 pub(crate) mod fleet_protection;
+pub(crate) mod fleet_inventory;
 pub(crate) mod fleet_proto;
 mod fleet_refusals;
 pub(crate) mod groups_proto;
@@ -22,6 +23,7 @@ pub(crate) mod node_reports_proto;
 pub(crate) mod otlp_proto;
 pub(crate) mod problem_document;
 pub(crate) mod readiness_document;
+pub(crate) mod sync_source;
 
 pub mod error;
 pub(crate) mod field;

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use super::error::WireError;
 use super::stream::follow_proto::{NodeReader, follow_requests};
+use super::sync_source::heartbeat_message;
 use super::{field, proto};
 use crate::model::exchange::FromNode;
 use crate::model::ids::NodeId;
 use crate::model::moment::WallTime;
+use crate::model::sync_source::Heartbeat;
 
 /// A message that a node sent to its orchestrator, which passes it on to the others.
 #[derive(Clone, Debug)]
@@ -35,6 +37,7 @@ pub(crate) fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
         said,
         tick: report.tick,
         state: None,
+        heartbeat: None,
     }
 }
 
@@ -42,6 +45,12 @@ pub(crate) fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
 pub(crate) fn state_message(time: WallTime, trouble: String) -> proto::RelayResponse {
     let state = proto::OrchestratorState { time_ms: time.0, trouble };
     proto::RelayResponse { state: Some(state), ..proto::RelayResponse::default() }
+}
+
+/// A heartbeat that the sender has received. Earlier releases ignore it for the same reason.
+pub(crate) fn passed_on_heartbeat(heartbeat: &Heartbeat) -> proto::RelayResponse {
+    let heartbeat = Some(heartbeat_message(heartbeat));
+    proto::RelayResponse { heartbeat, ..proto::RelayResponse::default() }
 }
 
 /// `None` for a kind of message that only a later release sends.

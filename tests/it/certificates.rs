@@ -20,6 +20,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::harness::{Process, Running, binary, eventually, free_ports, respond_rule};
+use crate::incident::OnCall;
 
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -236,6 +237,24 @@ fn a_renewal_interrupts_no_handshake() {
     // A revoked node had its key.
     let revoked = fleet.ok(&["revoke", "n0"]);
     assert!(revoked.contains("replacing 1 certificate of the fleet"), "{revoked}");
+}
+
+#[test]
+fn check_names_a_ca_that_is_down_once_for_all_names() {
+    let (authority, fleet) = with_authority(1);
+    let on_call = OnCall(|arguments: &[&str]| fleet.run(arguments));
+    authority.state().is_down = true;
+    assert!(!fleet.run(&["certificate", "add", "a.example.com", "b.example.com"]).status.success());
+    let parts = ["for 2 names (a.example.com, b.example.com)", "authority cannot be used"];
+    let problem = on_call.until_named("certificate_missing", &parts);
+    assert!(problem.next().starts_with("check that the CA of --acme is up"), "{problem:?}");
+
+    authority.state().is_down = false;
+    on_call.run_next_step(&problem);
+    for problem in on_call.problems() {
+        on_call.run_next_step(&problem);
+    }
+    on_call.until_well();
 }
 
 #[test]

@@ -22,6 +22,7 @@ mod groups;
 mod harness;
 mod health;
 mod identity;
+mod incident;
 mod joining;
 mod key_rotation;
 mod leaving;

@@ -1,12 +1,14 @@
 //! What `apply`, `check`, `explain`, `status` and the log say when no relay leads to a target.
 
 use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::harness::{Fleet, Process, eventually, free_ports, http_with, run};
 use crate::identity::Cluster;
+use crate::incident::OnCall;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -180,6 +182,62 @@ fn a_dead_relay_and_a_dead_target_behind_a_relay_are_told_apart() {
         Some(problems(&cluster)).filter(|problems| blames_target(problems))
     });
     assert!(!format!("{problems:?}").contains("relay"), "{problems:#?}");
+}
+
+#[test]
+fn a_blocked_relay_port_is_named_until_it_is_open() {
+    if !is_in_own_network("relay_problems::a_blocked_relay_port_is_named_until_it_is_open") {
+        return;
+    }
+    let cluster = Cluster::start();
+    let (_target, address) = target();
+    let (fra, sin) = (Node::new(&cluster, "fra1"), Node::new(&cluster, "sin1").with_relay());
+    // Rules for routing act as the firewall. They have to come before the table of local addresses.
+    let firewall = format!("pref 10 ipproto tcp dport {} prohibit", sin.relay.port());
+    for command in ["rule add pref 100 table local", "rule del pref 0"] {
+        ip(command);
+    }
+    ip(&format!("rule add {firewall}"));
+    let _processes = [fra.start(&cluster), sin.start(&cluster)];
+    apply(&cluster, &shop(address, "sin", ""));
+    until_named(&cluster, &fra, "relay_unreachable");
+    let on_call = OnCall(|arguments: &[&str]| cluster.run(arguments));
+    let problem = on_call.until_named("relay_unreachable", &["fra1 cannot", "sin1 is running"]);
+    let step = format!("open the firewalls for TCP from these nodes to {}", sin.relay);
+    assert!(problem.next().starts_with(&step), "{problem:?}");
+
+    ip(&format!("rule del {firewall}"));
+    eventually(TIMEOUT, "the target responds", || fra.status().filter(|status| *status == 200));
+    on_call.until_well();
+}
+
+/// Whether this process has a network namespace of its own, with only the loopback interface. If it
+/// has none, this runs the test of that name in a process that has one.
+fn is_in_own_network(test: &str) -> bool {
+    const VARIABLE: &str = "TEST_HAS_OWN_NETWORK";
+    if std::env::var_os(VARIABLE).is_some() {
+        ip("link set lo up");
+        return true;
+    }
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--net"]);
+        command
+    };
+    if !unshare().args(["ip", "rule"]).output().is_ok_and(|output| output.status.success()) {
+        eprintln!("SKIPPED: this test needs user namespaces and iproute2");
+        return false;
+    }
+    let program = std::env::current_exe().unwrap();
+    let output =
+        unshare().arg(program).args(["--exact", test]).env(VARIABLE, "1").output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("ok. 1 passed"), "{printed}");
+    false
+}
+
+fn ip(arguments: &str) {
+    assert!(Command::new("ip").args(arguments.split(' ')).status().unwrap().success());
 }
 
 #[test]

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Fleet, Process, eventually, http, ok};
 
+mod heartbeats;
 mod traefik;
 
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -4,6 +4,7 @@ mod certificates;
 mod control;
 mod fleet;
 mod groups;
+mod heartbeats;
 mod identity;
 mod rollouts;
 mod rules;
@@ -24,6 +25,7 @@ pub(crate) use control::{RecoverRequest, Recovery};
 pub(crate) use fleet::Unreachable;
 pub(crate) use fleet::{Fleet, NodeRow, Problem, Propagation, Rejection};
 pub(crate) use groups::{ForgottenGroup, GroupRow, GroupTokenRequest, RevokedGroup};
+pub(crate) use heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use identity::TokenRequest;
 pub(crate) use rollouts::{Comparison, Figures, Staging, Started};
 pub(crate) use rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
@@ -46,7 +48,7 @@ pub(crate) struct Client {
     connection: Arc<ArcSwap<Connection>>,
     token: Option<MetadataValue<Ascii>>,
     note: CommitNote,
-    /// Further orchestrators, and the token as text.
+    /// All orchestrators if there are several, and the token as text.
     others: Arc<(Vec<String>, Option<String>)>,
 }
 
@@ -105,8 +107,7 @@ impl Client {
         for url in urls {
             match Client::connect_answering(url, token).await {
                 Ok(client) => {
-                    let others = urls.iter().filter(|other| *other != url).cloned().collect();
-                    let others = Arc::new((others, token.map(str::to_owned)));
+                    let others = Arc::new((urls.to_vec(), token.map(str::to_owned)));
                     return Ok(Client { others, ..client });
                 }
                 Err(failure) if failure.is_usage() => return Err(failure),
@@ -138,7 +139,9 @@ impl Client {
     /// Goes to another orchestrator of this cluster, if there is one that answers.
     async fn move_on(&self, cluster: &[u8]) -> bool {
         let (urls, token) = &*self.others;
-        for url in urls {
+        let current = self.connection.load().url.clone();
+        for url in urls.iter().filter(|url| without_scheme_of_tls(url, token.as_deref()) != current)
+        {
             let Ok(other) = Client::connect_answering(url, token.as_deref()).await else {
                 continue;
             };

@@ -317,7 +317,7 @@ impl FailedWrite {
 }
 
 /// Whether it is unknown what became of a request.
-fn is_lost(status: &tonic::Status) -> bool {
+pub(super) fn is_lost(status: &tonic::Status) -> bool {
     use tonic::Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
     matches!(status.code(), Cancelled | DeadlineExceeded | Internal | Unavailable | Unknown)
 }

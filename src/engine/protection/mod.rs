@@ -6,6 +6,7 @@
 pub mod outline;
 
 pub mod auth_services;
+pub mod older_jwt;
 pub mod older_nodes;
 pub mod order;
 pub mod scope;

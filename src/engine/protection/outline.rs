@@ -32,6 +32,8 @@ pub struct Outline {
     pub auth_rules_of_all_urls: Vec<RuleId>,
     /// The lowest rule format of a node that knows all of its fields.
     pub format: u32,
+    /// One of its `jwt.claims` that earlier releases compare differently.
+    pub newer_claim: Option<String>,
 }
 
 /// A filter that refuses requests.

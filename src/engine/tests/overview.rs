@@ -1,8 +1,13 @@
 //! Which problems of rules and targets are seen, when, and for how long.
 
 use super::*;
+use crate::engine::followers::Followers;
+use crate::engine::followers::tests::hello;
 use crate::engine::problems::Problem;
+use crate::engine::relay_regions::RelayRegions;
 use crate::engine::traffic_problems::traffic_problems;
+use crate::model::follow::Hello;
+use crate::model::relay_problem::{RelayFault, RelayProblem};
 use crate::model::rule::{Action, Target};
 use crate::model::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 
@@ -127,4 +132,55 @@ fn places_of_another_version_are_not_taken_for_targets() {
     let overview = Overview::new(&traffic, &rules, at(2));
     assert!(overview.flows.is_empty());
     assert_eq!(overview.targets[&address(8_080)].state, TargetState::Used);
+}
+
+/// The rule `shop` with a target behind the relays of `sin`, whose requests have failed for three
+/// seconds at these nodes. A node's region is its name without the digit.
+fn failing_behind_relays(nodes: &[&str]) -> (Rules, FleetTraffic) {
+    let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+    for (_, rule) in rules.values_mut() {
+        let Action::Forward(targets) = &mut Arc::make_mut(rule).action else { panic!("no target") };
+        targets[0].address.via = Some("sin".into());
+    }
+    for now in 0..3 {
+        for node in nodes {
+            let summary = second(0, 10, TargetCondition::Ejected);
+            traffic.heard(&NodeId::parse(node).unwrap(), &node[..3], &summary, at(now));
+        }
+    }
+    (rules, traffic)
+}
+
+#[test]
+fn a_target_is_not_blamed_for_failures_from_a_region_that_reaches_no_relay() {
+    for (nodes, is_blamed) in [(&["fra1"][..], false), (&["fra1", "sin1"], true)] {
+        let (rules, mut traffic) = failing_behind_relays(nodes);
+        let rule = RuleId::parse("shop").unwrap();
+        let relay_problems = vec![RelayProblem::new(RelayFault::Unreachable, "sin", &rule, &[])];
+        let summary = TrafficSummary { relay_problems, ..TrafficSummary::default() };
+        traffic.heard(&NodeId::parse("fra2").unwrap(), "fra", &summary, at(2));
+        let texts = texts(&traffic, &rules, 3);
+        assert!(texts.len() == 1 && texts[0].contains("over relays"), "{texts:?}");
+        assert_eq!(texts[0].contains("10.1.0.10"), is_blamed, "{texts:?}");
+    }
+}
+
+#[test]
+fn lost_relays_are_suspected_when_older_nodes_blame_the_target() {
+    let cases = [(&["fra1"][..], true, true), (&["fra1"], false, false), (&["sin2"], true, false)];
+    for (nodes, is_relay_lost, is_suspected) in cases {
+        let (rules, traffic) = failing_behind_relays(nodes);
+        let (mut followers, relay) = (Followers::default(), NodeId::parse("sin1").unwrap());
+        let (region, relay_address) = ("sin".to_owned(), "10.2.0.5:7600".to_owned());
+        followers.hello(Hello { region, relay_address, ..hello("sin1") }, at(0));
+        if is_relay_lost {
+            let stream = followers.get(&relay).unwrap().stream.unwrap();
+            followers.gone(&relay, stream, at(0));
+        }
+        let overview = Overview::new(&traffic, &rules, at(3));
+        let mut problems = traffic_problems(&overview, &traffic, &rules, at(3));
+        let regions = RelayRegions { followers: &followers, closest: |_, _| None };
+        regions.suspect_lost_relays(&overview, &mut problems);
+        assert_eq!(problems[0].next.starts_with("first start sin1"), is_suspected, "{problems:?}");
+    }
 }

@@ -1,8 +1,11 @@
 //! What `check` and `apply` say about relays, and when they say nothing.
 
+use std::time::Duration;
+
 use super::*;
 use crate::engine::followers::Followers;
 use crate::engine::followers::tests::hello;
+use crate::engine::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
 use crate::engine::relay_warnings::{RelayUse, relay_warnings};
 use crate::model::follow::Hello;
 use crate::model::key::PublicKey;
@@ -96,6 +99,12 @@ fn unreachable_relays_are_named_with_the_nodes_that_miss_them() {
     let traffic = reports(&[("iad1", RelayFault::Unreachable, &["sin1"])]);
     let parts = ["shop: iad1 cannot reach", "responds (sin1 at 10.2.0.5:7600)", "firewalls"];
     assert_one(&lines(&traffic, &followers), &parts);
+    let after = |millis| {
+        let now = NOW + Duration::from_millis(millis);
+        vec![relay_problems(&traffic, Some(&regions(&followers)), now)[0].line()]
+    };
+    assert_one(&after(2_999), &["although sin1 is running", "these nodes to 10.2.0.5:7600"]);
+    assert_one(&after(3_000), &["check that the relays of sin run"]);
     assert_one(&warnings(&[written("shop", "sin", &[])], &followers, &traffic), &parts);
     assert!(warnings(&[written("shop", "sin", &["fra"])], &followers, &traffic).is_empty());
     followers.remember_shut_down(&id("sin1"));
@@ -151,4 +160,26 @@ fn a_node_without_a_certificate_is_named_although_the_region_has_a_relay() {
     let parts = ["shop: fra2 cannot reach", "without a certificate", "--join TOKEN"];
     assert_one(&lines(&traffic, &followers), &parts);
     assert_one(&warnings(&[written("shop", "sin", &[])], &followers, &traffic), &parts);
+}
+
+#[test]
+fn each_relay_has_the_state_that_its_stream_and_other_nodes_show() {
+    let mut followers =
+        fleet(&[("fra1", "none"), ("sin1", RELAY), ("sin2", RELAY), ("sin3", RELAY)]);
+    let stream = followers.get(&id("sin3")).unwrap().stream.unwrap();
+    followers.gone(&id("sin3"), stream, NOW);
+    let traffic = reports(&[
+        ("fra1", RelayFault::PartlyUnreachable, &["sin2", "sin3"]),
+        ("iad1", RelayFault::Unreachable, &["sin2"]),
+    ]);
+    let relays = relay_overviews(&followers, &traffic, NOW);
+    let states: Vec<_> = relays.iter().map(|relay| (relay.node.as_str(), relay.state)).collect();
+    let expected = [
+        ("sin2", RelayCondition::Unreachable),
+        ("sin3", RelayCondition::Gone),
+        ("sin1", RelayCondition::Live),
+    ];
+    assert_eq!(states, expected);
+    assert_eq!(relays[0].detail, "2 nodes (fra1, iad1) cannot connect to it");
+    assert_eq!(cut_off_nodes(&traffic, NOW), BTreeMap::from([("sin", 1)]));
 }

@@ -207,9 +207,8 @@ fn write_warnings(server: &PeerState, view: &View, text: &mut String) {
     for one in status.rejected.iter().take(REJECTED_SHOWN) {
         warn(format!("rule {}: version {} is not active: {}", one.id, one.version.get(), one.why));
     }
-    for problem in
-        server.auth_sources.problems(&server.published.load()).iter().take(REJECTED_SHOWN)
-    {
+    let auth_problems = server.auth_sources.problems(&server.published.load(), server.clock.now());
+    for problem in auth_problems.iter().take(REJECTED_SHOWN) {
         warn(format!("authentication: {problem}"));
     }
     for (url, why) in server.unresolved.load().iter() {

@@ -161,10 +161,10 @@ impl FleetPage {
         let rules: Rules = listed.collect();
         let overview = Overview::new(&state.traffic, &rules, now);
         let mut problems = relay_problems(&state.traffic, None, now);
+        problems.extend(auth_problems(&state.traffic, now));
         problems.extend(traffic_problems(&overview, &state.traffic, &rules, now));
         problems.extend(refusal_problems(&state.traffic, &Versions::new(), now));
         problems.extend(refused_clients(&state.traffic, now));
-        problems.extend(auth_problems(&state.traffic, now));
         problems.extend(own_problems(&view));
         let drains = drained_regions(&routes, &view.status.rule_set);
         problems.extend(not_ready_problems(&state.traffic, now));

@@ -1,10 +1,11 @@
-//! The certificates of this node that have expired or should have been renewed.
+//! The certificates of this node that have expired or should have been renewed, and the names that
+//! its certificate files cover.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::identity::tls::ControlTls;
-use crate::model::expiry::{Expiry, is_ending};
+use crate::model::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
 use crate::model::moment::{Moment, WallTime};
 use crate::tls::store::Certificates;
 
@@ -15,6 +16,7 @@ pub(crate) struct OwnCertificates {
     /// The one that the orchestrator issued.
     own: Option<Arc<ControlTls>>,
     found: Option<(Moment, Vec<Expiry>)>,
+    files: FileCertificates,
 }
 
 impl OwnCertificates {
@@ -22,7 +24,7 @@ impl OwnCertificates {
         for_clients: Option<Arc<Certificates>>,
         own: Option<Arc<ControlTls>>,
     ) -> OwnCertificates {
-        OwnCertificates { for_clients, own, found: None }
+        OwnCertificates { for_clients, own, found: None, files: FileCertificates::default() }
     }
 
     /// Those that need attention, the first to expire first. Looks once in a minute.
@@ -34,7 +36,27 @@ impl OwnCertificates {
         }
         let found = self.look(wall);
         self.found = Some((now, found.clone()));
+        self.files = self.look_at_files(wall);
         found
+    }
+
+    /// The names in the certificate files, as of the last look of `expiring`.
+    pub(crate) fn files(&self) -> FileCertificates {
+        self.files.clone()
+    }
+
+    fn look_at_files(&self, now: WallTime) -> FileCertificates {
+        let all = self.for_clients.iter().flat_map(|all| all.names_of_files());
+        let file = |(name, from, to)| FileCertificate {
+            name,
+            ends: at(to),
+            is_ending: is_ending(at(from), at(to), now),
+        };
+        let mut names: Vec<FileCertificate> = all.map(file).collect();
+        names.sort_by_key(|file| file.ends);
+        let is_partial = names.len() > MAX_NAMES;
+        names.truncate(MAX_NAMES);
+        FileCertificates { names, is_partial }
     }
 
     fn look(&self, now: WallTime) -> Vec<Expiry> {
@@ -43,7 +65,6 @@ impl OwnCertificates {
             .map(|(path, from, to)| (format!("the certificate {}", path.display()), from, to));
         let own = self.own.iter().filter_map(|tls| tls.validity());
         let own = own.map(|(from, to)| ("the own certificate".to_owned(), from, to));
-        let at = |seconds: u64| WallTime(seconds.saturating_mul(1_000));
         let all = for_clients.chain(own).map(|(what, from, to)| (what, at(from), at(to)));
         let ending = all.filter(|(_, from, to)| is_ending(*from, *to, now));
         let mut ending: Vec<Expiry> = ending.map(|(what, _, to)| (what, to)).collect();
@@ -52,4 +73,10 @@ impl OwnCertificates {
     }
 }
 
+fn at(seconds: u64) -> WallTime {
+    WallTime(seconds.saturating_mul(1_000))
+}
+
+/// More names do not fit into a summary.
+const MAX_NAMES: usize = 16;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

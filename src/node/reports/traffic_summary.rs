@@ -190,9 +190,10 @@ impl Summarizer {
             expiring: self.certificates.expiring(now, made),
             refused: self.limiter.refused(),
             refusals: Some(refusals),
-            auth_problems: self.auth_sources.problems(&routes),
+            auth_problems: self.auth_sources.problems(&routes, now),
             relay_problems,
             not_ready: routes.readiness.answers(&routes).find_map(|(_, answer)| answer),
+            file_certificates: Some(self.certificates.files()),
         }
     }
 

@@ -5,6 +5,8 @@ use std::time::Duration;
 use http::StatusCode;
 use instant_acme::{Error, Problem};
 
+use crate::model::certificate::CA_UNAVAILABLE;
+
 /// Why an attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failed {
@@ -42,8 +44,11 @@ impl Failed {
                 Error::Timeout(_) => "it did not decide in time".to_owned(),
                 other => other.to_string(),
             };
-            return Failed::late(format!("the certificate authority cannot be used: {text}"));
+            return Failed::late(format!("{CA_UNAVAILABLE}: {text}"));
         };
+        if is_of_type(problem, "serverInternal") && !is_refusal(error) {
+            return Failed::late(format!("{CA_UNAVAILABLE}: it says: {}", words(problem)));
+        }
         let is_limit = is_of_type(problem, "rateLimited");
         let retry = match wait.filter(|_| is_limit) {
             Some(wait) => Retry::After(wait),

@@ -3,6 +3,7 @@
 mod document_cache;
 pub(super) mod fetches;
 pub(super) mod groups;
+pub(super) mod heartbeats;
 pub(super) mod node_reports;
 pub(super) mod orders;
 pub(super) mod others;

@@ -7,6 +7,7 @@ use tokio::sync::Notify;
 
 use super::document_cache::{DocumentCache, choose_rules};
 use super::fetches::Fetches;
+use super::heartbeats::Heartbeats;
 use super::orders::Orders;
 use super::refusals::Refusals;
 use super::relays::FleetRelays;
@@ -34,6 +35,7 @@ pub(crate) struct FleetState {
     traffic: Mutex<FleetTraffic>,
     clocks: Mutex<Clocks>,
     pub(crate) fetches: Fetches,
+    pub(crate) heartbeats: Heartbeats,
     pub(crate) refusals: Refusals,
     pub(crate) older_nodes: OlderNodes,
     pub(crate) orders: Orders,
@@ -53,6 +55,7 @@ impl FleetState {
             traffic: Mutex::default(),
             clocks: Mutex::default(),
             fetches: Fetches::default(),
+            heartbeats: Heartbeats::new(clock),
             refusals: Refusals::default(),
             older_nodes: OlderNodes::default(),
             orders: Orders::default(),

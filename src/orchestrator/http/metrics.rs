@@ -7,6 +7,7 @@ use crate::engine::fence::Fence;
 use crate::engine::groups::{groups, is_lost};
 use crate::engine::node_state::{NodeState, node_state};
 use crate::model::expiry::Expiry;
+use crate::orchestrator::inventory;
 use crate::orchestrator::metrics::Metrics;
 use crate::orchestrator::shared::Shared;
 use crate::telemetry::histogram;
@@ -40,6 +41,7 @@ pub(super) fn text(shared: &Shared) -> String {
         value(name, "gauge", help, reading, &mut text);
     }
     write_surroundings(shared, &mut text);
+    inventory::write_metrics(shared, &mut text);
     let Metrics { propagation, commits, frame_bytes, refused_writes, adopted, conflicts } = metrics;
     let bytes = "Bytes of deltas, each counted once for all followers.";
     let conflicting = "Overrides whose base the ledger had moved on from.";

@@ -1,7 +1,7 @@
 //! What the ledger says about certificates, kept up to date by its changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::ledger_index::LedgerIndex;
 use crate::model::certificate::{AcmeAccount, CertificateRecord, FleetCertificate, ManagedName};
@@ -69,7 +69,27 @@ impl OlderNodes {
 }
 
 impl CertificateRecords {
-    pub(crate) fn of(&self, ledger: &Ledger) -> HeldCertificates {
+    /// Calls `read` for each name and its certificate. Unlike `of`, it copies no certificate.
+    pub(crate) fn map_names<T>(
+        &self,
+        ledger: &Ledger,
+        read: impl Fn(&ManagedName, Option<&FleetCertificate>) -> T,
+    ) -> Vec<T> {
+        let index = self.index(ledger);
+        let (mut names, mut certificates) = (Vec::new(), BTreeMap::new());
+        for record in index.rules.values() {
+            match &record.value {
+                CertificateRecord::Account(_) => {}
+                CertificateRecord::Name(name) => names.push(name),
+                CertificateRecord::Certificate(issued) => {
+                    certificates.insert(&issued.name, issued);
+                }
+            }
+        }
+        names.into_iter().map(|name| read(name, certificates.get(&name.name).copied())).collect()
+    }
+
+    fn index(&self, ledger: &Ledger) -> MutexGuard<'_, LedgerIndex<Versioned<CertificateRecord>>> {
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         index.follow(ledger, |record| {
             if record.id.kind() != RecordKind::Certificate {
@@ -78,6 +98,11 @@ impl CertificateRecords {
             let (version, value) = (record.version.get(), decode(record.body.data()?).ok()??);
             Some(Versioned { version, value })
         });
+        index
+    }
+
+    pub(crate) fn of(&self, ledger: &Ledger) -> HeldCertificates {
+        let index = self.index(ledger);
         let mut held = HeldCertificates::default();
         let mut certificates = BTreeMap::new();
         for Versioned { version, value } in index.rules.values() {

@@ -15,6 +15,7 @@ use crate::engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
 };
 use crate::engine::protection::host_index::HostIndex;
+use crate::engine::protection::older_jwt::refused_tokens;
 use crate::engine::protection::older_nodes::{
     Held, NodesTooOld, check_formats, check_sites, open_hosts,
 };
@@ -86,6 +87,7 @@ impl Protection {
     pub(crate) fn problems(&self, followers: &Followers) -> Vec<Problem> {
         let versions = self.0.iter().flat_map(|entry| entry.settled.iter().chain(&entry.next));
         let mut problems = open_hosts(&versions.collect::<Vec<_>>(), followers);
+        problems.extend(refused_tokens(self.0.iter().filter_map(|it| it.newest()), followers));
         // Many rules have the same selector, and a fleet may have thousands of nodes.
         let mut used = BTreeSet::new();
         let newest = self.0.iter().filter_map(|entry| entry.newest());

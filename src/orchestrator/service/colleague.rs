@@ -32,7 +32,10 @@ use crate::wire::field;
 use crate::wire::node_reports_proto::{NodeReport, read_node_report};
 use crate::wire::proto::fleet_service_client::FleetServiceClient;
 use crate::wire::proto::relay_service_client::RelayServiceClient;
-use crate::wire::proto::{OrchestratorState, RelayRequest, SetDrainingRequest};
+use crate::wire::proto::{
+    OrchestratorState, RelayRequest, SendHeartbeatRequest, SetDrainingRequest,
+};
+use crate::wire::sync_source::read_heartbeat;
 
 /// Listens to all orchestrators that the shared log names, until this one ends.
 pub(crate) async fn listen_to_all(shared: Arc<Shared>) {
@@ -112,6 +115,10 @@ impl RemoteNodes {
                 self.take_state(state);
                 continue;
             }
+            if let Some(heartbeat) = message.heartbeat {
+                self.take_heartbeat(heartbeat);
+                continue;
+            }
             match read_node_report(&message) {
                 Ok(Some(report)) => self.take(report).await,
                 Ok(None) => {}
@@ -127,6 +134,15 @@ impl RemoteNodes {
         let (shared, theirs) = (&self.shared, WallTime(state.time_ms));
         shared.others.colleagues().heard(&self.url, &field::reason(state.trouble.clone()));
         shared.fleet.clocks().heard(&self.url, theirs, shared.clock.wall(), shared.clock.now());
+    }
+
+    fn take_heartbeat(&self, message: SendHeartbeatRequest) {
+        // A later release may know further kinds of sources.
+        let Ok(heartbeat) = read_heartbeat(message) else { return };
+        let view = self.shared.records.view();
+        if let Err(error) = self.shared.fleet.heartbeats.record(&heartbeat, &view.ledger) {
+            tracing::debug!(%error, "a heartbeat from another orchestrator is ignored");
+        }
     }
 
     async fn take(&mut self, report: NodeReport) {

@@ -20,6 +20,7 @@ mod node_reports;
 mod session;
 mod status;
 mod strict;
+mod sync;
 mod write_trace;
 
 /// What a method answers.

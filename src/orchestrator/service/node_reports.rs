@@ -23,7 +23,9 @@ use crate::orchestrator::fleet::others::Others;
 use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
-use crate::wire::node_reports_proto::{NodeReport, node_report_message, state_message};
+use crate::wire::node_reports_proto::{
+    NodeReport, node_report_message, passed_on_heartbeat, state_message,
+};
 use crate::wire::proto::relay_service_server::RelayService;
 use crate::wire::proto::{RelayRequest, RelayResponse};
 
@@ -47,6 +49,7 @@ impl RelayService for NodeReportService {
         background::spawn(async move {
             tokio::select! {
                 () = send_reports(&shared, &out) => {}
+                () = send_heartbeats(&shared.fleet, &out) => {}
                 () = out.closed() => {}
                 () = shared.stopping.cancelled() => {}
             }
@@ -91,6 +94,21 @@ async fn send_reports(shared: &Shared, out: &Out) {
         let report =
             node_report(&shared.fleet, &shared.others, node, *stream, opened, said.clone());
         if out.send(Ok(node_report_message(&report))).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Passes on the heartbeats of `sync` that arrive at this orchestrator.
+async fn send_heartbeats(fleet: &FleetState, out: &Out) {
+    let mut heartbeats = fleet.heartbeats.listen();
+    loop {
+        let message = match heartbeats.recv().await {
+            Ok(heartbeat) => passed_on_heartbeat(&heartbeat),
+            Err(RecvError::Lagged(_)) => continue,
+            Err(RecvError::Closed) => return,
+        };
+        if out.send(Ok(message)).await.is_err() {
             return;
         }
     }

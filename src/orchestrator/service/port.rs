@@ -22,6 +22,7 @@ use super::node_reports;
 use super::rollouts;
 use super::rules;
 use super::strict::Strict;
+use super::sync::SyncHeartbeats;
 use crate::model::limits;
 use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
@@ -33,6 +34,7 @@ use crate::wire::proto::identity_service_server::IdentityServiceServer;
 use crate::wire::proto::relay_service_server::RelayServiceServer;
 use crate::wire::proto::rollout_service_server::RolloutServiceServer;
 use crate::wire::proto::rule_service_server::RuleServiceServer;
+use crate::wire::proto::sync_service_server::SyncServiceServer;
 
 /// Serves until the orchestrator shuts down.
 pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, listener: TcpListener) {
@@ -125,6 +127,7 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
     });
     let reports =
         RelayServiceServer::new(node_reports::NodeReportService { shared: shared.clone() });
+    let sync = SyncHeartbeats { records: shared.records.clone(), fleet: shared.fleet.clone() };
     Routes::default()
         .add_service(Authorized::new(Strict::new(rules), guard.clone()))
         .add_service(Authorized::new(Strict::new(rollouts), guard.clone()))
@@ -133,6 +136,7 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
         .add_service(Authorized::new(follow, guard.clone()))
         .add_service(Authorized::new(identities, guard.clone()))
         .add_service(Authorized::new(certificates, guard.clone()))
+        .add_service(Authorized::new(SyncServiceServer::new(sync), guard.clone()))
         .add_service(Authorized::new(reports, guard))
 }
 

@@ -37,6 +37,17 @@ impl Rights {
         hide(rule, |id, data| self.0.sees(id, data));
     }
 
+    /// Refuses a caller who could not change the rule with this id. Unlike `check_write`, it reads no
+    /// other rule.
+    pub(super) fn check_access(&self, ledger: &Ledger, id: &RuleId) -> Result<(), Status> {
+        let Rights(caller) = self;
+        let data = ledger.record(id).and_then(|record| record.body.data());
+        if caller.may_write(id.as_str()) && data.is_none_or(|data| caller.sees(id.as_str(), data)) {
+            return Ok(());
+        }
+        Err(Status::permission_denied(format!("{caller} may not write rule {id}")))
+    }
+
     /// Refuses a write to rules or hosts that are not the caller's.
     pub(super) async fn check_write(
         &self,

@@ -9,12 +9,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tokio::sync::mpsc;
 
+use super::active::Upstream;
 use super::sites::Routes;
 use super::source::{Fault, Publisher, Source};
 use crate::filters::{ActiveFilters, AuthMethod};
 use crate::model::ids::RuleId;
 use crate::model::login::{AuthFault, AuthProblem, KeySource, User};
+use crate::model::moment::Moment;
 use crate::proxy::jwt::key_set::KeySet;
+use crate::routing::cell::Standing;
 
 /// The sources of all rules of a node.
 #[derive(Debug, Default)]
@@ -98,22 +101,31 @@ impl AuthSources {
 
     /// What is wrong with the sources of these rules, the worst first. The rules are searched only
     /// if something is wrong.
-    pub(crate) fn problems(&self, routes: &Routes) -> Vec<AuthProblem> {
+    pub(crate) fn problems(&self, routes: &Routes, now: Moment) -> Vec<AuthProblem> {
         let in_use = self.in_use();
-        let faults = in_use.iter().filter_map(|one| Some((Arc::as_ptr(one), one.fault(routes)?)));
-        let mut faults: BTreeMap<*const Dependency, Fault> = faults.collect();
-        let mut problems = Vec::new();
+        let faults = in_use.iter().filter_map(|it| Some((Arc::as_ptr(it), it.fault(routes, now)?)));
+        let faults: BTreeMap<*const Dependency, Fault> = faults.collect();
+        if faults.is_empty() {
+            return Vec::new();
+        }
+        let mut problems: BTreeMap<*const Dependency, AuthProblem> = BTreeMap::new();
         for route in routes.routes() {
-            if faults.is_empty() {
-                break;
-            }
             for dependency in &route.payload.policy.auth_sources.0 {
-                if let Some((fault, cause)) = faults.remove(&Arc::as_ptr(dependency)) {
-                    let (source, rule) = (dependency.name().to_owned(), route.id.clone());
-                    problems.push(AuthProblem { fault, source, cause, rule });
+                let key = Arc::as_ptr(dependency);
+                let Some((fault, cause)) = faults.get(&key) else { continue };
+                let problem = problems.entry(key).or_insert_with(|| AuthProblem {
+                    fault: *fault,
+                    source: dependency.name().to_owned(),
+                    cause: cause.clone(),
+                    rule: route.id.clone(),
+                    failing_rules: Vec::new(),
+                });
+                if route.payload.stats.counters.failed_with() != 0 {
+                    add_failing_rule(&mut problem.failing_rules, &route.id);
                 }
             }
         }
+        let mut problems: Vec<AuthProblem> = problems.into_values().collect();
         problems.sort();
         problems
     }
@@ -218,7 +230,7 @@ impl Dependency {
         }
     }
 
-    fn fault(&self, routes: &Routes) -> Option<Fault> {
+    fn fault(&self, routes: &Routes, now: Moment) -> Option<Fault> {
         match self {
             Dependency::Users(_, source) => source.fault(),
             Dependency::Keys(_, source) => source.fault(),
@@ -226,10 +238,43 @@ impl Dependency {
                 let cause = match routes.route(rule) {
                     None => "no such rule is active",
                     Some(route) if route.payload.upstreams.is_empty() => "that rule has no targets",
-                    Some(_) => return None,
+                    Some(route) => return outage(&route.payload.upstreams, now),
                 };
                 Some((AuthFault::NoService, cause.to_owned()))
             }
         }
     }
 }
+
+/// The fault of an auth service with these targets, if all of them fail.
+fn outage(targets: &[Upstream], now: Moment) -> Option<Fault> {
+    let fails = |target: &Upstream| {
+        let cell = &target.known.cell;
+        target.is_down()
+            || matches!(cell.standing(now), Standing::Ejected | Standing::HalfOpen)
+            || cell.failures_in_a_row() >= OUTAGE_FAILURES
+    };
+    let used = || targets.iter().filter(|target| target.weight > 0);
+    let first = &used().next()?.known.text;
+    if !used().all(fails) {
+        return None;
+    }
+    let cause = match used().count() {
+        1 => format!("its target {first} fails"),
+        count => format!("all {count} targets fail, among them {first}"),
+    };
+    Some((AuthFault::ServiceDown, cause))
+}
+
+/// Adds a rule to the list in a problem, if the list has room for it.
+fn add_failing_rule(rules: &mut Vec<RuleId>, rule: &RuleId) {
+    let bytes: usize = rules.iter().chain([rule]).map(|id| id.as_str().len() + 3).sum();
+    if bytes <= MAX_FAILING_RULES_BYTES && rules.last() != Some(rule) {
+        rules.push(rule.clone());
+    }
+}
+
+/// Fewer failures in a row can be chance, even if the target is the only one.
+const OUTAGE_FAILURES: u32 = 3;
+/// What the ids in one problem may take of a traffic summary, with three bytes around each.
+const MAX_FAILING_RULES_BYTES: usize = 320;

@@ -13,8 +13,10 @@ use crate::console::failure::Failure;
 use crate::http_client::dialer::{Destination, Dialer};
 use crate::import::choices::Choices;
 use crate::import::translation::Import;
+use crate::model::sync_source::SourceKind;
 use crate::sync::api::{Api, Lines, Refused, Token};
 use crate::sync::disk::Disk;
+use crate::sync::health::{Activity, Health};
 use crate::sync::prefix::{NotWritten, Prefix, Source};
 
 /// A Docker daemon, and how its containers become rules.
@@ -62,20 +64,25 @@ impl Docker {
         let id = text(if is_podman { "DockerRootDir" } else { "ID" });
         // Copies of a virtual machine have the same id, and mostly another name.
         let identity = format!("{id} {}", text("Name"));
-        Ok(Source {
-            kind: "docker",
-            identity,
-            name: format!("the Docker daemon of {}", text("Name")),
-        })
+        Ok(Source { kind: SourceKind::Docker, identity, name: text("Name") })
     }
 
     /// Keeps the rules equal to the containers, until the prefix belongs to somebody else.
     pub(crate) async fn follow(&mut self, prefix: &mut Prefix, ids: &str) -> Failure {
         let (mut pause, mut logged) = (FIRST_PAUSE, String::new());
+        let health = prefix.shared().health.clone();
         loop {
             let why = match self.follow_events(prefix, ids, &mut pause).await {
                 Ended::Refused(failure) => return failure,
-                Ended::Failed(why) => why,
+                Ended::Failed(failure) => {
+                    health.fails(Activity::Updating, &failure);
+                    failure.summary()
+                }
+                Ended::Invalid(problems) => {
+                    let cause = "the labels or Traefik's files cannot be translated";
+                    health.fails(Activity::Updating, &Failure::failed(cause));
+                    problems
+                }
             };
             if why != logged {
                 tracing::warn!(why, "the rules stay as they are until the next attempt");
@@ -106,13 +113,13 @@ impl Docker {
                 Ok(()) => {
                     *pause = FIRST_PAUSE;
                     self.has_started = true;
+                    prefix.shared().health.works(Activity::Updating);
                 }
                 Err(NotWritten::Refused(failure)) => return Ended::Refused(failure),
-                Err(NotWritten::Failed(failure)) => {
-                    return Ended::Failed(failure.summary());
-                }
+                Err(NotWritten::Failed(failure)) => return Ended::Failed(failure),
             }
-            if let Err(refused) = wait(&mut events, &mut self.files).await {
+            if let Err(refused) = wait(&mut events, &mut self.files, &prefix.shared().health).await
+            {
                 return refused.into();
             }
         }
@@ -144,7 +151,7 @@ impl Docker {
         let instances = if has_static_file { Vec::new() } else { self.traefiks.instances() };
         documents.add_containers(containers, instances);
         let translated = documents.translate_on(&Disk);
-        let translated = translated.map_err(|problems| Ended::Failed(problems.to_string()))?;
+        let translated = translated.map_err(|problems| Ended::Invalid(problems.to_string()))?;
         let markers = self.traefiks.markers(ids, has_static_file).map_err(Ended::Refused)?;
         if !self.has_started {
             if let Some(note) = translated.unread_files.first() {
@@ -152,8 +159,7 @@ impl Docker {
                 return Err(Ended::Refused(failure.next(note.instead.clone())));
             }
             if !has_static_file {
-                let held =
-                    prefix.ids().await.map_err(|failure| Ended::Failed(failure.summary()))?;
+                let held = prefix.ids().await.map_err(Ended::Failed)?;
                 Traefiks::check_markers(ids, &held, &markers).map_err(Ended::Refused)?;
             }
         }
@@ -166,23 +172,38 @@ impl Docker {
 /// Why the events of a daemon are not followed any more.
 enum Ended {
     Refused(Failure),
-    Failed(String),
+    Failed(Failure),
+    /// The problems may quote labels and files, so only the log has them.
+    Invalid(String),
 }
 
 impl From<Refused> for Ended {
     fn from(refused: Refused) -> Ended {
-        Ended::Failed(refused.why)
+        let failure = Failure::failed("the Docker daemon cannot be read").evidence(refused.why);
+        Ended::Failed(failure.next(
+            "check that the daemon runs (`docker ps` on its host) and that `sync` may use its socket",
+        ))
     }
 }
 
 /// Waits for an event and those that come with it, for a change of the files, or until the rules
 /// are compared anyway.
-async fn wait(events: &mut Lines, files: &mut TraefikFiles) -> Result<(), Refused> {
+async fn wait(
+    events: &mut Lines,
+    files: &mut TraefikFiles,
+    health: &Health,
+) -> Result<(), Refused> {
     let ended = || Refused::lost("the Docker daemon has ended the events");
     let deadline = Instant::now() + RESYNC_INTERVAL;
     let first = loop {
         let event = tokio::time::timeout(FILE_POLL_INTERVAL, events.next()).await;
         let has_changed = files.reload();
+        if files.are_rejected() {
+            let cause = "Traefik's files have an error, so their previous contents remain in use";
+            health.fails(Activity::Reloading, &Failure::failed(cause));
+        } else {
+            health.works(Activity::Reloading);
+        }
         match event {
             Ok(first) => break first,
             Err(_) if has_changed || Instant::now() >= deadline => return Ok(()),

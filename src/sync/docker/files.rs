@@ -68,6 +68,11 @@ impl TraefikFiles {
         true
     }
 
+    /// Whether the files, as they were read last, cannot be used.
+    pub(super) fn are_rejected(&self) -> bool {
+        !self.rejected.is_empty() && self.rejected == self.previous
+    }
+
     fn texts(&self) -> Texts {
         let read = |path: PathBuf| {
             let text = Disk.read(&path).map_err(|error| error.to_string());

@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
+use http::StatusCode;
+
 use super::kubeconfig;
 use crate::console::failure::Failure;
 use crate::http_client::dialer::Dialer;
-use crate::sync::api::{Api, Token};
+use crate::sync::api::{Api, Refused, Token};
 use crate::sync::api_tls;
 
 /// What a pod finds about its account.
@@ -35,4 +37,25 @@ pub(super) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
         Some(path) => kubeconfig::api(&path),
         None => Err(Failure::usage("no cluster of Kubernetes is named").next("--kubeconfig FILE")),
     }
+}
+
+/// The failure of a request to the API server, with the next step for its cause.
+pub(super) fn failure(what: &str, refused: &Refused) -> Failure {
+    let next = match refused.status {
+        _ if refused.is_of_plugin => {
+            "install the kubeconfig's exec plugin or sign in with it, until `kubectl get namespace \
+             kube-system` works for the user that runs `sync`; the plugin's own messages are in the \
+             log of `sync`"
+        }
+        Some(StatusCode::UNAUTHORIZED) => {
+            "renew the credentials of the kubeconfig or of the service account, and restart `sync`"
+        }
+        Some(StatusCode::FORBIDDEN) => {
+            "give the account the role in docs/guides/kubernetes.md#permissions"
+        }
+        _ => {
+            "check that the API server works and that `sync` reaches it: kubectl get --raw /readyz"
+        }
+    };
+    Failure::failed(what).evidence(refused.why.clone()).next(next)
 }

@@ -22,6 +22,7 @@ use self::status::{Outcome, patches};
 use self::status_writer::StatusWriter;
 use self::watch::{Change, RESOURCES, watch};
 use super::api::Api;
+use super::health::Activity;
 use super::prefix::{NotWritten, Prefix, Source};
 use crate::console::failure::Failure;
 use crate::console::output::time;
@@ -29,6 +30,7 @@ use crate::import::choices::Choices;
 use crate::import::kubernetes::{Cluster, Gateways, translate};
 use crate::import::translation::Translation;
 use crate::model::moment::WallTime;
+use crate::model::sync_source::SourceKind;
 
 /// An API server, and the controller whose gateways and ingresses are followed.
 pub(crate) struct Kubernetes {
@@ -51,13 +53,10 @@ impl Kubernetes {
     pub(crate) async fn source(&self) -> Result<Source, Failure> {
         let found = self.api.get("/api/v1/namespaces/kube-system").await;
         let namespace = found.map_err(|refused| {
-            Failure::failed("the API server of Kubernetes does not say which cluster this is")
-                .evidence(refused.why)
-                .next("give the account the role in docs/guides/kubernetes.md#permissions")
+            access::failure("the Kubernetes cluster cannot be read", &refused)
         })?;
         let identity = namespace["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
-        let name = format!("the Kubernetes cluster {identity}");
-        Ok(Source { kind: "kubernetes", identity, name })
+        Ok(Source { kind: SourceKind::Kubernetes, name: identity.clone(), identity })
     }
 
     /// Keeps the rules equal to the objects, until the prefix belongs to somebody else.
@@ -69,8 +68,9 @@ impl Kubernetes {
     ) -> Failure {
         let (sender, mut changes) = mpsc::channel(CHANGES);
         let mut tasks = JoinSet::new();
+        let health = prefix.shared().health.clone();
         for resource in RESOURCES {
-            tasks.spawn(watch(self.api.clone(), *resource, sender.clone()));
+            tasks.spawn(watch(self.api.clone(), *resource, sender.clone(), health.clone()));
         }
         let (statuses, newest_patches) = tokio::sync::watch::channel(Vec::new());
         tasks.spawn(StatusWriter::new(self.api.clone()).run(newest_patches));
@@ -98,6 +98,7 @@ impl Kubernetes {
             let outcome = outcome(&cluster, entrances.update(&cluster), ids);
             next_comparison = match write_rules(prefix, &outcome).await {
                 Ok(is_in_force) => {
+                    health.works(Activity::Updating);
                     let at = now().0;
                     pending = if is_in_force { None } else { pending.or(Some(at)) };
                     // Nodes usually have the rules in a moment, and no status reports so short a
@@ -109,6 +110,7 @@ impl Kubernetes {
                 }
                 Err(NotWritten::Refused(failure)) => return failure,
                 Err(NotWritten::Failed(failure)) => {
+                    health.fails(Activity::Updating, &failure);
                     let why = failure.summary();
                     if why != logged {
                         tracing::warn!(why, "rules cannot be written yet");

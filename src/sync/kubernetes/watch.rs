@@ -8,9 +8,11 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::sync::mpsc::Sender;
 
+use super::access;
 use crate::import::kubernetes::{Key, Object};
 use crate::sync::api::{Api, Refused};
 use crate::sync::docker::encoded;
+use crate::sync::health::{Activity, Health};
 
 /// A kind, and the path of all its objects.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +38,17 @@ enum Need {
 impl Resource {
     const fn new(kind: &'static str, path: &'static str, need: Need) -> Resource {
         Resource { kind, path, need }
+    }
+
+    /// Whether the role does not allow this kind, and `sync` works without it.
+    fn may_be_forbidden(self, refused: &Refused) -> bool {
+        refused.status == Some(StatusCode::FORBIDDEN)
+            && matches!(self.need, Need::ForSelectors | Need::ForPolicies)
+    }
+
+    /// Whether the cluster does not have this kind, and `sync` works without it.
+    fn may_be_missing(self, refused: &Refused) -> bool {
+        refused.status == Some(StatusCode::NOT_FOUND) && self.need != Need::Always
     }
 }
 
@@ -95,13 +108,17 @@ pub(super) enum Change {
 }
 
 /// Sends all changes of a resource, until the receiver is dropped.
-pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>) {
+pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>, health: Health) {
     let mut said = String::new();
     let mut version = None;
     let mut is_listed = false;
     while !changes.is_closed() {
         let followed = match version.take() {
-            None => list(&api, resource, &changes).await,
+            None => {
+                let listed = list(&api, resource, &changes).await;
+                report(resource, listed.as_ref().err(), &health);
+                listed
+            }
             Some(from) => follow(&api, resource, from, &changes).await,
         };
         match followed {
@@ -109,10 +126,7 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>)
                 version = Some(next);
                 is_listed = true;
             }
-            Err(refused)
-                if refused.status == Some(StatusCode::FORBIDDEN)
-                    && matches!(resource.need, Need::ForSelectors | Need::ForPolicies) =>
-            {
+            Err(refused) if resource.may_be_forbidden(&refused) => {
                 if let Some(missing) = missing_permission(&api, resource).await
                     && missing != said
                 {
@@ -128,10 +142,7 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>)
                 tokio::time::sleep(FORBIDDEN_INTERVAL).await;
             }
             Err(refused) if refused.status == Some(StatusCode::GONE) => {}
-            Err(refused)
-                if refused.status == Some(StatusCode::NOT_FOUND)
-                    && resource.need != Need::Always =>
-            {
+            Err(refused) if resource.may_be_missing(&refused) => {
                 // Until somebody installs the kind.
                 if changes.send(Change::Listed(resource.kind, Vec::new())).await.is_err() {
                     return;
@@ -147,6 +158,21 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>)
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
+    }
+}
+
+/// Records whether a kind could be listed. A watch that fails is followed by a list, so the rules are
+/// out of date only if that fails too.
+fn report(resource: Resource, refused: Option<&Refused>, health: &Health) {
+    let activity = Activity::Listing(resource.kind);
+    match refused {
+        Some(refused)
+            if !resource.may_be_forbidden(refused) && !resource.may_be_missing(refused) =>
+        {
+            let what = format!("objects of the kind {} cannot be listed", resource.kind);
+            health.fails(activity, &access::failure(&what, refused));
+        }
+        _ => health.works(activity),
     }
 }
 
@@ -216,7 +242,7 @@ async fn follow(
             let code = object["code"].as_u64().and_then(|code| u16::try_from(code).ok());
             let status = code.and_then(|code| StatusCode::from_u16(code).ok());
             let why = object["message"].as_str().unwrap_or("the watch has failed").to_owned();
-            return Err(Refused { status, why });
+            return Err(Refused { status, ..Refused::lost(why) });
         }
         if let Some(newer) = object["metadata"]["resourceVersion"].as_str() {
             version = newer.to_owned();

@@ -5,8 +5,8 @@ use std::path::Path;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::kubeconfig;
 use super::tests::serve;
+use super::{Kubernetes, kubeconfig};
 use crate::sync::api::Api;
 
 fn answers(statuses: &[u16]) -> Vec<(StatusCode, String)> {
@@ -94,5 +94,24 @@ async fn a_failing_plugin_is_reported_without_its_output() {
         let why = with_plugin(folder.path(), &url, plugin).get("/").await.unwrap_err().why;
         assert!(why.contains(reason) && !why.contains("secret"), "{why}");
         assert!(script.lock().unwrap().asked.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn the_next_step_fits_the_reason_why_the_cluster_cannot_be_read() {
+    let working = numbered_tokens("");
+    for (plugin, status, step) in [
+        ("exit 3", 200, "exec plugin"),
+        (&working, 401, "renew the credentials"),
+        (&working, 403, "give the account the role"),
+        (&working, 503, "check that the API server works"),
+    ] {
+        let (_, script) = serve(answers(&[status, status])).await;
+        let url = script.lock().unwrap().url.clone();
+        let folder = tempfile::tempdir().unwrap();
+        let api = with_plugin(folder.path(), &url, plugin);
+        let cluster = Kubernetes { api, controller: String::new(), choices: Default::default() };
+        let failure = cluster.source().await.unwrap_err();
+        assert!(failure.next_step().unwrap().contains(step), "{failure}");
     }
 }

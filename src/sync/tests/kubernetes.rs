@@ -22,6 +22,7 @@ use crate::http_client::dialer::Dialer;
 use crate::import::choices::Choices;
 use crate::import::kubernetes::{Cluster, Object};
 use crate::sync::api::{Api, Token};
+use crate::sync::health::{Activity, Health};
 
 /// What the server answers, one after another, and what it was asked for.
 #[derive(Default)]
@@ -103,7 +104,7 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
     .await;
     let resource = *RESOURCES.iter().find(|resource| resource.kind == "Service").unwrap();
     let (sender, mut changes) = mpsc::channel(16);
-    let task = tokio::spawn(watch(api, resource, sender));
+    let task = tokio::spawn(watch(api, resource, sender, Health::starting()));
     let mut seen = Vec::new();
     while seen.len() < 4 {
         seen.push(match changes.recv().await.unwrap() {
@@ -124,11 +125,34 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
 }
 
 #[tokio::test]
+async fn a_needed_kind_that_cannot_be_listed_is_reported_until_it_can() {
+    for (kind, is_needed) in [("Service", true), ("Namespace", false)] {
+        let (api, _) =
+            serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned()), list(&[], 1, "")]).await;
+        let resource = *RESOURCES.iter().find(|resource| resource.kind == kind).unwrap();
+        let ((sender, mut changes), health) = (mpsc::channel(16), Health::starting());
+        health.works(Activity::Updating);
+        let mut health_changes = health.changes();
+        let task = tokio::spawn(watch(api, resource, sender, health.clone()));
+        if is_needed {
+            health_changes.changed().await.unwrap();
+            let failure = health.failure().unwrap();
+            assert!(failure.cause.contains("Service cannot be listed"), "{failure:?}");
+            assert!(failure.next.contains("#permissions"), "{failure:?}");
+            health_changes.changed().await.unwrap();
+        }
+        changes.recv().await.unwrap();
+        task.abort();
+        assert_eq!(health.failure(), None, "{kind}");
+    }
+}
+
+#[tokio::test]
 async fn a_role_without_namespaces_does_not_stop_the_first_write() {
     let (api, _) = serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned())]).await;
     let resource = *RESOURCES.iter().find(|resource| resource.kind == "Namespace").unwrap();
     let (sender, mut changes) = mpsc::channel(16);
-    let task = tokio::spawn(watch(api, resource, sender));
+    let task = tokio::spawn(watch(api, resource, sender, Health::starting()));
     let change = changes.recv().await.unwrap();
     task.abort();
     assert!(matches!(&change, Change::Listed("Namespace", all) if all.is_empty()), "{change:?}");

@@ -5,6 +5,7 @@ use prost::Message;
 
 use super::format::needed_format;
 use super::rollout_proto::{rollout_of, shown};
+use crate::engine::protection::older_jwt::is_compared_differently;
 use crate::engine::protection::outline::{Outline, OutlineReader, Protection, ProtectionKind};
 use crate::model::ids::RuleId;
 use crate::model::rule::NodeSelector;
@@ -41,6 +42,8 @@ impl OutlineReader for StoredRules {
             Some(Protection { kind, when, settings: settings.copy() })
         };
         let alternatives = rule.all("match").flat_map(|matching| matching.all("any"));
+        let mut claims =
+            decoded.filters.iter().flat_map(|one| &one.jwt).flat_map(|it| it.claims.keys());
         Some(Outline {
             hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
             alternatives: alternatives.map(Encoded::copy).collect(),
@@ -54,6 +57,7 @@ impl OutlineReader for StoredRules {
             auth_rules: decoded.filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
             format: needed_format(&data),
+            newer_claim: claims.find(|claim| is_compared_differently(claim)).cloned(),
         })
     }
 }

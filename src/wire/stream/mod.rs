@@ -7,3 +7,5 @@ mod refusal_proto;
 pub(crate) mod relay_nodes;
 pub(crate) mod traffic_proto;
 pub(crate) mod usage_proto;
+
+mod file_certificates_proto;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use prost::Message;
 
+use super::file_certificates_proto;
 use super::refusal_proto;
 use crate::filters::client_name;
 use crate::model::ids::Version;
@@ -47,6 +48,7 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         auth_problems: Vec::new(),
         relay_problems: Vec::new(),
         not_ready: summary.not_ready.as_ref().map(not_ready_message),
+        file_certificates: None,
     };
     let mut left = SUMMARY_BYTES.saturating_sub(message.encoded_len());
     let problems = summary.auth_problems.iter().map(auth_problem_message);
@@ -61,6 +63,9 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         }
         left = rest;
         message.rollouts.push(figures);
+    }
+    if let Some(files) = &summary.file_certificates {
+        message.file_certificates = file_certificates_proto::message(files, &mut left);
     }
     message.refusals = fitting_refusals(summary, &mut left);
     for rule in &summary.rules {
@@ -135,6 +140,7 @@ pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, Wi
         auth_problems: message.auth_problems.iter().filter_map(read_auth_problem).collect(),
         relay_problems: message.relay_problems.iter().filter_map(read_relay_problem).collect(),
         not_ready: message.not_ready.as_ref().and_then(read_not_ready),
+        file_certificates: message.file_certificates.as_ref().map(file_certificates_proto::read),
     })
 }
 
@@ -161,6 +167,7 @@ fn auth_problem_message(problem: &AuthProblem) -> proto::AuthProblem {
         source: beginning(&problem.source),
         cause: beginning(&problem.cause),
         rule: problem.rule.as_str().to_owned(),
+        failing_rules: problem.failing_rules.iter().map(ToString::to_string).collect(),
     }
 }
 
@@ -171,6 +178,7 @@ fn read_auth_problem(message: &proto::AuthProblem) -> Option<AuthProblem> {
         source: message.source.clone(),
         cause: message.cause.clone(),
         rule: field::rule_id(&message.rule).ok()?,
+        failing_rules: message.failing_rules.iter().flat_map(|id| field::rule_id(id)).collect(),
     })
 }
 
@@ -419,6 +427,7 @@ mod tests {
                 cause: NotReadyCause::NoTarget,
                 failed_rule: Some(samples::id("shop")),
             }),
+            file_certificates: None,
         }
     }
 
@@ -441,7 +450,8 @@ mod tests {
 
     fn auth_problem() -> AuthProblem {
         let (source, cause) = ("staff".to_owned(), "No such file or directory".to_owned());
-        AuthProblem { fault: AuthFault::UnusableFile, source, cause, rule: samples::id("shop") }
+        let (rule, failing_rules) = (samples::id("shop"), vec![samples::id("cart")]);
+        AuthProblem { fault: AuthFault::UnusableFile, source, cause, rule, failing_rules }
     }
 
     #[test]

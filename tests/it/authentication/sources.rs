@@ -1,7 +1,8 @@
 //! Password files and keys are there when requests need them: at a start, in a hand-over, for a new
-//! rule and for a new key. `check` names those that are missing.
+//! rule and for a new key. `check` names those that are missing, and an auth service that is down.
 
 use std::net::{SocketAddr, TcpListener};
+use std::process::Output;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use super::{Issuer, SECRET_HASH, TIMEOUT, basic, claims, start_server, write_aut
 use crate::harness::{
     Fleet, Process, eventually, free_ports, http, http_with, ok, run, with_rules,
 };
+use crate::incident::OnCall;
 
 #[test]
 fn no_valid_password_or_token_is_refused_during_ten_hand_overs() {
@@ -78,47 +80,94 @@ fn a_token_of_a_new_key_passes_at_once() {
 }
 
 #[test]
-fn check_names_what_a_node_lacks_until_it_has_it() {
+fn check_names_a_password_file_that_one_node_lacks_until_it_has_it() {
     let fleet = Fleet::start(2);
-    let (issuer, server) = (Issuer::with_key("issuer.pem"), KeyServer::start());
-    server.publish(&issuer.key_set());
-    let write_users = |node: usize| {
-        let directory = fleet.nodes[node].data.join("logins");
-        std::fs::create_dir_all(&directory).unwrap();
-        std::fs::write(directory.join("staff"), format!("anna:{SECRET_HASH}\n")).unwrap();
+    let write_users = |node: usize, path: &str| {
+        let file = fleet.nodes[node].data.join(path);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, format!("anna:{SECRET_HASH}\n")).unwrap();
     };
-    let apply = |rules: Value| {
-        let file = fleet.rules_file("rules.json", &rules.to_string());
-        ok(&["apply", &file, "--wait=all", "--orchestrator", &fleet.url()]);
-    };
-    let check = |code: i32, parts: &[&str]| {
-        eventually(TIMEOUT, &format!("check ends with {code} and says {parts:?}"), || {
-            let checked = run(&["check", "--orchestrator", &fleet.url()]);
-            let text = String::from_utf8([checked.stdout, checked.stderr].concat()).unwrap();
-            let has_all = parts.iter().all(|part| text.contains(part));
-            (checked.status.code() == Some(code) && has_all).then_some(())
-        });
-    };
-    eventually(TIMEOUT, "both nodes are ready", || {
-        let is_ready = |peer| http(peer, "GET", "/readyz", None).is_some_and(|it| it.status == 200);
-        fleet.nodes.iter().all(|node| is_ready(node.peer)).then_some(())
-    });
-    write_users(0);
-    let mut rules = rules(&server.url);
-    rules.push(rule("wiki", &json!({ "forwardAuth": { "rule": "sso", "path": "/" } })));
-    apply(rules.into());
+    write_users(0, "logins/staff");
+    // The site has the filter, and the requests fail at the rule `demo`.
+    let filters = json!([{ "basicAuth": { "usersFile": "staff" } }]);
+    apply(&fleet, &json!({ "id": "office", "data": { "site": {}, "filters": filters } }));
     let anna = basic("anna", "secret");
-    assert_eq!(status(fleet.nodes[0].traffic, "/staff", &anna), Some(200));
-    assert_eq!(status(fleet.nodes[0].traffic, "/api", &issuer.bearer(&claims())), Some(200));
-    check(
-        3,
-        &["n2: rule staff: ", "(staff: No such file", "(n1, n2): rule wiki: ", "(sso: no such"],
-    );
+    assert_eq!(status(fleet.nodes[0].traffic, "/", &anna), Some(200));
+    let on_call = on_call(&fleet, 1, "/", &anna);
+    let cause = on_call.until_named("auth_unavailable", &["n2: rule ", "(staff: No such file"]);
+    let effect = on_call.until_named("rule_fails", &["demo: ", "n2 cannot use the file staff"]);
+    assert_eq!((effect.next(), effect.rule.as_deref()), (cause.next(), Some("demo")));
+    assert!(cause.next().contains("logins/staff in the --data directory of n2"), "{cause:?}");
 
-    write_users(1);
-    let targets = json!([{ "url": format!("http://{}", fleet.targets[0].0) }]);
-    apply(json!({ "id": "sso", "data": { "match": { "hosts": ["sso"] }, "targets": targets } }));
-    check(0, &["all well"]);
+    write_users(1, "logins/staff");
+    on_call.until_well();
+    assert_eq!(status(fleet.nodes[1].traffic, "/", &anna), Some(200));
+}
+
+#[test]
+fn check_names_an_issuer_that_is_down_until_it_is_back() {
+    let fleet = Fleet::start(1);
+    let (issuer, server) = (Issuer::with_key("issuer.pem"), KeyServer::start());
+    apply(&fleet, &forwarding(&fleet, "api", &super::jwt_filter("keysUrl", &server.url)));
+    let token = issuer.bearer(&claims());
+    let on_call = on_call(&fleet, 0, "/api", &token);
+    let cause = on_call.until_named("auth_unavailable", &["n1: rule api: ", &server.url, "502"]);
+    let effect = on_call.until_named("rule_fails", &["api: ", "cannot use the keys of"]);
+    assert!(cause.next().starts_with("check that the issuer is up"), "{cause:?}");
+    assert_eq!(effect.next(), cause.next());
+
+    server.publish(&issuer.key_set());
+    on_call.until_well();
+    assert_eq!(status(fleet.nodes[0].traffic, "/api", &token), Some(200));
+}
+
+#[test]
+fn check_names_an_auth_service_that_is_missing_or_down_until_it_works() {
+    let (fleet, service) = (Fleet::start(1), free_ports(1)[0].to_string());
+    let filter = json!({ "forwardAuth": { "rule": "sso", "path": "/" } });
+    apply(&fleet, &forwarding(&fleet, "wiki", &filter));
+    let on_call = on_call(&fleet, 0, "/wiki", "none");
+    let missing = on_call.until_named("auth_unavailable", &["n1: rule wiki: ", "(sso: no such"]);
+    assert!(missing.next().contains("apply a rule with that id"), "{missing:?}");
+    let targets = json!([{ "url": format!("http://{service}") }]);
+    let sso = json!({ "id": "sso", "data": { "match": { "hosts": ["sso"] }, "targets": targets } });
+    apply(&fleet, &sso);
+
+    let cause = on_call.until_named("auth_unavailable", &["the auth service is down", &service]);
+    let effect = on_call.until_named("rule_fails", &["wiki: ", "cannot use the auth service sso"]);
+    assert!(cause.next().starts_with("start the auth service"), "{cause:?}");
+    assert_eq!(effect.next(), cause.next());
+    let arguments = ["demo", "target", "--listen", &service, "--region", "fra"];
+    let _service = Process::start(&arguments.map(str::to_owned));
+    on_call.until_well();
+    assert_eq!(status(fleet.nodes[0].traffic, "/wiki", "none"), Some(200));
+}
+
+/// A client sends a request to this node before each command.
+fn on_call(
+    fleet: &Fleet,
+    node: usize,
+    path: &str,
+    authorization: &str,
+) -> OnCall<impl Fn(&[&str]) -> Output> {
+    OnCall(move |arguments: &[&str]| {
+        status(fleet.nodes[node].traffic, path, authorization);
+        run(&[arguments, &["--orchestrator", &fleet.url()]].concat())
+    })
+}
+
+fn apply(fleet: &Fleet, rule: &Value) {
+    let file = fleet.rules_file("rules.json", &rule.to_string());
+    ok(&["apply", &file, "--wait=all", "--orchestrator", &fleet.url()]);
+}
+
+/// Like `rule`, but with a target of the fleet.
+fn forwarding(fleet: &Fleet, id: &str, filter: &Value) -> Value {
+    let mut rule = rule(id, filter);
+    let data = rule["data"].as_object_mut().unwrap();
+    data.remove("respond");
+    data.insert("targets".to_owned(), json!([{ "url": format!("http://{}", fleet.targets[0].0) }]));
+    rule
 }
 
 /// A node that can be started again and again, with the rules of `rules` and the user `anna`.

@@ -1,0 +1,72 @@
+//! Client of SyncService.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use super::Client;
+use super::rules::is_lost;
+use crate::console::failure::Failure;
+use crate::model::sync_source::Heartbeat;
+use crate::wire::proto::sync_service_client::SyncServiceClient;
+use crate::wire::sync_source::heartbeat_message;
+
+/// Sends heartbeats. If its orchestrator stops responding, it moves the client and all of its clones
+/// to another one.
+pub(crate) struct HeartbeatClient {
+    client: Client,
+    /// The id of the cluster, which a dead orchestrator cannot be asked for any more.
+    cluster: Option<Bytes>,
+}
+
+/// The response to a heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Acknowledgement {
+    /// The orchestrator's release does not know heartbeats.
+    Unsupported,
+    /// The source does not own its prefix.
+    NotOwner,
+    /// The source owns its prefix, but nobody would miss its heartbeats.
+    Unregistered,
+    /// Orchestrators expect further heartbeats.
+    Registered,
+}
+
+impl HeartbeatClient {
+    pub(crate) fn new(client: Client) -> HeartbeatClient {
+        HeartbeatClient { client, cluster: None }
+    }
+
+    /// Sends one heartbeat.
+    pub(crate) async fn send(&mut self, heartbeat: &Heartbeat) -> Result<Acknowledgement, Failure> {
+        let mut result = self.send_once(heartbeat).await;
+        if result.as_ref().is_err_and(is_lost)
+            && let Some(cluster) = &self.cluster
+            && self.client.move_on(cluster).await
+        {
+            result = self.send_once(heartbeat).await;
+        }
+        if result.is_ok() && self.cluster.is_none() && !self.client.others.0.is_empty() {
+            self.cluster = timeout(RESPONSE_TIMEOUT, self.client.cluster()).await.ok().flatten();
+        }
+        result.map_err(|status| self.client.failed("a heartbeat was not delivered", &status))
+    }
+
+    async fn send_once(&self, heartbeat: &Heartbeat) -> Result<Acknowledgement, Status> {
+        let request = self.client.request(heartbeat_message(heartbeat));
+        let mut service = SyncServiceClient::new(self.client.channel());
+        let response = timeout(RESPONSE_TIMEOUT, service.send_heartbeat(request)).await;
+        match response.map_err(|_| Status::deadline_exceeded("no response came in time"))? {
+            Ok(response) if response.get_ref().is_registered => Ok(Acknowledgement::Registered),
+            Ok(response) if response.get_ref().owns_prefix => Ok(Acknowledgement::Unregistered),
+            Ok(_) => Ok(Acknowledgement::NotOwner),
+            Err(status) if status.code() == Code::Unimplemented => Ok(Acknowledgement::Unsupported),
+            Err(status) => Err(status),
+        }
+    }
+}
+
+/// Short enough to reach another orchestrator well within the default heartbeat timeout.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,0 +1,96 @@
+//! Finds `jwt.claims` that nodes of earlier releases accept as a setting, but compare differently.
+//!
+//! Those nodes look for no nested claims, and compare `scope` as a whole. They let in nobody whom
+//! this release refuses, so the rule is not refused, but they answer 401 to tokens that are valid.
+
+use std::collections::BTreeMap;
+
+use super::older_nodes::Held;
+use crate::engine::followers::Followers;
+use crate::engine::node_state::Severity;
+use crate::engine::problems::{Problem, named};
+
+/// The first rule format whose nodes find nested claims, and compare scopes word by word.
+const FLEXIBLE_CLAIMS: u32 = 3;
+
+/// Whether earlier releases compare the claim of this name differently. The dots in a URL, such as
+/// Auth0's `https://example.com/roles`, belong to the name of a top-level claim.
+pub fn is_compared_differently(claim: &str) -> bool {
+    matches!(claim, "scope" | "scp") || claim.contains('.') && !claim.contains("://")
+}
+
+/// A warning for each rule whose valid tokens some nodes may refuse.
+pub fn refused_tokens<'a>(
+    rules: impl Iterator<Item = &'a Held>,
+    followers: &Followers,
+) -> Vec<Problem> {
+    // Nodes that are alike are compared with each rule once.
+    let mut older: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for hello in followers.iter().filter(|node| !node.shut_down).map(|node| &node.hello) {
+        if hello.rule_format < FLEXIBLE_CLAIMS {
+            let class = (hello.rule_format, &hello.region, &hello.labels);
+            older.entry(class).or_default().push(hello.node.as_str());
+        }
+    }
+    let problem = |Held { id, outline, .. }: &Held| {
+        let claim = outline.newer_claim.as_ref()?;
+        // Nodes that do not understand the rule at all are reported as such.
+        let affected = older.iter().filter(|((format, region, labels), _)| {
+            *format >= outline.format && outline.nodes.selects(region, labels)
+        });
+        let nodes: Vec<&str> = affected.flat_map(|(_, nodes)| nodes).copied().collect();
+        if nodes.is_empty() {
+            return None;
+        }
+        let cause = if claim.contains('.') {
+            format!("does not look for the nested claim `{claim}`")
+        } else {
+            format!("refuses tokens whose `{claim}` has further words")
+        };
+        let (noun, nodes) = (outline.noun(), named(&nodes, "nodes"));
+        let text = format!(
+            "{noun} {id}: valid tokens can get a 401 at {nodes}, because the earlier release there \
+             {cause}"
+        );
+        let next = "update these nodes".to_owned();
+        let problem = Problem::new(Severity::Warning, "jwt_older_release", text, next);
+        Some(Problem { rule: Some(id.clone()), ..problem })
+    };
+    rules.filter_map(problem).take(MAX_PROBLEMS).collect()
+}
+
+/// The number of rules that are reported.
+const MAX_PROBLEMS: usize = 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::followers::tests::hello;
+    use crate::engine::protection::outline::Outline;
+    use crate::model::follow::Hello;
+    use crate::model::ids::RuleId;
+    use crate::model::moment::{Moment, WallTime};
+
+    #[test]
+    fn only_nodes_that_accept_the_rule_and_compare_differently_are_named() {
+        let mut followers = Followers::default();
+        for rule_format in 0..=3 {
+            let node = Hello { rule_format, ..hello(&format!("n{rule_format}")) };
+            followers.hello(node, Moment::START);
+        }
+        for (claim, format, expected) in [
+            ("realm_access.roles", 1, Some("at 2 nodes (n1, n2), because")),
+            ("scope", 2, Some("at n2, because")),
+            ("scope", 3, None),
+            ("role", 1, None),
+            ("https://example.com/roles", 1, None),
+        ] {
+            let newer_claim = is_compared_differently(claim).then(|| claim.to_owned());
+            let outline = Outline { newer_claim, format, ..Outline::default() };
+            let rule = Held { id: RuleId::parse("api").unwrap(), created: WallTime(0), outline };
+            let problems = refused_tokens([&rule].into_iter(), &followers);
+            assert_eq!(problems.len(), usize::from(expected.is_some()), "{claim}: {problems:?}");
+            assert!(expected.is_none_or(|part| problems[0].text.contains(part)), "{problems:?}");
+        }
+    }
+}

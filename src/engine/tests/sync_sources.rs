@@ -1,0 +1,141 @@
+//! When a source of `sync` is a problem, and when it is none.
+
+use std::time::Duration;
+
+use super::*;
+use crate::model::sync_source::SourceKind;
+
+fn at(seconds: u64) -> Moment {
+    Moment::START + Duration::from_secs(seconds)
+}
+
+fn daemon(fingerprint: &str) -> SyncSource {
+    SyncSource {
+        kind: SourceKind::Docker,
+        fingerprint: fingerprint.to_owned(),
+        name: "web1".to_owned(),
+        timeout: Duration::from_secs(60),
+    }
+}
+
+fn working() -> Heartbeat {
+    Heartbeat { prefix: "a-".to_owned(), source: daemon("own"), failure: None }
+}
+
+fn failing() -> Heartbeat {
+    let failure = SyncFailure { cause: "no socket".to_owned(), next: "start Docker".to_owned() };
+    Heartbeat { failure: Some(failure), ..working() }
+}
+
+fn owned() -> Markers {
+    Markers { owner: Some("own".to_owned()), registered: None }
+}
+
+fn registered() -> Markers {
+    Markers { registered: Some(daemon("own")), ..owned() }
+}
+
+fn statuses(sources: &SyncSources, markers: &Markers, now: u64) -> Vec<SourceStatus> {
+    let prefixes = markers.registered.iter().map(|_| ("a-".to_owned(), None)).collect();
+    sources.statuses(&prefixes, |_| markers.clone(), at(now))
+}
+
+fn lines(sources: &SyncSources, markers: &Markers, now: u64) -> Vec<String> {
+    source_problems(&statuses(sources, markers, now), at(now)).iter().map(Problem::line).collect()
+}
+
+#[test]
+fn a_registered_source_is_silent_after_its_timeout_until_it_is_back_or_dismissed() {
+    let mut sources = SyncSources::new(at(0));
+    sources.heard(&working(), &registered(), at(100)).unwrap();
+    assert_eq!(lines(&sources, &registered(), 159), [""; 0], "it may be restarting");
+    assert_eq!(
+        lines(&sources, &registered(), 160),
+        [
+            "`sync docker` for the Docker daemon of web1 has stopped or is cut off, so the rules a-* \
+          are not updated: no heartbeat for 60 s; next: start `sync docker` again, or if it still \
+          runs, see in its log why it cannot reach an orchestrator; if it was retired on purpose: \
+          tradewind rule delete a-sync.heartbeat"
+        ]
+    );
+    assert_eq!(statuses(&sources, &owned(), 160), [], "it is dismissed");
+    sources.heard(&working(), &registered(), at(900)).unwrap();
+    assert_eq!(lines(&sources, &registered(), 900), [""; 0]);
+}
+
+#[test]
+fn a_short_run_is_listed_and_then_forgotten_and_an_older_sync_is_not_listed() {
+    let mut sources = SyncSources::new(at(0));
+    assert_eq!(statuses(&sources, &owned(), 999), []);
+    sources.heard(&failing(), &owned(), at(1_000)).unwrap();
+    assert_eq!(statuses(&sources, &owned(), 1_059)[0].state, SourceState::Live);
+    assert_eq!(statuses(&sources, &owned(), 1_060), []);
+}
+
+#[test]
+fn a_source_that_died_before_the_orchestrator_started_is_missed() {
+    let sources = SyncSources::new(at(500));
+    assert_eq!(lines(&sources, &registered(), 559), [""; 0]);
+    assert!(lines(&sources, &registered(), 560)[0].contains("no heartbeat for at least 60 s"));
+    // The marker may arrive from another orchestrator before a heartbeat does.
+    let written = BTreeMap::from([("a-".to_owned(), Some(at(900)))]);
+    let state = |now| sources.statuses(&written, |_| registered(), at(now))[0].state;
+    assert_eq!([state(959), state(960)], [SourceState::Live, SourceState::Silent]);
+}
+
+#[test]
+fn failures_are_a_problem_when_they_last_for_the_timeout() {
+    let mut sources = SyncSources::new(at(0));
+    sources.heard(&working(), &owned(), at(0)).unwrap();
+    sources.heard(&failing(), &owned(), at(59)).unwrap();
+    assert_eq!(lines(&sources, &owned(), 59), [""; 0]);
+    sources.heard(&failing(), &owned(), at(60)).unwrap();
+    let line = lines(&sources, &owned(), 60).remove(0);
+    assert!(line.contains("failing for 60 s") && line.ends_with("no socket; next: start Docker"));
+    let line = lines(&sources, &registered(), 120).remove(0);
+    assert!(
+        line.contains("its last error was: no socket; next: start Docker; then start"),
+        "{line}"
+    );
+    sources.heard(&working(), &owned(), at(121)).unwrap();
+    assert_eq!(lines(&sources, &owned(), 121), [""; 0]);
+}
+
+#[test]
+fn one_working_replica_is_enough() {
+    let mut sources = SyncSources::new(at(0));
+    for now in (0..3_600).step_by(5) {
+        let heartbeat = if now % 10 == 0 { working() } else { failing() };
+        sources.heard(&heartbeat, &registered(), at(now)).unwrap();
+        assert_eq!(lines(&sources, &registered(), now + 4), [""; 0], "at {now}");
+    }
+}
+
+#[test]
+fn heartbeats_of_another_source_do_not_hide_that_the_owner_is_dead() {
+    let mut sources = SyncSources::new(at(0));
+    let other = Heartbeat { source: daemon("other"), ..working() };
+    sources.heard(&other, &Markers::default(), at(90)).unwrap();
+    sources.heard(&other, &registered(), at(100)).unwrap();
+    assert_eq!(statuses(&sources, &registered(), 100)[0].state, SourceState::Silent);
+}
+
+#[test]
+fn invented_prefixes_are_bounded_and_leave_room_for_sources_with_rules() {
+    let (mut sources, none) = (SyncSources::new(at(0)), Markers::default());
+    let numbered = |number: usize| Heartbeat { prefix: format!("p{number}-"), ..failing() };
+    for number in 0..MAX_SOURCES {
+        if number == MAX_WITHOUT_RULES {
+            assert_eq!(sources.heard(&numbered(number), &none, at(0)), Err(TooManySources));
+        }
+        let markers = if number < MAX_WITHOUT_RULES { none.clone() } else { owned() };
+        sources.heard(&numbered(number), &markers, at(0)).unwrap();
+    }
+    assert_eq!(sources.heard(&working(), &owned(), at(59)), Err(TooManySources));
+    sources.heard(&numbered(0), &none, at(59)).unwrap();
+    let problems = lines(&sources, &registered(), 200);
+    assert_eq!(problems.len(), MAX_PROBLEMS + 1);
+    assert!(problems[MAX_PROBLEMS].starts_with("9981 more sources"), "{problems:?}");
+    sources.heard(&working(), &none, at(60)).unwrap();
+    assert_eq!(sources.heard.len(), 2, "silent sources have made room");
+}

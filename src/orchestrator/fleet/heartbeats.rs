@@ -1,0 +1,82 @@
+//! The heartbeats of `sync` processes, which are kept in memory and passed on to the other
+//! orchestrators.
+//!
+//! Cost: a heartbeat reads two records, and each source sends one every ten seconds.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::broadcast;
+
+use crate::engine::sync_sources::{SourceStatus, SyncSources, TooManySources};
+use crate::model::ledger::Ledger;
+use crate::model::moment::WallTime;
+use crate::model::sync_source::{Heartbeat, Marker, Markers};
+use crate::orchestrator::indexes::ledger_index::LedgerIndex;
+use crate::telemetry::clock::Clock;
+use crate::wire::sync_source::read_markers;
+
+/// What this orchestrator knows about the sources of `sync`.
+pub(crate) struct Heartbeats {
+    sources: Mutex<SyncSources>,
+    /// The heartbeat markers in the ledger, and when each was written.
+    markers: Mutex<LedgerIndex<WallTime>>,
+    to_others: broadcast::Sender<Arc<Heartbeat>>,
+    clock: Clock,
+}
+
+impl Heartbeats {
+    pub(crate) fn new(clock: Clock) -> Heartbeats {
+        Heartbeats {
+            sources: Mutex::new(SyncSources::new(clock.now())),
+            markers: Mutex::default(),
+            to_others: broadcast::Sender::new(MAX_QUEUED_HEARTBEATS),
+            clock,
+        }
+    }
+
+    /// Records a heartbeat, and returns the markers of its prefix.
+    pub(crate) fn record(
+        &self,
+        heartbeat: &Heartbeat,
+        ledger: &Ledger,
+    ) -> Result<Markers, TooManySources> {
+        let markers = read_markers(ledger, &heartbeat.prefix);
+        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        sources.heard(heartbeat, &markers, self.clock.now())?;
+        Ok(markers)
+    }
+
+    /// Sends a heartbeat to the other orchestrators.
+    pub(crate) fn pass_on(&self, heartbeat: Heartbeat) {
+        // Fails if there is no other orchestrator.
+        let _ = self.to_others.send(Arc::new(heartbeat));
+    }
+
+    /// The heartbeats that are passed on from now on.
+    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<Heartbeat>> {
+        self.to_others.subscribe()
+    }
+
+    /// All sources, the worst first.
+    pub(crate) fn statuses(&self, ledger: &Ledger) -> Vec<SourceStatus> {
+        let mut registered = BTreeMap::new();
+        {
+            let mut index = self.markers.lock().unwrap_or_else(PoisonError::into_inner);
+            index.follow(ledger, |record| {
+                let is_marker = Marker::Heartbeat.prefix(&record.id).is_some();
+                (is_marker && record.is_live_rule()).then_some(record.changed)
+            });
+            for (id, written) in &index.rules {
+                let prefix = Marker::Heartbeat.prefix(id).unwrap_or_default();
+                registered.insert(prefix.to_owned(), self.clock.moment_at(*written));
+            }
+        }
+        let sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        sources.statuses(&registered, |prefix| read_markers(ledger, prefix), self.clock.now())
+    }
+}
+
+/// Heartbeats that wait for a slow orchestrator. It misses older ones, which is harmless, because a
+/// source sends six within its timeout.
+const MAX_QUEUED_HEARTBEATS: usize = 1_024;

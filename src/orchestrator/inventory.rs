@@ -1,0 +1,82 @@
+//! Collects the sources of `sync`, the certificates and the relays for the fleet document and for
+//! `/metrics`.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::shared::Shared;
+use crate::engine::certificate_states::{CertificateState, CertificateStates, CertificateStatus};
+use crate::engine::overview::Rules;
+use crate::engine::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
+use crate::engine::sync_sources::SourceState;
+use crate::model::ledger::Ledger;
+use crate::telemetry::metric_text::samples;
+use crate::wire::fleet_inventory::Inventory;
+
+/// Adds their keys to a fleet document that lists these `rules`. The caller holds no lock.
+pub(super) fn add_to_document(shared: &Shared, rules: &Rules, document: &mut Value) {
+    let view = shared.records.view();
+    let sources = shared.fleet.heartbeats.statuses(&view.ledger);
+    let ordered = ordered_certificates(shared, &view.ledger);
+    let (now, wall) = (shared.clock.now(), shared.clock.wall());
+    let (certificates, relays) = {
+        let traffic = shared.fleet.traffic();
+        let relays = relay_overviews(&shared.fleet.followers(), &traffic, now);
+        (CertificateStates::new(ordered, &traffic, now, wall), relays)
+    };
+    let (sources, certificates, relays, ledger) = (&sources, &certificates, &relays, &view.ledger);
+    Inventory { sources, certificates, relays, ledger, rules, now, wall }.add_to(document);
+}
+
+/// Writes their metrics.
+pub(super) fn write_metrics(shared: &Shared, text: &mut String) {
+    let view = shared.records.view();
+    let sources = shared.fleet.heartbeats.statuses(&view.ledger);
+    let sources = sources.iter().take(MAX_SERIES).map(|status| {
+        let labels = format!("prefix={:?},kind={:?}", status.prefix, status.source.kind.as_str());
+        (labels, u8::from(status.state == SourceState::Live))
+    });
+    let help = "1 while a sync process keeps the rules of a prefix up to date.";
+    samples("tradewind_sync_up", "gauge", help, sources, text);
+
+    let ordered = ordered_certificates(shared, &view.ledger);
+    let states = CertificateState::ALL.into_iter().filter(|it| *it != CertificateState::Uncovered);
+    let counts = states.map(|state| {
+        let count = ordered.iter().filter(|status| status.state == state).count();
+        (format!("state={:?}", state.as_str()), count)
+    });
+    let help = "Names for which orchestrators order certificates, by state.";
+    samples("tradewind_acme_certificates", "gauge", help, counts, text);
+    write_relay_metrics(shared, text);
+}
+
+fn write_relay_metrics(shared: &Shared, text: &mut String) {
+    let (traffic, now) = (shared.fleet.traffic(), shared.clock.now());
+    let relays = relay_overviews(&shared.fleet.followers(), &traffic, now);
+    let mut cut_off = cut_off_nodes(&traffic, now);
+    let mut counts: BTreeMap<(&str, RelayCondition), usize> = BTreeMap::new();
+    for relay in &relays {
+        cut_off.entry(&relay.region).or_default();
+        for state in RelayCondition::ALL {
+            *counts.entry((&relay.region, state)).or_default() += usize::from(relay.state == state);
+        }
+    }
+    let counts = counts.into_iter().take(MAX_SERIES).map(|((region, state), count)| {
+        (format!("region={region:?},state={:?}", state.as_str()), count)
+    });
+    samples("tradewind_relays", "gauge", "Relays by region and state.", counts, text);
+    let cut_off = cut_off.into_iter().take(MAX_SERIES);
+    let cut_off = cut_off.map(|(region, count)| (format!("region={region:?}"), count));
+    let help = "Nodes that need the targets of a region and reach them over no relay.";
+    samples("tradewind_relay_cut_off_nodes", "gauge", help, cut_off, text);
+}
+
+fn ordered_certificates(shared: &Shared, ledger: &Ledger) -> Vec<CertificateStatus> {
+    let now = shared.clock.wall();
+    let records = &shared.records.certificate_records;
+    records.map_names(ledger, |name, issued| CertificateStatus::of_ordered(name, issued, now))
+}
+
+/// The number of series of one metric.
+const MAX_SERIES: usize = 1_000;

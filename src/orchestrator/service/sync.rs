@@ -1,0 +1,41 @@
+//! The service that receives the heartbeats of `sync`.
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+
+use super::rights::Rights;
+use super::{Reply, status};
+use crate::model::sync_source::Marker;
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::records::Records;
+use crate::wire::proto::sync_service_server::SyncService;
+use crate::wire::proto::{SendHeartbeatRequest, SendHeartbeatResponse};
+use crate::wire::sync_source::read_heartbeat;
+
+/// Records heartbeats.
+pub(super) struct SyncHeartbeats {
+    pub(super) records: Arc<Records>,
+    pub(super) fleet: Arc<FleetState>,
+}
+
+#[tonic::async_trait]
+impl SyncService for SyncHeartbeats {
+    async fn send_heartbeat(
+        &self,
+        request: Request<SendHeartbeatRequest>,
+    ) -> Reply<SendHeartbeatResponse> {
+        let rights = Rights::of(&request);
+        let heartbeat = read_heartbeat(request.into_inner()).map_err(status::malformed)?;
+        let owner = Marker::Owner.id(&heartbeat.prefix);
+        let owner = owner.ok_or_else(|| Status::invalid_argument("the prefix is not valid"))?;
+        let view = self.records.view();
+        rights.check_access(&view.ledger, &owner)?;
+        let markers = self.fleet.heartbeats.record(&heartbeat, &view.ledger);
+        let markers = markers.map_err(|full| Status::resource_exhausted(full.to_string()))?;
+        let owns_prefix = markers.is_owned_by(&heartbeat.source);
+        let is_registered = owns_prefix && markers.registered.is_some();
+        self.fleet.heartbeats.pass_on(heartbeat);
+        Ok(Response::new(SendHeartbeatResponse { owns_prefix, is_registered }))
+    }
+}

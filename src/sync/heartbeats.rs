@@ -1,0 +1,117 @@
+//! Sends the heartbeats of a `sync`, and registers its source so that orchestrators expect them.
+//!
+//! A process registers its source only after it has run for the heartbeat timeout, so a short run
+//! by hand is never missed. Registering is one commit; heartbeats write nothing.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::health::Activity;
+use super::prefix::{Prefix, SharedPrefix};
+use crate::console::client::{Acknowledgement, HeartbeatClient, Write};
+use crate::console::failure::Failure;
+use crate::model::sync_source::{Heartbeat, Marker};
+use crate::wire::sync_source::marker_rule;
+
+/// The sender of the heartbeats for one prefix.
+pub(crate) struct Heartbeats {
+    prefix: SharedPrefix,
+    client: HeartbeatClient,
+    started: Instant,
+    /// Whether this process has written the marker, with its own name and timeout.
+    has_registered: bool,
+    /// The last error that was logged.
+    logged: String,
+}
+
+impl Heartbeats {
+    pub(crate) fn new(prefix: &Prefix) -> Heartbeats {
+        let prefix = prefix.shared().clone();
+        let client = HeartbeatClient::new(prefix.client.clone());
+        let (started, logged) = (Instant::now(), String::new());
+        Heartbeats { prefix, client, started, has_registered: false, logged }
+    }
+
+    /// Sends heartbeats until `following` ends. Its failure is sent last, so that `check` can say why
+    /// the process has exited.
+    pub(crate) async fn send_during(mut self, following: impl Future<Output = Failure>) -> Failure {
+        if !self.prefix.sends_heartbeats() {
+            return following.await;
+        }
+        let failure = tokio::select! {
+            failure = following => failure,
+            never = self.send_periodically() => match never {},
+        };
+        self.prefix.health.fails(Activity::Process, &failure);
+        let heartbeat = self.heartbeat();
+        // The failure itself is printed whether or not this arrives.
+        drop(self.client.send(&heartbeat).await);
+        failure
+    }
+
+    async fn send_periodically(&mut self) -> std::convert::Infallible {
+        let interval = (self.prefix.source.timeout / HEARTBEATS_PER_TIMEOUT).min(MAX_INTERVAL);
+        let pause = interval.min(MIN_PAUSE);
+        let mut changes = self.prefix.health.changes();
+        loop {
+            // A change of health is reported at once, and so is the first update.
+            drop(timeout(interval - pause, changes.changed()).await);
+            match self.send().await {
+                Ok(()) => self.logged.clear(),
+                Err(failure) => self.log(&failure),
+            }
+            sleep(pause).await;
+        }
+    }
+
+    async fn send(&mut self) -> Result<(), Failure> {
+        let heartbeat = self.heartbeat();
+        let acknowledgement = self.client.send(&heartbeat).await?;
+        // Nobody may wait for heartbeats that end at an older orchestrator.
+        self.prefix.set_sends_heartbeats(acknowledgement != Acknowledgement::Unsupported);
+        match acknowledgement {
+            Acknowledgement::Unsupported => Err(Failure::failed(
+                "the orchestrator's release has no heartbeats; the rules are updated all the same",
+            )),
+            Acknowledgement::NotOwner => Ok(()),
+            Acknowledgement::Registered if self.has_registered => Ok(()),
+            _ if self.started.elapsed() < self.prefix.source.timeout => Ok(()),
+            Acknowledgement::Registered | Acknowledgement::Unregistered => self.register().await,
+        }
+    }
+
+    /// Writes the heartbeat marker. That is no commit if the marker is the same already.
+    async fn register(&mut self) -> Result<(), Failure> {
+        let SharedPrefix { client, text, source, .. } = &self.prefix;
+        let marker = marker_rule(Marker::Heartbeat, text, source);
+        let marker = marker.ok_or_else(|| Failure::failed("the heartbeat marker is not valid"))?;
+        let writes = [Write::new(marker.id, Some(marker.data))];
+        // A store that hangs must not hold up the heartbeats.
+        let written = timeout(REGISTER_TIMEOUT, client.apply(&writes, false)).await;
+        written.map_err(|_| Failure::failed("the heartbeat marker was not written in time"))??;
+        self.has_registered = true;
+        Ok(())
+    }
+
+    fn heartbeat(&self) -> Heartbeat {
+        let SharedPrefix { text, source, health, .. } = &self.prefix;
+        Heartbeat { prefix: text.clone(), source: source.clone(), failure: health.failure() }
+    }
+
+    fn log(&mut self, failure: &Failure) {
+        let why = failure.summary();
+        if why != self.logged {
+            tracing::warn!(why, "`tradewind check` does not know the state of this process");
+            self.logged = why;
+        }
+    }
+}
+
+/// Several heartbeats may be lost before a source is missed.
+const HEARTBEATS_PER_TIMEOUT: u32 = 6;
+/// Keeps the dashboard current when the timeout is long.
+const MAX_INTERVAL: Duration = Duration::from_secs(10);
+/// Limits the heartbeats of a process whose health changes all the time.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
