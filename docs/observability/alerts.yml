@@ -83,6 +83,84 @@ groups:
             shows whether the file was renewed. A node takes a new one by itself, or its log says what is
             wrong with it.
 
+      # `failing` includes renewals, which begin weeks before the expiry. The first retries are over
+      # after six minutes.
+      - alert: TradewindCertificateOrderFails
+        expr: max(tradewind_acme_certificates{state="failing"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Names for which no certificate can be ordered: {{ $value }}'
+          description: >-
+            `tradewind certificate list` shows each name with its error. After a correction,
+            `tradewind certificate renew NAME` orders it at once.
+
+      - alert: TradewindCertificateExpired
+        expr: max(tradewind_acme_certificates{state="expired"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Certificates of the fleet that have expired: {{ $value }}'
+          description: '`tradewind check` names them, and says why they were not renewed.'
+
+  # Scanners, a client beyond its limit and the 401 before a sign-in add refused requests to the served
+  # ones. A mistake replaces served requests with refused ones, and only that raises an alert.
+  - name: tradewind-refusals
+    rules:
+      - record: tradewind:served:rate5m
+        expr: sum by (rule) (rate(tradewind_requests_total{code_class=~"2xx|3xx"}[5m]))
+      - record: tradewind:served:usual
+        expr: sum by (rule) (rate(tradewind_requests_total{code_class=~"2xx|3xx"}[3h] offset 10m))
+
+      # The requests per second that rules have lost, of rules that serve less than half of what they
+      # usually do, and whose 4xx responses have risen by at least half of the loss.
+      - record: tradewind:served:lost
+        expr: |
+          sum(
+            (tradewind:served:usual - tradewind:served:rate5m > 0.1)
+            and (tradewind:served:rate5m < tradewind:served:usual / 2)
+            and (
+              sum by (rule) (rate(tradewind_requests_total{code_class="4xx"}[5m]))
+                - (sum by (rule) (rate(tradewind_requests_total{code_class="4xx"}[3h] offset 10m))
+                   or 0 * tradewind:served:usual)
+              > (tradewind:served:usual - tradewind:served:rate5m) / 2
+            )
+          )
+
+      # Here `rule` is the rule or site that decided, which need not be the rule that lost requests.
+      - record: tradewind:refused:rise
+        expr: |
+          sum by (rule, cause) (rate(tradewind_refused_requests_total[5m]))
+            - sum by (rule, cause) (
+                rate(tradewind_refused_requests_total[3h] offset 10m)
+                or 0 * tradewind_refused_requests_total
+              )
+
+      - alert: TradewindClientsRefused
+        expr: |
+          tradewind:refused:rise{cause!~"no_rule|bad_request|overload|rate_limit"}
+            > scalar(tradewind:served:lost) / 4
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            {{ $labels.rule }} refuses {{ $value | humanize }} more requests per second than usual
+            ({{ $labels.cause }})
+          description: >-
+            Rules serve less than half of their usual requests. `tradewind check` names the commit if one
+            caused this; `tradewind rule history {{ $labels.rule }}` shows the changes of the rule or site.
+
+      - alert: TradewindRateLimitTooLow
+        expr: tradewind:refused:rise{cause="rate_limit"} > scalar(tradewind:served:lost) / 4
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'A rate limit of {{ $labels.rule }} refuses most of the usual requests'
+          description: >-
+            `tradewind check` names the limit and its clients. If all requests come from one address, the
+            nodes may not trust the load balancer in front of them. `tradewind rule history
+            {{ $labels.rule }}` shows whether the limit was changed.
+
   # Orchestrators see the same fleet, and one cause shows in many places: each alert is raised once for
   # its cause, and not while another one says more about it.
   - name: tradewind-fleet
@@ -96,6 +174,42 @@ groups:
           description: >-
             They did not end normally, or say nothing. `tradewind status` names them with the next
             step; `tradewind forget NODE` removes one that does not come back.
+
+      - alert: TradewindRegionCutOff
+        expr: max by (region) (tradewind_relay_cut_off_nodes) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Nodes that reach no relay of the region {{ $labels.region }}: {{ $value }}'
+          description: >-
+            Their requests cannot reach the targets with `via: region` there. `tradewind check` says
+            whether the relays are down, missing or behind a blocked port.
+
+      # A relay that is gone raises TradewindNodeGone.
+      - alert: TradewindRelayUnreachable
+        expr: |
+          max by (region) (tradewind_relays{state="unreachable"}) > 0
+            unless on (region) (max by (region) (tradewind_relay_cut_off_nodes) > 0)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Running relays of {{ $labels.region }} that some nodes cannot reach: {{ $value }}'
+          description: >-
+            These nodes use the other relays of the region. `tradewind check` names the nodes, and the
+            address that a firewall has to allow.
+
+      # The heartbeat timeout of the sync has passed already. One orchestrator that gets its heartbeats
+      # is enough.
+      - alert: TradewindSyncDown
+        expr: max by (prefix, kind) (tradewind_sync_up) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'sync {{ $labels.kind }} does not update the rules {{ $labels.prefix }}*'
+          description: >-
+            It has died, or cannot read its source. Requests still go to the last known targets.
+            `tradewind check` shows the cause. If it was retired on purpose, run
+            `tradewind rule delete {{ $labels.prefix }}sync.heartbeat`.
 
       - alert: TradewindNodeBehind
         expr: count(tradewind_lag_seconds > 10) > 0
