@@ -109,7 +109,9 @@ impl AuthSources {
             return Vec::new();
         }
         let mut problems: BTreeMap<*const Dependency, AuthProblem> = BTreeMap::new();
-        for route in routes.routes() {
+        // Only its copy within a site shows that a rule depends on the sources of that site.
+        let copies = routes.copies_within_sites();
+        for route in routes.routes().chain(copies.values()) {
             for dependency in &route.payload.policy.auth_sources.0 {
                 let key = Arc::as_ptr(dependency);
                 let Some((fault, cause)) = faults.get(&key) else { continue };
@@ -269,7 +271,7 @@ fn outage(targets: &[Upstream], now: Moment) -> Option<Fault> {
 /// Adds a rule to the list in a problem, if the list has room for it.
 fn add_failing_rule(rules: &mut Vec<RuleId>, rule: &RuleId) {
     let bytes: usize = rules.iter().chain([rule]).map(|id| id.as_str().len() + 3).sum();
-    if bytes <= MAX_FAILING_RULES_BYTES && rules.last() != Some(rule) {
+    if bytes <= MAX_FAILING_RULES_BYTES && !rules.contains(rule) {
         rules.push(rule.clone());
     }
 }

@@ -89,6 +89,11 @@ impl Routes {
         Some(Matched { route, alternative, prefix })
     }
 
+    /// The copies of rules within sites that requests have used since the last change.
+    pub(super) fn copies_within_sites(&self) -> Arc<OrdMap<Key, Arc<ActiveRoute>>> {
+        self.within_sites.load_full()
+    }
+
     /// A rule with what these sites of a host say; without a rule what they say alone, as the most
     /// specific of them. Invariant of the caller: there is a site or a rule.
     fn within(
