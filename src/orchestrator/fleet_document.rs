@@ -58,7 +58,10 @@ fn make(shared: &Shared, now: Moment) -> Value {
     });
     add_readiness(&mut document, &drains, &traffic, now);
     sites.add_to(&mut document, &rules);
-    // For the commands that start a fleet.
+    // For the commands that the dashboard offers.
+    if let Some(address) = &shared.cluster.advertised {
+        document["source"]["orchestrator"] = format!("http://{address}").into();
+    }
     document["source"]["grpcPort"] = shared.cluster.grpc_addr.port().into();
     document["rollouts"] = shared.records.rollouts.documents().into();
     document["source"]["requires"] = shared.cluster.token.required().into();

@@ -65,6 +65,8 @@ struct State {
     /// Neighbours since the orchestrator was last there: one that is gone is missing, not forgotten.
     neighbours: BTreeMap<NodeId, Known>,
     last_read: Option<Moment>,
+    /// The URL of the orchestrator that the node followed last, for the dashboard's commands.
+    orchestrator: Option<String>,
 }
 
 /// A node that is or was a neighbour.
@@ -135,6 +137,9 @@ impl FleetPage {
             }
         }
         document["source"] = serde_json::json!({ "kind": "node", "name": self.node.as_str() });
+        if let Some(url) = &state.orchestrator {
+            document["source"]["orchestrator"] = url.as_str().into();
+        }
         Bytes::from(document.to_string())
     }
 
@@ -282,6 +287,9 @@ impl FleetPage {
             let is_due = is_read || asked.is_none_or(|at| now.since(at) >= IDLE_INTERVAL);
             let is_followed = self.without_orchestrator().is_none();
             self.note_neighbours(!is_followed);
+            if let Some(url) = orchestrators.followed() {
+                self.state().orchestrator = Some(url);
+            }
             if is_followed {
                 if is_due {
                     asked = Some(now);

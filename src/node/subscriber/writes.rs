@@ -128,6 +128,11 @@ impl Orchestrators {
         self.known.load_full()
     }
 
+    /// The URL of the orchestrator that the node follows now.
+    pub(crate) fn followed(&self) -> Option<String> {
+        self.membership.followed()
+    }
+
     /// Takes over the list of the engine.
     pub(crate) fn know<'a>(&self, urls: impl Iterator<Item = &'a Arc<str>> + Clone) {
         if !self.known.load().iter().eq(urls.clone()) {
