@@ -8,6 +8,7 @@
 mod assets;
 mod events;
 mod login;
+mod markup;
 mod plain;
 
 use std::sync::Arc;
