@@ -2,11 +2,11 @@
 
 import { difference } from "./diff.js";
 import { h, show } from "./dom.js";
-import { count, percent, plural, quoted, visible } from "./format.js";
+import { count, percent, plural, visible } from "./format.js";
 import { command } from "./commands.js";
 import { versionsOf } from "./history.js";
-import { needsAttention } from "./nodes.js";
 import { post } from "./requests.js";
+import { operand, quoted } from "./shell.js";
 
 const dialog = () => document.getElementById("dialog");
 /** What the open dialog does, and how it looks now. */
@@ -18,7 +18,7 @@ export function drain(name) {
   preview({
     title: `Drain ${visible(name)}`,
     path: `v1/nodes/${encodeURIComponent(name)}/drain`,
-    command: `tradewind drain ${quoted(name)}`,
+    command: `tradewind drain ${operand(name)}`,
     done: `${visible(name)} is draining.`,
     body: () => drainEffect(name),
   });
@@ -28,7 +28,7 @@ export function undrain(name) {
   preview({
     title: `Undrain ${visible(name)}`,
     path: `v1/nodes/${encodeURIComponent(name)}/undrain`,
-    command: `tradewind undrain ${quoted(name)}`,
+    command: `tradewind undrain ${operand(name)}`,
     done: `${visible(name)} accepts traffic again.`,
     body: () => h("p", {}, "Its readiness check succeeds again, and load balancers send it new "
       + "connections."),
@@ -63,7 +63,7 @@ export function rollback(rule, to) {
 function drainEffect(name) {
   const node = fleet.nodes?.find((one) => one.name === name);
   const others = (fleet.nodes ?? []).filter((one) => one.name !== name
-    && one.region === node?.region && one.state !== "draining" && !needsAttention(one));
+    && one.region === node?.region && one.state === "live");
   const share = node?.requestsPerSecond / fleet.traffic?.requestsPerSecond;
   const place = node?.region ? `in ${visible(node.region)}` : "in its region";
   return [

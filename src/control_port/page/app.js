@@ -1,17 +1,22 @@
 // Follows the fleet's document and shows it; one listener for each kind of event.
 
 import * as actions from "./actions.js";
-import { reading } from "./chart.js";
+import { certificates } from "./certificates.js";
 import { lastHour } from "./changes.js";
+import { momentAfter, momentAt } from "./chart.js";
+import { useCluster } from "./commands.js";
 import { h, show } from "./dom.js";
 import { explain } from "./explain.js";
 import { duration, exactTime, visible } from "./format.js";
-import { health } from "./health.js";
+import { fleetTone, health } from "./health.js";
 import { matrix } from "./matrix.js";
 import { nodes } from "./nodes.js";
+import { regionsOutOfService } from "./regions.js";
+import { relays } from "./relays.js";
 import { get } from "./requests.js";
 import { rollouts } from "./rollouts.js";
 import { rules } from "./rules.js";
+import { sources } from "./sources.js";
 import { firstSteps } from "./steps.js";
 import { listenTogether } from "./stream.js";
 
@@ -19,15 +24,19 @@ import { listenTogether } from "./stream.js";
 const STALE = 15_000;
 /** Between two documents without a stream. */
 const PAUSE = 2_000;
+/** By how many steps a key moves within the chart. */
+const CHART_KEYS = { ArrowLeft: -1, ArrowRight: 1, Home: -Infinity, End: Infinity };
 
 const at = (id) => document.getElementById(id);
-const ui = { open: new Set(), change: null, filter: "", width: 0, pointer: null };
+/** What the reader has opened, typed and chosen; `moment` is the time that the chart reads out. */
+const ui = { open: new Set(), change: null, filters: {}, width: 0, moment: null };
 const connection = { receivedAt: null, lostAt: null };
 let fleet = null;
 
 function receive(document) {
   fleet = document;
   connection.receivedAt = Date.now();
+  useCluster(fleet);
   draw();
 }
 
@@ -36,15 +45,21 @@ function draw() {
   if (!fleet) return;
   const steps = firstSteps(fleet);
   const isEmpty = (fleet.nodesTotal ?? fleet.nodes?.length ?? 0) === 0;
-  ui.width = at("hour").clientWidth;
+  ui.width = at("content").clientWidth;
+  document.body.classList.toggle("unwell", fleetTone(fleet) !== "good"
+    && (fleet.healthy === false || fleet.traffic?.requestsPerSecond > 0));
   show(at("source"), source());
-  show(at("health"), isEmpty && steps.length ? [] : health(fleet, ui));
+  show(at("health"), isEmpty && steps.length && fleet.healthy !== false ? [] : health(fleet, ui));
   show(at("start"), steps);
+  show(at("regions"), regionsOutOfService(fleet));
   show(at("rollouts"), rollouts(fleet));
   show(at("traffic"), matrix(fleet, ui));
   show(at("hour"), isEmpty ? [] : lastHour(fleet, ui));
   show(at("nodes"), nodes(fleet, ui));
   show(at("rules"), rules(fleet, ui));
+  show(at("certificates"), certificates(fleet, ui));
+  show(at("relays"), relays(fleet, ui));
+  show(at("sources"), sources(fleet, ui));
   for (const section of document.querySelectorAll("main > section")) {
     section.hidden = section.childElementCount === 0 || (section.id === "explain" && isEmpty);
     const link = document.querySelector(`nav a[href="#${section.id}"]`);
@@ -109,6 +124,18 @@ function disconnected() {
   drawConnection();
 }
 
+/** Moves the view and the keyboard's focus to this element. */
+function goTo(element) {
+  element?.focus({ preventScroll: true });
+  element?.scrollIntoView({ block: "center" });
+}
+
+function readChartAt(moment) {
+  if (moment === ui.moment) return;
+  ui.moment = moment;
+  show(at("hour"), lastHour(fleet, ui));
+}
+
 const clicks = {
   toggle({ open }) {
     if (!ui.open.delete(open)) ui.open.add(open);
@@ -118,6 +145,19 @@ const clicks = {
     ui.change = ui.change === Number(revision) ? null : Number(revision);
     draw();
     at(`change-${ui.change}`)?.scrollIntoView({ block: "nearest", behavior: "smooth" });
+  },
+  cause({ revision }) {
+    ui.change = Number(revision);
+    draw();
+    goTo(at(`change-${revision}`)?.querySelector("button"));
+  },
+  rule({ rule }) {
+    const field = document.querySelector("[data-filter=rules]");
+    if (field) field.value = "";
+    ui.filters.rules = "";
+    ui.open.add(`rule ${rule}`);
+    draw();
+    goTo(at(`rule-${rule}`));
   },
   drain: ({ node }) => actions.drain(node),
   undrain: ({ node }) => actions.undrain(node),
@@ -142,21 +182,29 @@ document.addEventListener("click", (event) => {
   if (button && !button.disabled) clicks[button.dataset.do]?.(button.dataset, button);
 });
 
-document.addEventListener("input", (event) => {
-  if (event.target.dataset.do !== "filter") return;
-  ui.filter = event.target.value;
+document.addEventListener("input", ({ target }) => {
+  if (!target.dataset.filter) return;
+  ui.filters[target.dataset.filter] = target.value;
   draw();
 });
 
-document.addEventListener("pointermove", (event) => {
-  const chart = event.target.closest?.("[data-chart]");
-  if (!fleet || (!chart && !ui.pointer)) return;
-  const x = chart ? event.clientX - chart.getBoundingClientRect().left : null;
-  const said = chart && reading(fleet, x, ui.width);
-  ui.pointer = said ? x : null;
-  at("reading").textContent = said ?? "";
-  at("cursor").setAttribute("x1", ui.pointer ?? -99);
-  at("cursor").setAttribute("x2", ui.pointer ?? -99);
+for (const kind of ["pointermove", "pointerdown"]) {
+  document.addEventListener(kind, ({ target, clientX }) => {
+    const left = target.closest?.("[data-chart]")?.getBoundingClientRect().left;
+    readChartAt(left === undefined ? null : momentAt(fleet, clientX - left, ui));
+  });
+}
+
+at("hour").addEventListener("keydown", (event) => {
+  if (!event.target.matches("[data-chart]") || event.altKey || event.metaKey) return;
+  if (event.key === "Escape") readChartAt(null);
+  if (!Object.hasOwn(CHART_KEYS, event.key)) return;
+  event.preventDefault();
+  readChartAt(momentAfter(fleet, CHART_KEYS[event.key], ui));
+});
+
+at("hour").addEventListener("focusout", ({ target }) => {
+  if (target.matches("[data-chart]")) readChartAt(null);
 });
 
 at("explain-form").addEventListener("submit", (event) => {
@@ -165,7 +213,8 @@ at("explain-form").addEventListener("submit", (event) => {
 });
 
 document.addEventListener("redraw", draw);
-new ResizeObserver(() => { if (at("hour").clientWidth !== ui.width) draw(); }).observe(at("content"));
+new ResizeObserver(() => { if (at("content").clientWidth !== ui.width) draw(); })
+  .observe(at("content"));
 setInterval(drawConnection, 1_000);
 drawConnection();
 poll();

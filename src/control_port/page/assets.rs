@@ -16,11 +16,12 @@ pub(super) const LOGIN: &str = include_str!("login.html");
 const JS: &str = "text/javascript; charset=utf-8";
 
 /// Name, content type and content.
-const FILES: [(&str, &str, &str); 23] = [
+const FILES: [(&str, &str, &str); 31] = [
     ("style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
     ("actions.js", JS, include_str!("actions.js")),
     ("app.js", JS, include_str!("app.js")),
+    ("certificates.js", JS, include_str!("certificates.js")),
     ("changes.js", JS, include_str!("changes.js")),
     ("chart.js", JS, include_str!("chart.js")),
     ("commands.js", JS, include_str!("commands.js")),
@@ -33,12 +34,19 @@ const FILES: [(&str, &str, &str); 23] = [
     ("matrix.js", JS, include_str!("matrix.js")),
     ("nodes.js", JS, include_str!("nodes.js")),
     ("order.js", JS, include_str!("order.js")),
+    ("refusals.js", JS, include_str!("refusals.js")),
+    ("regions.js", JS, include_str!("regions.js")),
+    ("relays.js", JS, include_str!("relays.js")),
     ("requests.js", JS, include_str!("requests.js")),
     ("rights.js", JS, include_str!("rights.js")),
     ("rollouts.js", JS, include_str!("rollouts.js")),
     ("rules.js", JS, include_str!("rules.js")),
+    ("shell.js", JS, include_str!("shell.js")),
+    ("sources.js", JS, include_str!("sources.js")),
     ("steps.js", JS, include_str!("steps.js")),
     ("stream.js", JS, include_str!("stream.js")),
+    ("tables.js", JS, include_str!("tables.js")),
+    ("timeline.js", JS, include_str!("timeline.js")),
     ("worker.js", JS, include_str!("worker.js")),
 ];
 

@@ -1,12 +1,13 @@
 // The changes of the last hour: who changed what, how far it got, the difference, and the way back.
 
-import { chart } from "./chart.js";
+import { chart, chartSpan } from "./chart.js";
 import { difference } from "./diff.js";
 import { h, name } from "./dom.js";
-import { duration, isKnown, plural, quoted, time, visible, zone } from "./format.js";
+import { duration, isKnown, plural, time, visible, zone } from "./format.js";
 import { command } from "./commands.js";
 import { versionsOf } from "./history.js";
 import { mayWrite } from "./rights.js";
+import { quoted } from "./shell.js";
 
 /** Changes that are shown at first. */
 const ROWS = 6;
@@ -18,12 +19,16 @@ export function lastHour(fleet, ui) {
   const isAll = ui.open.has("changes") || changes.length <= ROWS;
   const shown = changes.filter((change, index) =>
     isAll || index < ROWS || change.revision === ui.change);
+  const span = chartSpan(fleet);
+  const title = span ? `Requests in the last ${duration(span)}` : "What changed in the last hour";
+  if (!span && changes.length === 0) return [];
   return [
-    h("div", { class: "head" }, h("h2", {}, "What changed in the last hour"),
-      h("small", {}, `times in ${zone}`)),
+    h("div", { class: "head" }, h("h2", {}, title), h("small", {}, `times in ${zone}`)),
     chart(fleet, ui),
+    span && shown.length > 0 ? h("h3", { "data-key": "title" }, "What changed in the last hour") : null,
     shown.length === 0 ? h("p", { class: "note" }, "No rule has changed in the last hour.")
-      : h("ul", { class: "changes" }, shown.map((change) => row(change, fleet, ui))),
+      : h("ul", { class: "changes", "data-key": "changes" },
+        shown.map((change) => row(change, fleet, ui))),
     changes.length <= ROWS ? null
       : h("button", { class: "quiet", "data-do": "toggle", "data-open": "changes" },
         isAll ? "Show fewer" : `Show all ${changes.length} changes`),
@@ -49,8 +54,8 @@ function row(change, fleet, ui) {
       change.message ? h("p", { class: "why" }, visible(change.message)) : null,
       rules.slice(0, DIFFERENCES).map((rule) => ruleChange(rule, fleet)),
       (change.rulesTotal ?? rules.length) > DIFFERENCES
-        ? h("p", { class: "note" }, `The first ${DIFFERENCES} of ${change.rulesTotal} rules. `
-          + "`tradewind rule history ID` shows the others.") : null) : null);
+        ? h("p", { class: "note rest" }, `The first ${DIFFERENCES} of ${change.rulesTotal} rules.`,
+          command("tradewind rule history")) : null) : null);
 }
 
 export function versions({ from, to }) {

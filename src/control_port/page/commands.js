@@ -1,26 +1,42 @@
-// Commands that can be copied.
+// Commands that can be copied. `shell.js` decides what they say.
 
 import { h } from "./dom.js";
 import { visible } from "./format.js";
+import { addressed, serversOf, splitAdvice } from "./shell.js";
 
-/** What to do: a command at the end can be copied. */
-export function next(text) {
-  const [, said, last] = visible(text).match(/^(|.*: )(tradewind [^`]*)$/s) ?? [null, visible(text)];
-  return [
-    said ? h("span", { class: "next" }, said.split("`").map((part, at) =>
-      at % 2 === 1 ? h("code", {}, part) : part)) : null,
-    last ? command(last) : null,
-  ];
+let servers = {};
+
+/** From now on, commands lead to the cluster of this document. */
+export function useCluster(fleet) {
+  servers = serversOf(fleet, location);
 }
 
+/** The next step: its prose, and its command for copying. */
+export function next(text, given) {
+  const advice = splitAdvice(text ?? "", given);
+  return [prose(advice.before), advice.command && command(advice.command), prose(advice.after)];
+}
+
+function prose(text) {
+  return text ? h("span", { class: "next" }, visible(text).split("`").map((part, at) =>
+    (at % 2 === 1 ? h("code", {}, part) : part))) : null;
+}
+
+/** One command; without a button if it would not run, or not reach this cluster. */
 export function command(text) {
+  const parts = addressed(text, servers);
+  if (!parts) return h("span", { class: "command" }, h("code", {}, visible(text)));
+  const [start, server, end] = parts;
   return h("span", { class: "command" },
-    h("code", {}, text),
-    h("button", { type: "button", "data-do": "copy", "data-text": text }, "Copy"));
+    h("code", {}, start, server && [" ", h("span", { class: "off" }, server.trim())], end),
+    copyButton(parts.join(""), `Copy ${start}${end}`));
 }
 
-/** Several lines. */
+/** Several lines, which name their server themselves. */
 export function block(text) {
-  return h("div", { class: "block" }, h("pre", {}, h("code", {}, text)),
-    h("button", { type: "button", "data-do": "copy", "data-text": text }, "Copy"));
+  return h("div", { class: "block" }, h("pre", { tabindex: 0 }, h("code", {}, text)),
+    copyButton(text));
 }
+
+const copyButton = (text, label) =>
+  h("button", { type: "button", "data-do": "copy", "data-text": text, "aria-label": label }, "Copy");

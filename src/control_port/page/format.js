@@ -7,6 +7,9 @@ const seconds = new Intl.DateTimeFormat("en-GB", {
   hour: "2-digit", minute: "2-digit", second: "2-digit",
 });
 const day = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+const calendar = new Intl.DateTimeFormat("en-GB", {
+  day: "numeric", month: "short", year: "numeric",
+});
 
 export const UNKNOWN = "–";
 
@@ -59,6 +62,17 @@ export const zone = new Intl.DateTimeFormat("en-GB", { timeZoneName: "shortOffse
 
 export const exactTime = (at) => seconds.format(new Date(at));
 
+/** 12 Mar 2027. */
+export const date = (at) => calendar.format(new Date(at));
+
+/** "in 12 days" or "40 s ago". `now` is the document's time: the browser's clock can be wrong. */
+export function relative(at, now) {
+  const distance = Math.abs(at - now);
+  if (distance < 1_000) return "just now";
+  const span = duration(Math.round(distance / 1_000) * 1_000);
+  return at > now ? `in ${span}` : `${span} ago`;
+}
+
 export const plural = (number, one, many = `${one}s`) =>
   `${whole.format(number)} ${number === 1 ? one : many}`;
 
@@ -76,7 +90,5 @@ export function visible(text) {
 /** A target's URL as it fits a table. */
 export const shortUrl = (url) => visible(url).replace(/^http:\/\//, "");
 
-/** An argument of a shell command. */
-export function quoted(text) {
-  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${String(text).replaceAll("'", "'\\''")}'`;
-}
+/** A state or a cause of the document, such as `shut_down`, in words. */
+export const words = (text) => visible(text).replaceAll("_", " ");

@@ -1,60 +1,92 @@
 // Whether traffic is healthy, in one sentence, with the causes and what to do.
 
 import { next } from "./commands.js";
-import { h } from "./dom.js";
+import { h, name } from "./dom.js";
 import { count, duration, isKnown, percent, time, visible } from "./format.js";
+import { refusals, trafficTone } from "./refusals.js";
+import { shortened } from "./tables.js";
 
-/** Problems that are named before the others are asked for. */
-const SHOWN = 4;
+/** Problems below the headline that are shown at first. */
+const ROWS = 3;
 /** From this age on, the sentence says when it was true. */
 const OLD = 10_000;
+/** A headline with more characters than this is set in smaller type. */
+const LONG_HEADLINE = 110;
+const TONES = new Map([["error", "bad"], ["warning", "warn"]]);
+
+/** `bad`, `warn`, `idle` or `good`: the colour of the headline. */
+export function fleetTone(fleet) {
+  const hasError = fleet.problems?.some((problem) => problem.severity === "error");
+  if (fleet.healthy === false || hasError) return "bad";
+  return fleet.ageMs > OLD ? "idle" : trafficTone(fleet);
+}
 
 export function health(fleet, ui) {
+  const tone = fleetTone(fleet);
   const problems = fleet.problems ?? [];
-  const errors = problems.filter((problem) => problem.severity === "error");
-  const isOld = fleet.ageMs > OLD;
-  const isBad = fleet.healthy === false || errors.length > 0;
-  const [first, ...others] = isBad ? problems : [null, ...problems];
-  const isAll = ui.open.has("problems") || others.length <= SHOWN;
-  const rest = others.slice(0, isAll ? others.length : SHOWN - 1);
+  const [first, ...others] = tone === "bad" ? worstFirst(problems) : [null, ...problems];
+  const { shown, more } = shortened(others, ROWS, "problems", ui);
+  const otherwise = tone === "bad" ? "traffic is not healthy" : figures(fleet);
+  const headline = first ? sentence(first) : otherwise;
   return [
-    h("p", { class: `verdict ${isBad ? "bad" : isOld || isIdle(fleet) ? "idle" : "good"}`,
-      role: "status" },
-    isOld ? `At ${time(fleet.at)}: ` : "",
-    first ? sentence(first) : isBad ? "traffic is not healthy" : figures(fleet)),
-    h("div", { class: "beneath" },
-      isBad ? h("p", {}, figures(fleet)) : null,
-      first?.next ? next(first.next) : null),
-    fleet.detached ? h("p", { class: "detached" },
+    h("p", { class: `verdict ${tone}${headline.length > LONG_HEADLINE ? " long" : ""}`,
+      role: "status" }, fleet.ageMs > OLD ? `At ${time(fleet.at)}: ` : "", headline),
+    tone === "bad" ? h("p", { class: "figures", "data-key": "figures" }, figures(fleet)) : null,
+    first ? h("div", { class: "remedy", "data-key": "remedy" }, commit(first, fleet),
+      advice(first)) : null,
+    fleet.detached ? h("p", { class: "detached", "data-key": "detached" },
       `This node works without an orchestrator: ${visible(fleet.detached)}. `,
       "It goes on with the rules that it has.") : null,
-    rest.length === 0 ? null : h("ul", { class: "problems" }, rest.map((problem) =>
-      h("li", { class: problem.severity === "error" ? "bad" : problem.severity === "warning"
-        ? "warn" : "off" },
-      h("span", { class: "what" }, sentence(problem)),
-      problem.next ? h("span", { class: "advice" }, next(problem.next)) : null))),
-    others.length <= SHOWN ? null
-      : h("button", { class: "quiet", "data-do": "toggle", "data-open": "problems" },
-        isAll ? "Show fewer" : `Show ${others.length - rest.length} more`),
+    refusals(fleet, ui),
+    shown.length === 0 ? null : h("ul", { class: "problems", "data-key": "problems" },
+      shown.map((problem) => h("li", { class: TONES.get(problem.severity) ?? "off" },
+        h("span", { class: "what" }, sentence(problem)), advice(problem)))),
+    more,
   ];
 }
 
-const isIdle = (fleet) => !(fleet.traffic?.requestsPerSecond > 0);
+/** An error that a commit caused comes before other errors: it can be undone at once. */
+function worstFirst(problems) {
+  const caused = problems.find((one) => one.severity === "error" && isKnown(one.revision));
+  return caused ? [caused, ...problems.filter((one) => one !== caused)] : problems;
+}
 
-/** 4,210 requests/s, 0.02 % failed, p99 38 ms. */
-export function figures({ traffic, windowMs }) {
+function advice(problem) {
+  if (!problem.next && !problem.command) return null;
+  return h("div", { class: "advice" }, next(problem.next, problem.command));
+}
+
+/** The commit that caused a problem, which leads to its difference. */
+function commit({ revision }, fleet) {
+  if (!isKnown(revision)) return null;
+  const change = fleet.changes?.find((one) => one.revision === revision);
+  if (!change) return h("p", {}, `It began with revision ${revision}.`);
+  return h("p", {}, "It began with ",
+    h("button", { class: "inline", "data-do": "cause", "data-revision": revision },
+      `revision ${revision}`),
+    ` at ${time(change.at)}`,
+    change.author ? [", by ", name(visible(change.author))] : null,
+    change.message ? [": “", name(visible(change.message)), "”"] : ".");
+}
+
+/** 4,210 requests/s, 0.02 % failed, 1.5 % refused, p99 38 ms. */
+function figures({ traffic, windowMs }) {
   if (!isKnown(traffic?.requestsPerSecond)) return "No traffic figures yet";
   if (traffic.requestsPerSecond <= 0) {
     return `No requests in the last ${duration(windowMs ?? 10_000)}`;
   }
-  return `${count(traffic.requestsPerSecond)} requests/s, ${percent(traffic.failedShare)} failed, `
-    + `p99 ${duration(traffic.p99Ms)}`;
+  return [
+    `${count(traffic.requestsPerSecond)} requests/s`,
+    `${percent(traffic.failedShare)} failed`,
+    isKnown(traffic.refusedShare) && `${percent(traffic.refusedShare)} refused`,
+    isKnown(traffic.p99Ms) && `p99\u00a0${duration(traffic.p99Ms)}`,
+  ].filter(Boolean).join(", ");
 }
 
 /** Of failing requests, the time stands before the evidence. */
 function sentence({ kind, text, since }) {
   const said = visible(text);
-  if (!isKnown(since) || /\bsince \d|\bago\b|\bfor \d/.test(said)) return said;
+  if (!isKnown(since) || /\bsince (\d|revision)|\bago\b|\bfor \d/.test(said)) return said;
   if (kind !== "rule_fails") return `${said} (since ${time(since)})`;
   const [statement, ...evidence] = said.split("; ");
   return [`${statement} since ${time(since)}`, ...evidence].join("; ");

@@ -1,7 +1,9 @@
 // The versions of rules, fetched when they are looked at.
 
-import { quoted } from "./format.js";
+import { command } from "./commands.js";
+import { visible } from "./format.js";
 import { get } from "./requests.js";
+import { quoted } from "./shell.js";
 
 const histories = new Map();
 /** Rules whose versions are kept. */
@@ -13,7 +15,9 @@ const KEPT = 50;
  */
 export function versionsOf(id, fleet) {
   if (fleet.source?.kind === "node") {
-    return { failure: `The orchestrator has the versions: tradewind rule history ${quoted(id)}` };
+    return {
+      failure: ["The orchestrator has the versions: ", command(`tradewind rule history ${quoted(id)}`)],
+    };
   }
   const current = (fleet.rules ?? []).find((rule) => rule.id === id)?.version;
   const revision = (fleet.changes ?? []).find((change) =>
@@ -28,7 +32,7 @@ export function versionsOf(id, fleet) {
   get(`v1/history?rule=${encodeURIComponent(id)}`)
     .then((answer) => { fresh.versions = answer.versions ?? []; })
     .catch((error) => {
-      fresh.failure = `The versions of this rule cannot be read: ${error.message}`;
+      fresh.failure = `The versions of this rule cannot be read: ${visible(error.message)}`;
     })
     .finally(() => document.dispatchEvent(new Event("redraw")));
   return fresh;

@@ -2,7 +2,8 @@
 
 import { command } from "./commands.js";
 import { h } from "./dom.js";
-import { isKnown, plural, quoted, time, visible } from "./format.js";
+import { isKnown, plural, time, visible } from "./format.js";
+import { operand } from "./shell.js";
 
 /** Rules of one rollout that are named. */
 const RULES = 3;
@@ -12,7 +13,7 @@ export function rollouts(fleet) {
   if (all.length === 0) return [];
   return [
     h("h2", {}, `${plural(all.length, "rollout")} under way`),
-    h("table", { class: "rules" },
+    h("table", { class: "list" },
       h("thead", {}, h("tr", {}, ["rules", "stage", "nodes", "waits for", "stop"].map((name) =>
         h("th", { scope: "col" }, name)))),
       h("tbody", {}, all.map(row))),
@@ -32,5 +33,5 @@ function row(rollout) {
     h("td", {}, `${stageNumber} of ${stages}${stage ? `: ${visible(stage)}` : ""}`),
     h("td", {}, `${nodesNew} of ${nodes} have the new version`),
     h("td", { class: state === "paused" || unclear ? "warn" : "" }, visible(detail)),
-    h("td", {}, command(`tradewind rollout abort ${quoted(id)}`)));
+    h("td", {}, command(`tradewind rollout abort ${operand(id)}`)));
 }

@@ -1,12 +1,16 @@
-// What each rule does: what it matches, where it sends, how that goes, and what is odd about it.
+// What each rule does: what it matches, what protects it, where it sends, and how that goes.
 
+import { tlsOfRule } from "./certificates.js";
+import { command } from "./commands.js";
 import { difference } from "./diff.js";
 import { h, name } from "./dom.js";
-import { count, duration, isKnown, percent, plural, quoted, shortUrl, time, visible }
+import { count, duration, isKnown, percent, plural, shortUrl, time, visible, words }
   from "./format.js";
-import { command } from "./commands.js";
 import { versionsOf } from "./history.js";
+import { ruleTone } from "./refusals.js";
 import { mayWrite } from "./rights.js";
+import { quoted } from "./shell.js";
+import { filtered, filterField, ruleLink, shortened, table } from "./tables.js";
 
 /** Rules that are shown at first, and versions of one. */
 const ROWS = 20;
@@ -15,32 +19,31 @@ const VERSIONS = 10;
 const TARGETS = 2;
 /** Failures that are marked. */
 const FAILING = 0.01;
+const FILTER_KINDS = new Map([
+  ["access", "access rule"], ["basicAuth", "Basic authentication"],
+  ["forwardAuth", "forward authentication"], ["jwt", "JWT"], ["rateLimit", "rate limit"],
+]);
 
 export function rules(fleet, ui) {
   const all = fleet.rules ?? [];
   const total = fleet.rulesTotal ?? all.length;
   if (total === 0) return [];
-  const wanted = ui.filter.trim().toLowerCase();
-  const found = all.filter((rule) => !wanted || textOf(rule, fleet).includes(wanted));
-  const isAll = ui.open.has("rules") || found.length <= ROWS;
-  const shown = isAll ? found : found.slice(0, ROWS);
+  const found = filtered(all, "rules", ui, (rule) => textOf(rule, fleet));
+  const { shown, more } = shortened(found, ROWS, "rules", ui);
+  const isOpen = (rule) => ui.open.has(`rule ${rule.id}`);
+  const opened = found.slice(shown.length).filter(isOpen);
   return [
     h("div", { class: "head" },
       h("h2", {}, `What ${plural(total, "rule does", "rules do")}`),
-      all.length > 5 ? h("label", { class: "filter" }, h("span", {}, "Filter"),
-        h("input", { type: "search", "data-do": "filter", spellcheck: "false",
-          placeholder: "host, path, target" })) : null),
-    h("table", { class: "rules" },
-      h("thead", {}, h("tr", {},
-        ["rule", "matches", "does"].map((name) => h("th", { scope: "col" }, name)),
-        ["req/s", "failed", "p99"].map((name) => h("th", { scope: "col", class: "number" }, name)),
-      )),
-      h("tbody", {}, shown.flatMap((rule) => row(rule, fleet, ui)))),
+      all.length > 5 || ui.filters.rules ? filterField("rules", "host, path, target, site") : null),
+    table("rules", columns(fleet, isOpen), [...shown, ...opened], {
+      key: (rule) => rule.id, below: (rule) => isOpen(rule) && versionList(rule, fleet, ui),
+    }),
     found.length === 0 ? h("p", { class: "note" }, "No listed rule contains that.") : null,
-    found.length > ROWS ? h("button", { class: "quiet", "data-do": "toggle", "data-open": "rules" },
-      isAll ? "Show fewer" : `Show all ${found.length}`) : null,
-    total > all.length ? h("p", { class: "note" }, `${count(total - all.length)} more rules `
-      + "without traffic. ", h("code", {}, "tradewind rule list"), " lists all.") : null,
+    more,
+    total > all.length ? h("p", { class: "note rest" },
+      `${count(total - all.length)} more rules with less traffic are not listed here.`,
+      command("tradewind rule list")) : null,
   ];
 }
 
@@ -48,27 +51,55 @@ const targetsOf = (rule, fleet) =>
   (rule.targets ?? []).map((index) => fleet.targets?.[index]).filter(Boolean);
 
 const textOf = (rule, fleet) => [rule.id, rule.hosts, rule.paths, rule.action, rule.redirect?.to,
-  targetsOf(rule, fleet).map((target) => target.url)].flat(2).join(" ").toLowerCase();
+  rule.sites, rule.tls?.state, targetsOf(rule, fleet).map((target) => target.url),
+  rule.protection?.map((filter) => `${filter.kind} ${filter.text}`)];
 
-function row(rule, fleet, ui) {
-  const open = `rule ${rule.id}`;
-  const isOpen = ui.open.has(open);
-  const fails = (rule.failedShare ?? 0) >= FAILING;
+function columns(fleet, isOpen) {
+  const hasRefusals = fleet.rules.some((rule) => isKnown(rule.refusedShare));
+  // In a fleet without any certificate, no rule has to say that it lacks one.
+  const hasTls = fleet.rules.some((rule) => rule.tls && rule.tls.state !== "none");
   return [
-    h("tr", { "data-key": rule.id },
-      h("th", { scope: "row" }, h("button", { class: "rule", "data-do": "toggle",
-        "data-open": open, "aria-expanded": String(isOpen), title: visible(rule.id) },
-      h("bdi", {}, visible(rule.id))), h("small", {}, ` ${rule.version ?? ""}`)),
-      h("td", { class: "matches" }, matches(rule)),
-      h("td", { class: "does" }, does(rule, fleet), (rule.labels ?? []).map((label) =>
-        h("span", { class: isOdd(label) ? "label warn" : "label" }, labelText(label, fleet)))),
-      h("td", { class: "number", "data-label": "req/s" }, count(rule.requestsPerSecond)),
-      h("td", { class: fails ? "number bad" : "number", "data-label": "failed" },
-        percent(rule.failedShare)),
-      h("td", { class: "number", "data-label": "p99" }, duration(rule.p99Ms))),
-    isOpen ? h("tr", { "data-key": `${open} detail`, class: "detail" },
-      h("td", { colspan: 6 }, versionList(rule, fleet, ui))) : null,
+    { title: "rule", cell: (rule) => [
+      h("button", { class: "rule", id: `rule-${rule.id}`, "data-do": "toggle",
+        "data-open": `rule ${rule.id}`, "aria-expanded": String(isOpen(rule)) },
+      h("bdi", {}, visible(rule.id))),
+      h("small", {}, ` ${rule.version ?? ""}`),
+    ] },
+    { title: "matches", kind: "matches", cell: (rule) =>
+      [matches(rule), hasTls && tlsOfRule(rule, fleet)] },
+    { title: "sites and protection", kind: "protection", cell: (rule) => protection(rule, fleet) },
+    { title: "does", kind: "does", cell: (rule) => [does(rule, fleet), labels(rule, fleet)] },
+    { title: "req/s", kind: "number", cell: (rule) => count(rule.requestsPerSecond) },
+    { title: "failed", kind: "number", cell: (rule) =>
+      h("span", { class: rule.failedShare >= FAILING ? "bad" : null }, percent(rule.failedShare)) },
+    { title: "refused", kind: "number", cell: (rule) => hasRefusals
+      && h("span", { class: ruleTone(rule, fleet) }, percent(rule.refusedShare)) },
+    { title: "p99", kind: "number", cell: (rule) => duration(rule.p99Ms) },
   ];
+}
+
+/** A line for the rule's own filters, and one for each site or other rule that applies to it. */
+function protection(rule, fleet) {
+  const filters = rule.protection ?? [];
+  const origins = new Set([rule.id, ...(rule.sites ?? []), ...filters.map((one) => one.from)]);
+  return [...origins].map((origin) => {
+    const tags = filters.filter((filter) => filter.from === origin).map(({ kind, text }) => {
+      const title = FILTER_KINDS.get(kind) ?? visible(kind);
+      return h("span", { class: "tag", title }, h("bdi", {}, visible(text) || title));
+    });
+    if (origin === rule.id) return tags.length > 0 && h("div", { class: "tags" }, tags);
+    return h("div", { class: "tags" }, h("span", { class: "off" },
+      rule.sites?.includes(origin) ? "site " : "from ", ruleLink(origin, fleet)), tags);
+  });
+}
+
+function labels(rule, fleet) {
+  // Neither is counted like other rules: older nodes report no traffic of sites, and readiness checks
+  // are no traffic.
+  const isCounted = rule.action !== "site" && rule.action !== "ready";
+  return (rule.labels ?? []).filter((label) => isCounted || label.kind !== "no_traffic")
+    .map((label) => h("span", { class: isOdd(label) ? "label warn" : "label" },
+      labelText(label, fleet)));
 }
 
 function matches({ hosts, paths }) {
@@ -88,14 +119,22 @@ function does(rule, fleet) {
     return to ? ["redirects to ", name(visible(to)), h("small", {}, ` ${status}`)] : "redirects";
   }
   if (rule.action === "respond") return "responds itself";
-  if (rule.action === "site") return "applies to all rules of its hosts";
+  if (rule.action === "site") return siteReach(rule);
+  if (rule.action === "ready") return "answers readiness checks";
   if (rule.action === "maintenance") return "responds that the host is in maintenance";
+  if (rule.action && rule.action !== "forward") return words(rule.action);
   const targets = targetsOf(rule, fleet);
   const total = rule.targets?.length ?? 0;
   if (total === 0) return "proxies";
   const named = targets.slice(0, TARGETS).map((target) => shortUrl(target.url)).join(", ");
   if (!named) return plural(total, "target");
   return total > TARGETS ? `${named} and ${total - TARGETS} more` : named;
+}
+
+function siteReach({ rulesAffected }) {
+  if (!isKnown(rulesAffected)) return "site for all rules of its hosts";
+  return rulesAffected > 0 ? `site for ${plural(rulesAffected, "rule")}`
+    : h("span", { class: "warn" }, "site that affects no rule");
 }
 
 /** A rule without effect, or a canary that gets half or twice its share. */
@@ -114,7 +153,7 @@ function labelText(label, fleet) {
       return `canary${url ? ` ${shortUrl(url)}` : ""}: ${percent(label.wanted)} wanted, `
         + `${percent(label.actual)} actual`;
     }
-    default: return visible(label.kind).replaceAll("_", " ");
+    default: return words(label.kind);
   }
 }
 

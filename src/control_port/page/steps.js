@@ -2,25 +2,25 @@
 
 import { block } from "./commands.js";
 import { h } from "./dom.js";
-import { plural, quoted } from "./format.js";
+import { plural } from "./format.js";
+import { option, serversOf } from "./shell.js";
 
 /** The commands for a first node and a first rule; nothing where there are both. */
 export function firstSteps(fleet) {
   const hasNodes = (fleet.nodesTotal ?? fleet.nodes?.length ?? 0) > 0;
   const hasRules = (fleet.rulesTotal ?? fleet.rules?.length ?? 0) > 0;
   if (hasNodes && hasRules) return [];
-  const { grpcPort = 7400, requires } = fleet.source ?? {};
-  const orchestrator = `http://${location.hostname}:${grpcPort}`;
-  const isDefault = /^(localhost|127\.0\.0\.1)$/.test(location.hostname) && grpcPort === 7400;
-  const token = requires === "token" ? " --token-file token" : "";
-  const at = (isDefault ? "" : ` --orchestrator ${quoted(orchestrator)}`) + token;
+  const { orchestrator, node } = serversOf(fleet, location);
+  const requires = fleet.source?.requires;
+  const server = orchestrator ? option("--orchestrator", orchestrator) : option("--node", node);
+  const at = requires === "token" ? `${server} --token-file token` : server;
   const join = requires === "certificate"
-    ? `tradewind join-token --id fra1 --region fra${at}\n`
-      + "tradewind node --data ./fra1 --join TOKEN    # the one that was printed"
-    : `tradewind node --id fra1 --region fra --data ./fra1 \\\n`
-      + `  --orchestrator ${quoted(orchestrator)}${token}`;
+    ? `tradewind join-token --id fra1 --region fra ${at} |\n  tradewind node --data ./fra1 --join -`
+    : `tradewind node --id fra1 --region fra --data ./fra1 \\\n  ${at}`;
   return [
     h("h2", {}, hasNodes ? "No rules yet" : "No nodes yet"),
+    requires === "token" ? h("p", { class: "note" }, "These commands read the cluster’s token from "
+      + "the file ", h("code", {}, "token"), " in the current directory.") : null,
     h("ol", {},
       hasNodes ? null : h("li", {},
         h("p", {}, "Start a node. It joins by itself and appears here."),
@@ -28,11 +28,11 @@ export function firstSteps(fleet) {
       hasRules ? null : h("li", {},
         h("p", {}, "Write a rule. It is in force at all nodes when the command returns."),
         block(`cat > hello.yaml <<'RULE'\n${FIRST_RULE}RULE\n`
-          + `tradewind apply -f hello.yaml --wait=all${at}`)),
+          + `tradewind apply -f hello.yaml --wait=all ${at}`)),
       hasNodes ? null : h("li", {},
         h("p", {}, "Send a request."), block("curl http://127.0.0.1:8080/hello"))),
-    hasNodes ? h("p", { class: "note" }, `${plural(fleet.nodesTotal, "node")} answer 404 until `
-      + "a rule matches.") : null,
+    hasNodes ? h("p", { class: "note" }, `${plural(fleet.nodesTotal, "node answers",
+      "nodes answer")} 404 until a rule matches.`) : null,
   ];
 }
 

@@ -1,0 +1,78 @@
+// Certificates: when they expire, and why ordering one has failed.
+
+import { command } from "./commands.js";
+import { h, name } from "./dom.js";
+import { count, date, isKnown, plural, relative, visible, words } from "./format.js";
+import { operand } from "./shell.js";
+import { byTone, filtered, filterField, isTrouble, needAttention, shortened, state, table }
+  from "./tables.js";
+
+/** Certificates that are shown at first. */
+const ROWS = 6;
+const TONES = new Map([
+  ["valid", "good"], ["ordering", "off"], ["none", "off"], ["expired", "bad"], ["failing", "bad"],
+]);
+
+const toneOf = (certificate) => TONES.get(certificate.state) ?? "warn";
+const expiryOf = (certificate) => certificate.expiresAt ?? Number.MAX_SAFE_INTEGER;
+
+export function certificates(fleet, ui) {
+  const all = fleet.certificates ?? [];
+  if (all.length === 0) return [];
+  const total = fleet.certificatesTotal ?? all.length;
+  const troubled = all.map(toneOf).filter(isTrouble).length;
+  // The document lists those in trouble first, so more can follow if all that it lists are.
+  const atLeast = troubled === all.length && total > all.length ? "At least " : "";
+  const found = filtered(all, "certificates", ui, (one) =>
+    [one.name, one.state, one.node, one.lastError]);
+  const sorted = [...found].sort((one, other) =>
+    byTone(toneOf)(one, other) || expiryOf(one) - expiryOf(other));
+  const { shown, more } = shortened(sorted, ROWS, "certificates", ui);
+  return [
+    h("div", { class: "head" },
+      h("h2", {}, troubled === 0 ? plural(total, "certificate")
+        : atLeast + needAttention(troubled, total, "certificate")),
+      all.length > ROWS || ui.filters.certificates
+        ? filterField("certificates", "name, state, error") : null),
+    table("certificates", columns(fleet), shown, { key: (one) => `${one.name} ${one.node ?? ""}` }),
+    found.length === 0 ? h("p", { class: "note" }, "No listed certificate contains that.") : null,
+    more,
+    total > all.length ? h("p", { class: "note rest" },
+      `${count(total - all.length)} more are not listed here.`,
+      command("tradewind certificate list")) : null,
+  ];
+}
+
+const columns = (fleet) => [
+  { title: "name", cell: (one) => [name(visible(one.name)),
+    one.node ? h("small", {}, " from a file at ", name(visible(one.node))) : null] },
+  { title: "state", kind: "narrow", cell: (one) => state(toneOf(one), words(one.state)) },
+  { title: "expiry", kind: "narrow", cell: ({ expiresAt }) => isKnown(expiresAt)
+    && [date(expiresAt), h("span", { class: "off" }, `, ${relative(expiresAt, fleet.at)}`)] },
+  { title: "last error", kind: "wide", cell: (one) => one.lastError && lastError(one, fleet) },
+];
+
+function lastError({ name: host, node, lastError: error, nextAttemptAt }, fleet) {
+  const next = nextAttemptAt > fleet.at
+    ? `The next attempt is ${relative(nextAttemptAt, fleet.at)}. To try now:` : "To try again:";
+  return [
+    h("span", { class: "line-of-text" }, h("bdi", {}, visible(error))),
+    node ? null : h("div", { class: "advice" }, h("span", { class: "next" }, next),
+      command(`tradewind certificate renew ${operand(host)}`)),
+  ];
+}
+
+/** The worst certificate of a rule's hosts, in a few words. */
+export function tlsOfRule({ tls }, fleet) {
+  if (!tls) return null;
+  const when = isKnown(tls.expiresAt) ? ` ${relative(tls.expiresAt, fleet.at)}` : "";
+  const said = new Map([
+    ["valid", when ? `TLS until ${date(tls.expiresAt)}` : "TLS"],
+    ["ordering", "certificate is being ordered"],
+    ["expiring", `certificate expires${when || " soon"}`],
+    ["failing", "ordering the certificate fails"],
+    ["expired", `certificate expired${when}`],
+    ["none", "no certificate"],
+  ]).get(tls.state) ?? `certificate: ${words(tls.state)}`;
+  return h("span", { class: `tls ${isTrouble(toneOf(tls)) ? toneOf(tls) : "off"}` }, said);
+}

@@ -1,0 +1,71 @@
+// Requests that the proxy itself refuses: by cause, and by the rule or site that decided.
+
+import { h } from "./dom.js";
+import { count, percent, words } from "./format.js";
+import { ruleLink, shortened } from "./tables.js";
+
+/** Refusals that every public site has: the 401 before a sign-in, and scanners. */
+const USUAL_CAUSES = new Set(["no_credentials", "no_rule"]);
+/** From this share of other refusals on, they are a warning even if no problem names them. */
+const WARNING_SHARE = 0.5;
+/** From this share of refusals of any cause on, traffic is not shown as healthy. */
+const NEARLY_ALL_SHARE = 0.95;
+/** Causes that are shown at first. */
+const ROWS = 3;
+
+const CAUSES = new Map([
+  ["access", "denied access"],
+  ["no_credentials", "asked to sign in"],
+  ["authentication", "failed authentication"],
+  ["rate_limit", "over a rate limit"],
+  ["no_rule", "matched no rule"],
+]);
+
+const isUsual = (refusal) => USUAL_CAUSES.has(refusal.cause);
+const rateOf = (some) => some.reduce((sum, refusal) => sum + (refusal.requestsPerSecond ?? 0), 0);
+
+/** The tone of the fleet's traffic if no problem is an error. `plain.rs` decides in the same way. */
+export function trafficTone({ traffic, refusals: all }) {
+  const requests = traffic?.requestsPerSecond;
+  if (!(requests > 0)) return "idle";
+  const unusual = rateOf((all ?? []).filter((refusal) => !isUsual(refusal)));
+  if (unusual >= requests * WARNING_SHARE) return "warn";
+  return traffic.refusedShare >= NEARLY_ALL_SHARE ? "idle" : "good";
+}
+
+/** Whether a problem blames this rule or site for a rise of refusals. */
+const isBlamed = (id, fleet) =>
+  fleet.problems?.some((problem) => problem.kind === "refusals_rose" && problem.rule === id);
+
+/** The tone of a rule's refused share, or null if it is no cause for concern. */
+export function ruleTone(rule, fleet) {
+  if (!(rule.refusedShare >= WARNING_SHARE)) return null;
+  const deciders = [rule.id, ...(rule.protection ?? []).map((filter) => filter.from)];
+  if (deciders.some((id) => isBlamed(id, fleet))) return "bad";
+  const own = (fleet.refusals ?? []).filter((refusal) => deciders.includes(refusal.rule));
+  return rateOf(own.filter(isUsual)) < rateOf(own) / 2 ? "warn" : null;
+}
+
+/** The list below the headline; nothing if no request is refused. */
+export function refusals(fleet, ui) {
+  const all = (fleet.refusals ?? []).filter((refusal) => refusal.requestsPerSecond > 0);
+  if (all.length === 0) return null;
+  const { shown, more } = shortened(all, ROWS, "refusals", ui);
+  return h("div", { class: "refusals", "data-key": "refusals" },
+    h("ul", { "aria-label": "Requests that the proxy refuses" },
+      shown.map((refusal) => item(refusal, fleet))),
+    more);
+}
+
+function item(refusal, fleet) {
+  const { cause, rule, requestsPerSecond } = refusal;
+  const share = Math.min(1, requestsPerSecond / fleet.traffic?.requestsPerSecond);
+  const isSite = fleet.rules?.some((one) => one.id === rule && one.action === "site");
+  let tone = null;
+  if (rule && isBlamed(rule, fleet)) tone = "bad";
+  else if (!isUsual(refusal) && share >= WARNING_SHARE) tone = "warn";
+  return h("li", { "data-key": `${cause} ${rule}`, class: tone },
+    h("b", {}, Number.isFinite(share) ? `${percent(share)} ` : "", CAUSES.get(cause) ?? words(cause)),
+    h("span", {}, `${count(requestsPerSecond)} req/s`,
+      rule ? [isSite ? ", by the site " : ", by ", ruleLink(rule, fleet)] : null));
+}
