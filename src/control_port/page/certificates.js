@@ -13,7 +13,9 @@ const TONES = new Map([
   ["valid", "good"], ["ordering", "off"], ["none", "off"], ["expired", "bad"], ["failing", "bad"],
 ]);
 
-const toneOf = (certificate) => TONES.get(certificate.state) ?? "warn";
+/** A failing order is only a warning while the earlier certificate is valid. */
+const toneOf = ({ state: own, expiresAt }) =>
+  (own === "failing" && isKnown(expiresAt) ? "warn" : TONES.get(own) ?? "warn");
 const expiryOf = (certificate) => certificate.expiresAt ?? Number.MAX_SAFE_INTEGER;
 
 export function certificates(fleet, ui) {

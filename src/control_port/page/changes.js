@@ -1,4 +1,4 @@
-// The changes of the last hour: who changed what, how far it got, the difference, and the way back.
+// The chart and the last hour's changes: who changed what, how far it got, and the way back.
 
 import { chart, chartSpan } from "./chart.js";
 import { difference } from "./diff.js";
@@ -13,6 +13,7 @@ import { quoted } from "./shell.js";
 const ROWS = 6;
 /** Rules of one change whose difference is shown. */
 const DIFFERENCES = 5;
+const HOUR = 3_600_000;
 
 export function lastHour(fleet, ui) {
   const changes = fleet.changes ?? [];
@@ -20,7 +21,8 @@ export function lastHour(fleet, ui) {
   const shown = changes.filter((change, index) =>
     isAll || index < ROWS || change.revision === ui.change);
   const span = chartSpan(fleet);
-  const title = span ? `Requests in the last ${duration(span)}` : "What changed in the last hour";
+  const covered = span >= HOUR ? "hour" : duration(span);
+  const title = span ? `Requests in the last ${covered}` : "What changed in the last hour";
   if (!span && changes.length === 0) return [];
   return [
     h("div", { class: "head" }, h("h2", {}, title), h("small", {}, `times in ${zone}`)),

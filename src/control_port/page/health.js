@@ -23,17 +23,18 @@ export function fleetTone(fleet) {
 
 export function health(fleet, ui) {
   const tone = fleetTone(fleet);
-  const problems = fleet.problems ?? [];
+  const problems = (fleet.problems ?? []).filter((problem) => !hasOwnSection(problem, fleet));
   const [first, ...others] = tone === "bad" ? worstFirst(problems) : [null, ...problems];
   const { shown, more } = shortened(others, ROWS, "problems", ui);
   const otherwise = tone === "bad" ? "traffic is not healthy" : figures(fleet);
-  const headline = first ? sentence(first) : otherwise;
+  const [headline, ...evidence] = first ? sentence(first).split("; ") : [otherwise];
   return [
     h("p", { class: `verdict ${tone}${headline.length > LONG_HEADLINE ? " long" : ""}`,
       role: "status" }, fleet.ageMs > OLD ? `At ${time(fleet.at)}: ` : "", headline),
     tone === "bad" ? h("p", { class: "figures", "data-key": "figures" }, figures(fleet)) : null,
-    first ? h("div", { class: "remedy", "data-key": "remedy" }, commit(first, fleet),
-      advice(first)) : null,
+    first ? h("div", { class: "remedy", "data-key": "remedy" },
+      evidence.length > 0 ? h("p", {}, evidence.join("; ")) : null,
+      commit(first, fleet), advice(first)) : null,
     fleet.detached ? h("p", { class: "detached", "data-key": "detached" },
       `This node works without an orchestrator: ${visible(fleet.detached)}. `,
       "It goes on with the rules that it has.") : null,
@@ -44,6 +45,10 @@ export function health(fleet, ui) {
     more,
   ];
 }
+
+/** `regions.js` says more about a drained region than its notice does. */
+const hasOwnSection = ({ kind, region }, fleet) => kind === "region_drained"
+  && fleet.regions?.some((one) => one.drained && one.name === region);
 
 /** An error that a commit caused comes before other errors: it can be undone at once. */
 function worstFirst(problems) {
@@ -60,13 +65,13 @@ function advice(problem) {
 function commit({ revision }, fleet) {
   if (!isKnown(revision)) return null;
   const change = fleet.changes?.find((one) => one.revision === revision);
-  if (!change) return h("p", {}, `It began with revision ${revision}.`);
-  return h("p", {}, "It began with ",
+  if (!change) return h("p", {}, `the change: revision ${revision}`);
+  return h("p", {}, "the change: ",
     h("button", { class: "inline", "data-do": "cause", "data-revision": revision },
       `revision ${revision}`),
     ` at ${time(change.at)}`,
     change.author ? [", by ", name(visible(change.author))] : null,
-    change.message ? [": “", name(visible(change.message)), "”"] : ".");
+    change.message ? [": “", name(visible(change.message)), "”"] : null);
 }
 
 /** 4,210 requests/s, 0.02 % failed, 1.5 % refused, p99 38 ms. */

@@ -6,11 +6,12 @@ import { count, date, duration, isKnown, plural, relative, time, visible, words 
   from "./format.js";
 import { regionName } from "./matrix.js";
 import { regionOrder } from "./order.js";
+import { isNotReady } from "./regions.js";
 import { mayOperate } from "./rights.js";
 import { needAttention, shortened, table } from "./tables.js";
 
 /** States of nodes that need nobody. */
-const QUIET = new Set(["live", "shut_down", "draining", "unknown", "lost"]);
+const QUIET = new Set(["live", "shut_down", "draining", "unknown"]);
 const WORDS = new Map([["rejecting", "rejects a rule"], ["unknown", "no report"]]);
 const TONES = new Map([
   ["live", "good"], ["draining", "off"], ["shut_down", "off"], ["unknown", "off"], ["lost", "off"],
@@ -25,7 +26,7 @@ const GROUP_ROWS = 10;
 const TOKEN_WARNING = 14 * 86_400_000;
 
 /** A node of a group comes and goes: one that is lost needs nobody. */
-const isLost = (node) => Boolean(node.group) && (node.state === "gone" || node.state === "lost");
+const isLost = (node) => Boolean(node.group) && (node.state === "gone" || node.state === "silent");
 
 const needsAttention = (node) => !QUIET.has(node.state ?? "live") && !isLost(node);
 
@@ -37,7 +38,7 @@ export function nodes(fleet, ui) {
   const regions = regionsOf(fleet);
   const troubled = regions.reduce((sum, region) => sum + region.attention, 0);
   const lost = groups.reduce((sum, group) => sum + (group.lost ?? 0), 0);
-  const isAllHealthy = total > 0 && lost === 0 && !regions.some((region) => region.notReady);
+  const isAllHealthy = total > 0 && lost === 0 && !regions.some(isNotReady);
   const { shown, more } = shortened([...groups].sort((one, other) =>
     isTroubled(other, fleet) - isTroubled(one, fleet)), GROUP_ROWS, "groups", ui);
   return [
@@ -71,10 +72,11 @@ function regionBlock(region, fleet, ui) {
   const open = `region ${region.name}`;
   const isOpen = ui.open.has(open);
   const total = region.nodes ?? region.listed.length;
-  const groups = (fleet.groups ?? []).filter((group) => (group.region ?? "") === region.name);
-  const own = region.listed.filter((node) => !groups.some((group) => group.name === node.group));
+  const groups = new Set(fleet.groups?.map((group) => group.name));
+  const own = region.listed.filter((node) => !groups.has(node.group));
+  const hasGroups = fleet.groups?.some((group) => (group.region ?? "") === region.name);
   const list = nodeList(own, isOpen, fleet);
-  const condition = region.drained ? ", drained" : region.notReady ? ", not ready" : "";
+  const condition = region.drained ? ", drained" : isNotReady(region) ? ", not ready" : "";
   return h("div", { class: list || isOpen ? "region open" : "region", "data-key": open },
     h("button", { class: "summary", "data-do": "toggle", "data-open": open,
       "aria-expanded": String(isOpen) },
@@ -82,12 +84,11 @@ function regionBlock(region, fleet, ui) {
     h("span", { class: region.attention > 0 ? "warn" : null },
       region.attention > 0 ? `${region.attention} of ` : "", plural(total, "node"), condition)),
     list,
-    isOpen && groups.length > 0
-      ? h("p", { class: "note" }, "The nodes of groups are listed below.") : null,
-    isOpen && groups.length === 0 ? unlisted(total - region.listed.length) : null);
+    isOpen && hasGroups ? h("p", { class: "note" }, "The nodes of groups are listed below.") : null,
+    isOpen && !hasGroups ? unlisted(total - region.listed.length) : null);
 }
 
-const groupKey = (group) => `group ${group.name} ${group.region ?? ""}`;
+const groupKey = (group) => `group ${group.name}`;
 const isEmptied = (group) => group.nodes === 0 && group.lost > 0;
 const isExpiring = (group, fleet) =>
   isKnown(group.tokenExpiresAt) && group.tokenExpiresAt - fleet.at < TOKEN_WARNING;
@@ -119,8 +120,7 @@ function tokenOf(group, fleet) {
 
 function groupNodes(group, fleet, ui) {
   const isOpen = ui.open.has(groupKey(group));
-  const listed = (fleet.nodes ?? []).filter((node) =>
-    node.group === group.name && (node.region ?? "") === (group.region ?? ""));
+  const listed = (fleet.nodes ?? []).filter((node) => node.group === group.name);
   return [
     nodeList(listed, isOpen, fleet),
     isOpen ? unlisted(group.nodes - listed.filter((node) => !isLost(node)).length) : null,
@@ -149,7 +149,7 @@ function item(node, fleet) {
   const isDrained = node.draining ?? false;
   const about = [
     visible(node.detail),
-    state === "provisional" && (node.detail ?? "").length < 20 && PROVISIONAL,
+    state === "provisional" && PROVISIONAL,
     isDrained && state !== "draining" && "draining, too",
     isKnown(node.lastMessageAt) && (needsAttention(node) || isLost(node))
       && `last message ${time(node.lastMessageAt)}`,

@@ -358,7 +358,7 @@ fn date(at: &Value) -> String {
 }
 
 /// Refusals that every public site has: the 401 before a sign-in, and scanners.
-const USUAL_CAUSES: [&str; 2] = ["no_credentials", "no_rule"];
+const USUAL_CAUSES: [&str; 3] = ["no_credentials", "no_rule", "bad_request"];
 /// From this share of other refusals on, the headline is a warning.
 const WARNING_SHARE: f64 = 0.5;
 /// From this share of refusals of any cause on, the headline is not green.

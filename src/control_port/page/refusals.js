@@ -5,11 +5,13 @@ import { count, percent, words } from "./format.js";
 import { ruleLink, shortened } from "./tables.js";
 
 /** Refusals that every public site has: the 401 before a sign-in, and scanners. */
-const USUAL_CAUSES = new Set(["no_credentials", "no_rule"]);
+const USUAL_CAUSES = new Set(["no_credentials", "no_rule", "bad_request"]);
 /** From this share of other refusals on, they are a warning even if no problem names them. */
 const WARNING_SHARE = 0.5;
 /** From this share of refusals of any cause on, traffic is not shown as healthy. */
 const NEARLY_ALL_SHARE = 0.95;
+/** The problems that are about refusals. */
+const BLAMING_KINDS = new Set(["refusals_rose", "limit_refuses_most"]);
 /** Causes that are shown at first. */
 const ROWS = 3;
 
@@ -18,6 +20,10 @@ const CAUSES = new Map([
   ["no_credentials", "asked to sign in"],
   ["authentication", "failed authentication"],
   ["rate_limit", "over a rate limit"],
+  ["concurrency_limit", "over a concurrency limit"],
+  ["body_limit", "had too large a body"],
+  ["bad_request", "malformed"],
+  ["overload", "shed by overloaded nodes"],
   ["no_rule", "matched no rule"],
 ]);
 
@@ -33,17 +39,21 @@ export function trafficTone({ traffic, refusals: all }) {
   return traffic.refusedShare >= NEARLY_ALL_SHARE ? "idle" : "good";
 }
 
-/** Whether a problem blames this rule or site for a rise of refusals. */
-const isBlamed = (id, fleet) =>
-  fleet.problems?.some((problem) => problem.kind === "refusals_rose" && problem.rule === id);
+/** `bad` or `warn` if a problem blames one of these rules or sites for refusals, else null. */
+function blameOf(ids, fleet) {
+  const blaming = (fleet.problems ?? []).filter((problem) =>
+    BLAMING_KINDS.has(problem.kind) && ids.includes(problem.rule));
+  if (blaming.length === 0) return null;
+  return blaming.some((problem) => problem.severity === "error") ? "bad" : "warn";
+}
 
 /** The tone of a rule's refused share, or null if it is no cause for concern. */
 export function ruleTone(rule, fleet) {
   if (!(rule.refusedShare >= WARNING_SHARE)) return null;
   const deciders = [rule.id, ...(rule.protection ?? []).map((filter) => filter.from)];
-  if (deciders.some((id) => isBlamed(id, fleet))) return "bad";
   const own = (fleet.refusals ?? []).filter((refusal) => deciders.includes(refusal.rule));
-  return rateOf(own.filter(isUsual)) < rateOf(own) / 2 ? "warn" : null;
+  const isMostlyUnusual = rateOf(own.filter(isUsual)) < rateOf(own) / 2;
+  return blameOf(deciders, fleet) ?? (isMostlyUnusual ? "warn" : null);
 }
 
 /** The list below the headline; nothing if no request is refused. */
@@ -61,9 +71,10 @@ function item(refusal, fleet) {
   const { cause, rule, requestsPerSecond } = refusal;
   const share = Math.min(1, requestsPerSecond / fleet.traffic?.requestsPerSecond);
   const isSite = fleet.rules?.some((one) => one.id === rule && one.action === "site");
-  let tone = null;
-  if (rule && isBlamed(rule, fleet)) tone = "bad";
-  else if (!isUsual(refusal) && share >= WARNING_SHARE) tone = "warn";
+  // A problem does not name its cause, so it is taken to be about the rule's most frequent one.
+  const isMostFrequent = rule && fleet.refusals.find((one) => one.rule === rule) === refusal;
+  const blame = isMostFrequent ? blameOf([rule], fleet) : null;
+  const tone = blame ?? (!isUsual(refusal) && share >= WARNING_SHARE ? "warn" : null);
   return h("li", { "data-key": `${cause} ${rule}`, class: tone },
     h("b", {}, Number.isFinite(share) ? `${percent(share)} ` : "", CAUSES.get(cause) ?? words(cause)),
     h("span", {}, `${count(requestsPerSecond)} req/s`,

@@ -8,11 +8,21 @@ import { option } from "./shell.js";
 import { state, table } from "./tables.js";
 
 const CAUSES = new Map([
-  ["draining", "they are draining"],
+  ["no_target", "a required rule has no usable target"],
+  ["stalled", "the control tasks are stalled"],
+  ["starting", "the first rules are not loaded yet"],
+  ["draining", "draining or shutting down"],
 ]);
 
+/** Whether readiness checks fail in the region for another cause than a drain. */
+export function isNotReady({ notReady, nodes }) {
+  if (!notReady || notReady.cause === "drained") return false;
+  // Nodes drain all the time in a fleet that scales; that matters only if none is left.
+  return notReady.cause !== "draining" || notReady.nodes >= nodes;
+}
+
 export function regionsOutOfService(fleet) {
-  const regions = (fleet.regions ?? []).filter((region) => region.drained || region.notReady);
+  const regions = (fleet.regions ?? []).filter((region) => region.drained || isNotReady(region));
   if (regions.length === 0) return [];
   const drained = regions.filter((region) => region.drained).length;
   const notReady = regions.length - drained;
@@ -30,7 +40,7 @@ const COLUMNS = [
   { title: "region", cell: (region) => name(regionName(region.name)) },
   { title: "state", kind: "narrow", cell: (region) =>
     (region.drained ? state("off", "drained") : state("warn", "not ready")) },
-  { title: "why", kind: "wide", cell: (region) =>
+  { title: "why", kind: "why", cell: (region) =>
     (region.drained ? whoDrained(region.drained) : whyNotReady(region)) },
   { title: "req/s still arrive", kind: "number", cell: (region) => count(region.requestsPerSecond) },
   { title: "to bring its clients back", kind: "wide", cell: (region) =>
@@ -46,8 +56,9 @@ function whoDrained({ since, author, message }) {
 }
 
 function whyNotReady({ notReady, nodes }) {
-  const failing = Array.isArray(notReady.nodes) ? notReady.nodes.length : notReady.nodes;
   const cause = CAUSES.get(notReady.cause) ?? words(notReady.cause);
-  return `503 for readiness checks at ${count(failing)} of ${plural(nodes ?? failing, "node")}`
-    + `${cause ? `: ${cause}` : ""}`;
+  return [
+    h("span", { class: "line-of-text" }, cause),
+    h("span", { class: "off" }, `503 at ${count(notReady.nodes)} of ${plural(nodes, "node")}`),
+  ];
 }

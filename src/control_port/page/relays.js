@@ -17,11 +17,10 @@ export function relays(fleet, ui) {
   const all = [...(fleet.relays ?? [])].sort(byTone(toneOf));
   if (all.length === 0) return [];
   const troubled = all.map(toneOf).filter(isTrouble).length;
-  const regions = new Set(all.map((relay) => relay.region)).size;
+  const total = fleet.relaysTotal ?? all.length;
   const { shown, more } = shortened(all, ROWS, "relays", ui);
   return [
-    h("h2", {}, troubled === 0 ? `${plural(all.length, "relay")} in ${plural(regions, "region")}`
-      : needAttention(troubled, all.length, "relay")),
+    h("h2", {}, troubled === 0 ? plural(total, "relay") : needAttention(troubled, total, "relay")),
     table("relays", COLUMNS, shown, { key: (relay) => `${relay.node} ${relay.address}` }),
     more,
   ];

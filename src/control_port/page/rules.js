@@ -66,7 +66,7 @@ function columns(fleet, isOpen) {
       h("small", {}, ` ${rule.version ?? ""}`),
     ] },
     { title: "matches", kind: "matches", cell: (rule) =>
-      [matches(rule), hasTls && tlsOfRule(rule, fleet)] },
+      [rule.action !== "drain" && matches(rule), hasTls && tlsOfRule(rule, fleet)] },
     { title: "sites and protection", kind: "protection", cell: (rule) => protection(rule, fleet) },
     { title: "does", kind: "does", cell: (rule) => [does(rule, fleet), labels(rule, fleet)] },
     { title: "req/s", kind: "number", cell: (rule) => count(rule.requestsPerSecond) },
@@ -94,9 +94,8 @@ function protection(rule, fleet) {
 }
 
 function labels(rule, fleet) {
-  // Neither is counted like other rules: older nodes report no traffic of sites, and readiness checks
-  // are no traffic.
-  const isCounted = rule.action !== "site" && rule.action !== "ready";
+  // Older nodes report no traffic of sites, readiness checks are no traffic, and drains get none.
+  const isCounted = !["site", "ready", "drain"].includes(rule.action);
   return (rule.labels ?? []).filter((label) => isCounted || label.kind !== "no_traffic")
     .map((label) => h("span", { class: isOdd(label) ? "label warn" : "label" },
       labelText(label, fleet)));
@@ -120,6 +119,7 @@ function does(rule, fleet) {
   }
   if (rule.action === "respond") return "responds itself";
   if (rule.action === "site") return siteReach(rule);
+  if (rule.action === "drain") return "drains a region";
   if (rule.action === "ready") return "answers readiness checks";
   if (rule.action === "maintenance") return "responds that the host is in maintenance";
   if (rule.action && rule.action !== "forward") return words(rule.action);

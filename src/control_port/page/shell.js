@@ -21,6 +21,8 @@ const WITHOUT_ARGUMENT = new RegExp("^tradewind ((rule|maintenance|certificate|c
 const SWITCH = /^--(dry-run|yes|force|all|now|dns|replace|effective|tokens-only)$|=/;
 /** What advice writes where the reader has to fill something in. */
 const PLACEHOLDER = /\b(NAME|NODE|ID|RULE|GROUP|REGION|TOKEN|FILE|PATH|URL|HOST|ADDRESS|PORT)\b/;
+/** Advice can mention these commands without the arguments that they need. */
+const INCOMPLETE = /^tradewind (join-token|token|forget|revoke|drain|undrain|apply|node|serve)$/;
 /** One word of a shell that expands nothing. */
 const WORD = /(?:[\w@%+=:,./-]|'[^']*'|"[^"$`\\!]*"|\\')+/g;
 
@@ -44,8 +46,10 @@ function wordsOf(text) {
 }
 
 /** Servers put names into advice as they are: wildcard hosts, and nodes that begin with a dash. */
-const repaired = (text) => text.replace(/(?<= )\*\.[\w.-]+/g, quoted)
-  .replace(/^(tradewind (?:drain|undrain|forget)) (-[a-z0-9-]*)$/, "$1 -- $2");
+function repaired(text) {
+  if (!wordsOf(text)) return text.replace(/(?<= )\*\.[\w.-]+/g, quoted);
+  return text.replace(/^(tradewind (?:drain|undrain|forget)) (-[a-z0-9-]*)$/, "$1 -- $2");
+}
 
 /** Whether this is one command and nothing else, so that no word of it is prose. */
 function isWholeCommand(text) {
@@ -64,15 +68,16 @@ function isWholeCommand(text) {
  * older servers and the rows of nodes have only the text. `command` is null if nothing can be run.
  */
 export function splitAdvice(text, given) {
-  const found = given || text.match(/(?:^|: )(tradewind .*?)(?:$| \(|[;,.] )/s)?.[1];
-  const command = given || (found && repaired(found));
-  const isRunnable = command && !PLACEHOLDER.test(command) && (given || isWholeCommand(command));
+  const written = text.match(/(?:^|: )(tradewind .*?)(?:$| \(|[;,.] )/s)?.[1];
+  const command = repaired(given || written || "");
+  const isRunnable = (given || isWholeCommand(command)) && !PLACEHOLDER.test(command)
+    && !INCOMPLETE.test(command);
   if (!isRunnable) return { before: text || given || "", command: null, after: "" };
-  const at = text.lastIndexOf(found);
-  const before = text.slice(0, at);
-  // Within a sentence, the command stays where it is and is repeated after it.
-  if (at < 0 || !/^$|: $/.test(before)) return { before: text, command, after: "" };
-  const after = text.slice(at + found.length).replace(/^[;,.]? ?/, "");
+  // A command within a sentence stays where it is, and is repeated after it.
+  const found = [given, written].find((one) => one && repaired(one) === command && text.includes(one));
+  const before = found && text.slice(0, text.lastIndexOf(found));
+  if (!found || !/^$|: $/.test(before)) return { before: text, command, after: "" };
+  const after = text.slice(before.length + found.length).replace(/^[;,.]? ?/, "");
   return { before: before.trimEnd(), command, after };
 }
 

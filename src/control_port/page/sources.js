@@ -15,10 +15,11 @@ export function sources(fleet, ui) {
   const all = [...(fleet.sources ?? [])].sort(byTone(toneOf));
   if (all.length === 0) return [];
   const troubled = all.map(toneOf).filter(isTrouble).length;
+  const total = fleet.sourcesTotal ?? all.length;
   const { shown, more } = shortened(all, ROWS, "sources", ui);
   return [
-    h("h2", {}, troubled === 0 ? plural(all.length, "sync source")
-      : needAttention(troubled, all.length, "sync source")),
+    h("h2", {}, troubled === 0 ? plural(total, "sync source")
+      : needAttention(troubled, total, "sync source")),
     table("sources", columns(fleet), shown, { key: (one) => `${one.name} ${one.prefix}` }),
     more,
   ];
