@@ -62,7 +62,8 @@ class Browser:
         self.call("Page.navigate", url=url)
 
     def run(self, expression):
-        return self.call("Runtime.evaluate", expression=expression)["result"].get("value")
+        answer = self.call("Runtime.evaluate", expression=expression, returnByValue=True)
+        return answer["result"].get("value")
 
     def text(self):
         return (self.run("document.body?.innerText ?? ''") or "").replace("\u00a0", " ")
@@ -182,7 +183,7 @@ def five_answers(setting):
         places = json.loads(until(lambda: answers(status), "demo"))["addresses"]
         target = places["targets"][0]
         tab.open(f"http://{places['page']}/")
-        tab.finds(r"requests/s, 0 % failed, p99 [\d.]+ ms", r"Where traffic goes", r"Round trips",
+        tab.finds(r"requests/s, 0 % failed, (0 % refused, )?p99 [\d.]+ ms", r"Where traffic goes", r"Round trips",
                   r"9 nodes, all healthy", r"demo 1")
 
         rule = setting.folder / "dead.json"

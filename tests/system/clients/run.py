@@ -28,6 +28,9 @@ import sockets
 import browser
 import http3
 import fleet_page
+import dashboard_display
+import dashboard_commands
+import dashboard_fleet
 import traces
 
 

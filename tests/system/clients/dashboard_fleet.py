@@ -1,0 +1,222 @@
+"""Claims about the dashboard of a real fleet: it shows an incident, and its commands end it.
+
+The reader's current cluster is another one, so a command only works if it names its server.
+"""
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import tempfile
+import threading
+
+from claims import check, claim, equal
+from dashboard_commands import offered
+from fleet_page import answers, browser, until
+from setting import NAME, free_ports, wait_for
+
+ANNA = "anna:$2b$10$EgU3FUpp3GbtTQvz2jZ7.ON.PgFPrU7lA3LQjqE5MqVWFQ.JIID0W"
+
+
+class Fleet:
+    """An orchestrator, the nodes that a test starts, a reader's shell, and the reader's browser."""
+
+    def __init__(self, setting, stack, requires):
+        self.stack, self.requires = stack, requires
+        self.folder = pathlib.Path(tempfile.mkdtemp(dir=setting.folder))
+        (self.folder / "tradewind").symlink_to(pathlib.Path(setting.binary).resolve())
+        self.environment = {"HOME": str(self.folder), "PATH": f"{self.folder}:{os.environ['PATH']}"}
+        grpc, http, nobody = free_ports(3)
+        self.server = f"--orchestrator http://127.0.0.1:{grpc}"
+        flags = {"nothing": "", "token": "--token-file token", "certificate": "--advertise 127.0.0.1"}
+        if requires == "token":
+            self.run("tradewind token --out token")
+        self.start(f"tradewind orchestrator --data store --grpc-listen 127.0.0.1:{grpc} "
+                   f"--http-listen 127.0.0.1:{http} {flags[requires]}")
+        until(lambda: answers(f"http://127.0.0.1:{http}/livez"), "orchestrator")
+        if requires == "certificate":
+            self.run("cp store/operator.token token && tradewind login --name this < token")
+        self.run(f"tradewind cluster add other --orchestrator http://127.0.0.1:{nobody}")
+        self.run("tradewind cluster use other")
+        self.tab = stack.enter_context(browser())
+        self.tab.call("Security.setIgnoreCertificateErrors", ignore=True)
+        self.open(http)
+
+    def open(self, port):
+        self.tab.open(f"http://127.0.0.1:{port}/")
+        if self.requires != "nothing":
+            field = "document.querySelector('input[type=password]')"
+            until(lambda: self.tab.run(f"Boolean({field})"), "form for the token")
+            token = json.dumps((self.folder / "token").read_text().strip())
+            self.tab.run(f"{field}.value = {token}; document.forms[0].submit()")
+
+    def run(self, command):
+        done = subprocess.run(["sh", "-ec", command], cwd=self.folder, env=self.environment, text=True,
+                              stdin=subprocess.DEVNULL, capture_output=True, timeout=60, check=False)
+        equal(done.returncode, 0, f"{command}: {done.stderr}: the exit code")
+        return done.stdout
+
+    def start(self, command, **variables):
+        """Runs until the test ends, in a process group of its own."""
+        process = subprocess.Popen(["sh", "-c", command], cwd=self.folder, start_new_session=True,
+                                   env={**self.environment, **variables}, stdin=subprocess.DEVNULL,
+                                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.stack.callback(kill, process)
+        return process
+
+    def start_node(self, command):
+        """Gives the process, its traffic port and its peer port."""
+        traffic, peer = free_ports(2)
+        process = self.start(command, TRADEWIND_LISTEN=f"127.0.0.1:{traffic}",
+                             TRADEWIND_PEER_LISTEN=f"127.0.0.1:{peer}")
+        wait_for(traffic)
+        return process, traffic, peer
+
+    def add_node(self, name, region):
+        flags = f"--id {name} --region {region} --data {name}"
+        return self.start_node(f"tradewind node {flags} {self.server}")
+
+    def apply(self, name, data, message="a test"):
+        (self.folder / "rule.json").write_text(json.dumps({"id": name, "data": data}))
+        self.run(f"tradewind apply -f rule.json --wait=all -m '{message}' {self.server}")
+
+    def copy(self, part):
+        """Waits for the dashboard to offer a command that contains this text."""
+        return until(lambda: next((one for one in offered(self.tab) or [] if part in one), None),
+                     f"command with {part}")
+
+    def click(self, selector):
+        element = f"document.querySelector({json.dumps(selector)})"
+        until(lambda: self.tab.run(f"Boolean({element})"), selector)
+        self.tab.run(f"{element}.click()")
+
+    def send_requests(self, url):
+        ended = threading.Event()
+
+        def send():
+            while not ended.wait(0.02):
+                answers(url)
+
+        thread = threading.Thread(target=send)
+        thread.start()
+        self.stack.callback(thread.join)
+        self.stack.callback(ended.set)
+
+
+def kill(process):
+    if process.poll() is None:
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+@contextlib.contextmanager
+def running(setting, requires="nothing"):
+    with contextlib.ExitStack() as stack:
+        yield Fleet(setting, stack, requires)
+
+
+def responding(body):
+    return {"match": {"any": [{"path": {"prefix": "/"}}]}, "respond": {"body": body}}
+
+
+@claim("page", "its first steps work with each kind of credentials", modules=["websockets"])
+def first_steps(setting):
+    for requires in ["nothing", "token", "certificate"]:
+        with running(setting, requires) as fleet:
+            _, traffic, _ = fleet.start_node(fleet.copy("tradewind node"))
+            fleet.tab.finds(r"No rules yet")
+            fleet.run(fleet.copy("tradewind apply"))
+            equal(answers(f"http://127.0.0.1:{traffic}/hello"), "hello from the proxy\n", requires)
+
+
+@claim("page", "its commands change this cluster, not the current one", modules=["websockets"])
+def commands(setting):
+    with running(setting) as fleet:
+        _, traffic, peer = fleet.add_node("fra1", "fra")
+        lost, _, _ = fleet.start_node(f"tradewind node --id=-x --region fra --data x {fleet.server}")
+        fleet.tab.finds(r"2 nodes")
+        for body in ["one", "two"]:
+            fleet.apply("shop", responding(body))
+        fleet.tab.finds(r"shop\s+1 → 2")
+        fleet.click(".changes li:first-child button")
+        fleet.run(fleet.copy("rule rollback"))
+        until(lambda: answers(f"http://127.0.0.1:{traffic}/") == "one", "rollback")
+
+        fleet.click("[data-open='region fra']")
+        fleet.click("[data-do=drain][data-node='-x']")
+        fleet.run(fleet.copy("tradewind drain"))
+        fleet.click("dialog button[value=close]")
+        fleet.run(fleet.copy("tradewind undrain"))
+        kill(lost)
+        fleet.run(fleet.copy("tradewind forget"))
+        fleet.tab.finds(r"1 node, all healthy")
+
+        fleet.open(peer)
+        fleet.tab.finds(r"node fra1")
+        fleet.click("[data-open='rule shop']")
+        check("a test" in fleet.run(fleet.copy("rule history")), "the history is of another cluster")
+        fleet.click(".changes li:last-child button")
+        fleet.run(fleet.copy("rule delete"))
+        fleet.tab.finds(r"No rules yet")
+
+
+@claim("page", "it shows a site that refuses everybody, and the way back", modules=["websockets"])
+def refusing_site(setting):
+    with running(setting) as fleet:
+        _, traffic, _ = fleet.add_node("fra1", "fra")
+        fleet.apply("shop", responding("shop"))
+        fleet.apply("staff", {"site": {}, "filters": [
+            {"basicAuth": {"users": [ANNA]}, "when": [{"path": {"prefix": "/admin"}}]},
+            {"rateLimit": {"rate": "1000/s"}}]})
+        fleet.send_requests(f"http://127.0.0.1:{traffic}/")
+        fleet.tab.finds(r"0 % failed, 0 % refused", r"site staff\s+password", r"1000/s",
+                        r"site for 1 rule\s+\d", r"Requests in the last [2-5]0 s", r"2xx")
+
+        office = {"access": {"allow": [{"clientAddress": ["192.0.2.0/24"]}]}}
+        fleet.apply("office", {"site": {}, "filters": [office]}, "only for the office")
+        fleet.tab.finds(r"100 % refused", r"denied access\s+.*by the site office",
+                        r"revision \d+ at .*only for the office")
+        check("office" in fleet.tab.run("document.querySelector('.verdict.bad').innerText"), "headline")
+        fleet.run(fleet.tab.run("document.querySelector('.remedy [data-do=copy]').dataset.text"))
+        until(lambda: fleet.tab.run("Boolean(document.querySelector('.verdict.good'))"), "recovery")
+
+
+@claim("page", "it shows a drained region, and undrains it", modules=["websockets"])
+def drained_region(setting):
+    with running(setting) as fleet:
+        fleet.add_node("fra1", "fra")
+        _, traffic, _ = fleet.add_node("sin1", "sin")
+        fleet.tab.finds(r"2 nodes")
+        fleet.apply("ready", {"match": {"any": [{"path": {"exact": "/ready"}}]}, "ready": {}})
+        fleet.run(f"tradewind drain --region sin -m 'power work' --author ben {fleet.server}")
+        fleet.tab.finds(r"answers readiness checks", r"sin\s+drained\s+power work\s+since .*by ben")
+        until(lambda: not answers(f"http://127.0.0.1:{traffic}/ready"), "503")
+        fleet.run(fleet.copy("undrain --region"))
+        until(lambda: answers(f"http://127.0.0.1:{traffic}/ready"), "200")
+        until(lambda: "region is drained" not in fleet.tab.text(), "end of the drain")
+
+
+@claim("page", "it shows a group in one line", modules=["websockets"])
+def group(setting):
+    with running(setting, "certificate") as fleet:
+        fleet.run(f"tradewind join-token --group edge --region fra --valid 90d {fleet.server} > join")
+        nodes = [fleet.start_node(f"tradewind node --join join --data n{n}") for n in range(3)]
+        text = fleet.tab.finds(r"edge fra\s+3 nodes")
+        check("edge-" not in text, text)
+        kill(nodes[0][0])
+        fleet.tab.finds(r"edge fra\s+2 nodes, 1 lost")
+        fleet.click(".groups button")
+        fleet.tab.finds(r"edge-\w{10}\s+lost", r"edge-\w{10}\s+live")
+
+
+@claim("page", "it shows a node's certificate and its relay port", modules=["websockets"])
+def certificate_and_relay(setting):
+    with running(setting, "certificate") as fleet:
+        tls, relay = free_ports(2)
+        fleet.start_node(f"{fleet.copy('tradewind node')} --relay-listen 127.0.0.1:{relay} "
+                         f"--listen-tls 127.0.0.1:{tls} --certificate {setting.certificate}")
+        fleet.apply("shop", {"match": {"hosts": [NAME]}, "respond": {"body": "shop"}})
+        fleet.tab.finds(r"from a file at fra1\s+\w+\s+.*, in 4\d h", r"TLS until|certificate expires in",
+                        rf"fra1 fra\s+live\s+127\.0\.0\.1:{relay}")
