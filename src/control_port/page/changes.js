@@ -13,7 +13,6 @@ import { quoted } from "./shell.js";
 const ROWS = 6;
 /** Rules of one change whose difference is shown. */
 const DIFFERENCES = 5;
-const HOUR = 3_600_000;
 
 export function lastHour(fleet, ui) {
   const changes = fleet.changes ?? [];
@@ -21,7 +20,7 @@ export function lastHour(fleet, ui) {
   const shown = changes.filter((change, index) =>
     isAll || index < ROWS || change.revision === ui.change);
   const span = chartSpan(fleet);
-  const covered = span >= HOUR ? "hour" : duration(span);
+  const covered = duration(span).replace(/^1\smin$/, "minute").replace(/^1\sh$/, "hour");
   const title = span ? `Requests in the last ${covered}` : "What changed in the last hour";
   if (!span && changes.length === 0) return [];
   return [

@@ -1,6 +1,6 @@
 // Commands that can be copied. `shell.js` decides what they say.
 
-import { h } from "./dom.js";
+import { h, withCode } from "./dom.js";
 import { visible } from "./format.js";
 import { addressed, serversOf, splitAdvice } from "./shell.js";
 
@@ -14,13 +14,11 @@ export function useCluster(fleet) {
 /** The next step: its prose, and its command for copying. */
 export function next(text, given) {
   const advice = splitAdvice(text ?? "", given);
-  return [prose(advice.before), advice.command && command(advice.command), prose(advice.after)];
+  const parts = [prose(advice.before), advice.command && command(advice.command), prose(advice.after)];
+  return parts.filter(Boolean).flatMap((part, at) => (at > 0 ? [" ", part] : part));
 }
 
-function prose(text) {
-  return text ? h("span", { class: "next" }, visible(text).split("`").map((part, at) =>
-    (at % 2 === 1 ? h("code", {}, part) : part))) : null;
-}
+const prose = (text) => (text ? h("span", { class: "next" }, withCode(text)) : null);
 
 /** One command; without a button if it would not run, or not reach this cluster. */
 export function command(text) {

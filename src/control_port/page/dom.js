@@ -3,6 +3,8 @@
 // Text from documents becomes text nodes and attribute values only, never markup. Elements that stay
 // keep their focus, selection and scroll position.
 
+import { visible } from "./format.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 
 /** An element: `vars` are CSS variables; absent children are left out. */
@@ -17,6 +19,10 @@ export function svg(tag, attributes = {}, ...children) {
 
 /** A name from outside: its direction of writing does not reorder what stands beside it. */
 export const name = (text) => h("bdi", { title: text.length > 24 ? text : null }, text);
+
+/** A message in which backticks enclose code. */
+export const withCode = (text) =>
+  visible(text).split("`").map((part, at) => (at % 2 === 1 ? h("code", {}, part) : part));
 
 function build(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {

@@ -1,7 +1,7 @@
 // Whether traffic is healthy, in one sentence, with the causes and what to do.
 
 import { next } from "./commands.js";
-import { h, name } from "./dom.js";
+import { h, name, withCode } from "./dom.js";
 import { count, duration, isKnown, percent, time, visible } from "./format.js";
 import { refusals, trafficTone } from "./refusals.js";
 import { shortened } from "./tables.js";
@@ -30,10 +30,10 @@ export function health(fleet, ui) {
   const [headline, ...evidence] = first ? sentence(first).split("; ") : [otherwise];
   return [
     h("p", { class: `verdict ${tone}${headline.length > LONG_HEADLINE ? " long" : ""}`,
-      role: "status" }, fleet.ageMs > OLD ? `At ${time(fleet.at)}: ` : "", headline),
+      role: "status" }, fleet.ageMs > OLD ? `At ${time(fleet.at)}: ` : "", withCode(headline)),
     tone === "bad" ? h("p", { class: "figures", "data-key": "figures" }, figures(fleet)) : null,
     first ? h("div", { class: "remedy", "data-key": "remedy" },
-      evidence.length > 0 ? h("p", {}, evidence.join("; ")) : null,
+      evidence.length > 0 ? h("p", {}, withCode(evidence.join("; "))) : null,
       commit(first, fleet), advice(first)) : null,
     fleet.detached ? h("p", { class: "detached", "data-key": "detached" },
       `This node works without an orchestrator: ${visible(fleet.detached)}. `,
@@ -41,7 +41,7 @@ export function health(fleet, ui) {
     refusals(fleet, ui),
     shown.length === 0 ? null : h("ul", { class: "problems", "data-key": "problems" },
       shown.map((problem) => h("li", { class: TONES.get(problem.severity) ?? "off" },
-        h("span", { class: "what" }, sentence(problem)), advice(problem)))),
+        h("span", { class: "what" }, withCode(sentence(problem))), advice(problem)))),
     more,
   ];
 }

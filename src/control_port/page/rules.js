@@ -15,7 +15,7 @@ import { filtered, filterField, ruleLink, shortened, table } from "./tables.js";
 /** Rules that are shown at first, and versions of one. */
 const ROWS = 20;
 const VERSIONS = 10;
-/** Targets that are named in a row. */
+/** A rule with more targets than these names only its first one. */
 const TARGETS = 2;
 /** Failures that are marked. */
 const FAILING = 0.01;
@@ -126,9 +126,10 @@ function does(rule, fleet) {
   const targets = targetsOf(rule, fleet);
   const total = rule.targets?.length ?? 0;
   if (total === 0) return "proxies";
-  const named = targets.slice(0, TARGETS).map((target) => shortUrl(target.url)).join(", ");
+  const shown = total > TARGETS ? 1 : TARGETS;
+  const named = targets.slice(0, shown).map((target) => shortUrl(target.url)).join(", ");
   if (!named) return plural(total, "target");
-  return total > TARGETS ? `${named} and ${total - TARGETS} more` : named;
+  return total > shown ? `${named} and ${total - shown} more` : named;
 }
 
 function siteReach({ rulesAffected }) {

@@ -30,7 +30,7 @@ const columns = (fleet) => [
     h("small", {}, ` ${KINDS.get(source.kind) ?? words(source.kind)}`)] },
   { title: "state", kind: "narrow", cell: (source) => state(toneOf(source), words(source.state)) },
   { title: "last report", kind: "narrow", cell: ({ lastHeardAt }) =>
-    (isKnown(lastHeardAt) ? relative(Math.min(lastHeardAt, fleet.at), fleet.at) : "never") },
+    (isKnown(lastHeardAt) ? relative(Math.min(lastHeardAt, fleet.at), fleet.at) : "unknown") },
   { title: "writes", kind: "wide", cell: ({ rules, prefix, detail }) => [
     isKnown(rules) ? plural(rules, "rule") : "rules",
     prefix ? [" with the prefix ", h("code", {}, visible(prefix))] : null,

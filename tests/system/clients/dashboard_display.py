@@ -143,7 +143,7 @@ def colours(setting):
 @claim("page", "its chart fills its width, and the keyboard operates it", modules=["websockets"])
 def chart_and_keyboard(setting):
     with display(setting) as screen:
-        for steps, span in [(1, "10 s"), (6, "1 min"), (360, "hour")]:
+        for steps, span in [(1, "10 s"), (6, "minute"), (360, "hour")]:
             fleet = documents.healthy()
             fleet["history"] = documents.history(fleet["at"], steps)
             fleet["history"]["requestsPerSecond"][:0] = [None] * (360 - steps)

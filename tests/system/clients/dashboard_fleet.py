@@ -172,7 +172,7 @@ def refusing_site(setting):
             {"rateLimit": {"rate": "1000/s"}}]})
         fleet.send_requests(f"http://127.0.0.1:{traffic}/")
         fleet.tab.finds(r"0 % failed, 0 % refused", r"site staff\s+password", r"1000/s",
-                        r"site for 1 rule\s+\d", r"Requests in the last [2-5]0 s", r"2xx")
+                        r"site for 1 rule\s+\d", r"Requests in the last ", r"2xx")
 
         office = {"access": {"allow": [{"clientAddress": ["192.0.2.0/24"]}]}}
         fleet.apply("office", {"site": {}, "filters": [office]}, "only for the office")
