@@ -4,10 +4,12 @@ The reader's current cluster is another one, so a command only works if it names
 """
 
 import contextlib
+import http.server
 import json
 import os
 import pathlib
 import signal
+import socketserver
 import subprocess
 import tempfile
 import threading
@@ -28,21 +30,21 @@ class Fleet:
         self.folder = pathlib.Path(tempfile.mkdtemp(dir=setting.folder))
         (self.folder / "tradewind").symlink_to(pathlib.Path(setting.binary).resolve())
         self.environment = {"HOME": str(self.folder), "PATH": f"{self.folder}:{os.environ['PATH']}"}
-        grpc, http, nobody = free_ports(3)
+        grpc, page, nobody = free_ports(3)
         self.server = f"--orchestrator http://127.0.0.1:{grpc}"
         flags = {"nothing": "", "token": "--token-file token", "certificate": "--advertise 127.0.0.1"}
         if requires == "token":
             self.run("tradewind token --out token")
         self.start(f"tradewind orchestrator --data store --grpc-listen 127.0.0.1:{grpc} "
-                   f"--http-listen 127.0.0.1:{http} {flags[requires]}")
-        until(lambda: answers(f"http://127.0.0.1:{http}/livez"), "orchestrator")
+                   f"--http-listen 127.0.0.1:{page} {flags[requires]}")
+        until(lambda: answers(f"http://127.0.0.1:{page}/livez"), "orchestrator")
         if requires == "certificate":
             self.run("cp store/operator.token token && tradewind login --name this < token")
         self.run(f"tradewind cluster add other --orchestrator http://127.0.0.1:{nobody}")
         self.run("tradewind cluster use other")
         self.tab = stack.enter_context(browser())
         self.tab.call("Security.setIgnoreCertificateErrors", ignore=True)
-        self.open(http)
+        self.open(page)
 
     def open(self, port):
         self.tab.open(f"http://127.0.0.1:{port}/")
@@ -220,3 +222,31 @@ def certificate_and_relay(setting):
         fleet.apply("shop", {"match": {"hosts": [NAME]}, "respond": {"body": "shop"}})
         fleet.tab.finds(r"from a file at fra1\s+\w+\s+.*, in 4\d h", r"TLS until|certificate expires in",
                         rf"fra1 fra\s+live\s+127\.0\.0\.1:{relay}")
+
+
+class EmptyDocker(http.server.BaseHTTPRequestHandler):
+    """A Docker daemon without containers, whose stream of events stays silent."""
+
+    def do_GET(self):
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n")
+        if self.path.startswith("/events"):
+            self.rfile.read()
+        else:
+            self.wfile.write(b'{"ID": "1", "Name": "build-host"}' if self.path == "/info" else b"[]")
+
+
+@claim("page", "it shows a sync that has died, and dismisses it", modules=["websockets"])
+def sync_source(setting):
+    with running(setting) as fleet:
+        fleet.add_node("fra1", "fra")
+        daemon = socketserver.ThreadingUnixStreamServer(str(fleet.folder / "mock.sock"), EmptyDocker)
+        fleet.stack.enter_context(daemon)
+        threading.Thread(target=daemon.serve_forever).start()
+        fleet.stack.callback(daemon.shutdown)
+        sync = fleet.start(f"tradewind sync docker --socket {daemon.server_address} "
+                           f"--heartbeat-timeout 5s {fleet.server}")
+        fleet.tab.finds(r"build-host Docker\s+live")
+        kill(sync)
+        fleet.tab.finds(r"1 sync source needs attention", r"silent\s+\d+ s ago")
+        fleet.run(fleet.copy("rule delete"))
+        until(lambda: "sync source" not in fleet.tab.text(), "end of the source")
