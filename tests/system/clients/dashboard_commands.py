@@ -92,6 +92,8 @@ def servers(setting):
         ({"source": node}, "status", f"status {there}"),
         ({"source": node, "detached": "lost"}, "status", "status --node http://ops.example:7501"),
         ({"source": node, "detached": "lost"}, "forget a", f"forget a {there}"),
+        ({"source": node, "detached": "lost"}, "undrain --region sin",
+         "undrain --region sin --node http://ops.example:7501"),
         ({"source": {"kind": "node"}}, "forget a", None),
     ]
     with display(setting) as screen:
