@@ -1,5 +1,7 @@
 //! `tradewind node --join`: from flags to a membership, and the messages when there is none.
 
+use std::path::Path;
+
 use super::node_arguments::NodeArguments;
 use super::values::entries;
 use crate::console::failure::Failure;
@@ -12,7 +14,7 @@ use crate::node::joining::error::JoinError;
 pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, Failure> {
     let flags = JoinFlags {
         data: arguments.data.clone(),
-        token: arguments.join.as_deref().map(TokenSource::of),
+        token: arguments.join.clone().or_else(credential).as_deref().map(TokenSource::of),
         orchestrators: entries(&arguments.orchestrators),
         id: arguments.id.clone(),
         region: arguments.common.region.trim().to_owned(),
@@ -31,6 +33,12 @@ pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, 
     Ok(decided)
 }
 
+/// The path of the token that systemd has passed with `LoadCredential=`, if there is one.
+fn credential() -> Option<String> {
+    let path = format!("{}/{CREDENTIAL}", std::env::var("CREDENTIALS_DIRECTORY").ok()?);
+    Path::new(&path).exists().then_some(path)
+}
+
 /// The message and the exit code. A service manager does not restart a node after a refusal.
 pub(super) fn failure(error: JoinError) -> Failure {
     match error {
@@ -42,4 +50,5 @@ pub(super) fn failure(error: JoinError) -> Failure {
     }
 }
 
+const CREDENTIAL: &str = "tradewind.join-token";
 const CANNOT_JOIN: &str = "the node cannot join the cluster";

@@ -20,6 +20,7 @@ pub(crate) struct NodeArguments {
     /// A token from `tradewind join-token`, a file that contains it, or - for standard input. The
     /// token gives the node its name, region, certificate and orchestrator. A node that has joined
     /// keeps its name. A node of a group reads the file again to renew its certificate
+    /// [default: the systemd credential tradewind.join-token, if there is one]
     #[arg(long, env = "TRADEWIND_JOIN", value_name = "TOKEN", hide_env_values = true)]
     pub(crate) join: Option<String>,
     /// An address for HTTP from clients; :8080 stands for all interfaces (repeatable)

@@ -114,14 +114,36 @@ fn the_documented_units_start() {
     let orchestrator = Unit::new("tradewind-orchestrator", &orchestrator);
     let _running = Running(orchestrator.command("ExecStart=").spawn().unwrap());
     orchestrator.ready();
-    let node = [
-        ("TRADEWIND_ID", "a".to_owned()),
+
+    // systemd sets the variable even if the credential does not exist.
+    let credentials = tempfile::tempdir().unwrap();
+    let mut node = vec![
+        ("CREDENTIALS_DIRECTORY", credentials.path().display().to_string()),
         ("TRADEWIND_LISTEN", at(2)),
         ("TRADEWIND_PEER_LISTEN", at(3)),
+        ("TRADEWIND_ID", "a".to_owned()),
     ];
-    let node = Unit::new("tradewind-node", &node);
-    let _running = Running(node.command("ExecStart=").spawn().unwrap());
-    node.ready();
+    let alone = Unit::new("tradewind-node", &node);
+    let running = Running(alone.command("ExecStart=").spawn().unwrap());
+    alone.ready();
+    drop(running);
+
+    let operate = |arguments: &[&str]| {
+        let data = orchestrator.home.path().join("state/tradewind-orchestrator");
+        let output = binary().args(arguments).env("TRADEWIND_DATA", data).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let token = operate(&["join-token", "--id", "from-credential"]);
+    std::fs::write(credentials.path().join("tradewind.join-token"), token).unwrap();
+    node.pop();
+    let member = Unit::new("tradewind-node", &node);
+    assert!(member.text.contains("\nLoadCredential=tradewind.join-token\n"));
+    let _running = Running(member.command("ExecStart=").spawn().unwrap());
+    member.ready();
+    eventually(Duration::from_secs(20), "the node has joined", || {
+        operate(&["status"]).contains("from-credential").then_some(())
+    });
 }
 
 #[test]
