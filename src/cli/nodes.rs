@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::arguments::{ForgetArguments, NodeNameArguments};
-use super::groups;
+use super::arguments::ForgetArguments;
 use super::connection::FleetArguments;
+use super::groups;
 use crate::console::failure::Failure;
 use crate::console::output;
 

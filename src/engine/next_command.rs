@@ -11,6 +11,10 @@ pub(super) fn next_command(next: &str) -> Option<String> {
     if starts.next().is_some() {
         return None;
     }
+    // As in "a token of `tradewind join-token`", which names a command without its arguments.
+    if before.ends_with(" of `") {
+        return None;
+    }
     let command = if before.ends_with('`') {
         rest.split('`').next()?
     } else if before.is_empty() || before.ends_with(": ") {
@@ -70,6 +74,7 @@ mod tests {
             "let it join: tradewind join-token --id NAME",
             "tradewind certificate list; after a correction, tradewind certificate renew a",
             "start tradewind again",
+            "join with a token of `tradewind join-token`",
         ] {
             assert_eq!(next_command(next), None, "{next}");
         }

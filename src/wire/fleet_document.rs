@@ -340,7 +340,11 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
         let is_counted = !matches!(rule.action, Action::Ready(_) | Action::Drain(_));
         if let Some(by) = never.get(id) {
             labels.push(json!({ "kind": "never_matches", "by": by.to_string() }));
-        } else if is_counted && is_complete && !may_apply && own.is_none_or(|own| own.requests.answered == 0) {
+        } else if is_counted
+            && is_complete
+            && !may_apply
+            && own.is_none_or(|own| own.requests.answered == 0)
+        {
             labels.push(json!({ "kind": "no_traffic" }));
         }
         labels.extend(canary(id, rule, facts.overview, targets));

@@ -211,7 +211,13 @@ impl RoutesState {
     /// Publishes the snapshot to the traffic threads: one swap.
     pub(crate) fn publish(&self) {
         let (table, protection) = (self.table.clone(), self.protection.clone());
-        let routes = Routes::new(table, protection, self.former.rules(), self.relay_routes(), self.readiness.clone());
+        let routes = Routes::new(
+            table,
+            protection,
+            self.former.rules(),
+            self.relay_routes(),
+            self.readiness.clone(),
+        );
         self.published.store(Arc::new(routes));
     }
 

@@ -83,7 +83,8 @@ fn report_readiness(request: &Routed<'_>, trace: &mut Trace) -> Box<Verdict> {
     let step = |text: String| Step::new("ready", Some(route), text);
     if request.node.is_none() {
         trace.assume("the node is ready and its region is not drained".to_owned());
-    } else if let Some(NotReady { cause, failed_rule, .. }) = routes.readiness.answer(routes, route) {
+    } else if let Some(NotReady { cause, failed_rule, .. }) = routes.readiness.answer(routes, route)
+    {
         let mut text = format!("the node reports that it is not ready: `{}`", cause.as_str());
         if let Some(rule) = failed_rule {
             text.push_str(&format!(", because the rule `{rule}` has no usable target"));
