@@ -69,6 +69,11 @@ kubernetes: release
 traefik count="200" *seed: release
     tests/system/traefik_differential.py {{ binary }} "$@"
 
+# A thousand nodes of a group come and go; `--help` lists the options
+[group('system tests')]
+groups *arguments: release
+    tests/system/groups.py {{ binary }} "$@"
+
 # Two machines, set up as in docs/start/fleet.md
 [group('system tests in network namespaces, as root')]
 machines: release
@@ -98,6 +103,11 @@ procedures: release
 [group('system tests in network namespaces, as root')]
 relays *arguments: release
     tests/system/netns/relays.py {{ binary }} "$@"
+
+# The recipes of docs/guides/bring-clients.md (needs gdnsd, PowerDNS, unbound, BIRD and HAProxy)
+[group('system tests in network namespaces, as root')]
+arrival *parts: release
+    tests/system/netns/arrival.py {{ binary }} "$@"
 
 # The compose fleet while parts of it are stopped
 [group('system tests with a Docker daemon')]

@@ -165,6 +165,15 @@ groups:
   # its cause, and not while another one says more about it.
   - name: tradewind-fleet
     rules:
+      - alert: TradewindGroupLost
+        expr: max by (group) (tradewind_group_nodes{state="running"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The group {{ $labels.group }} has lost all its nodes'
+          description: >-
+            None of them ended normally. Check the machines and their network. If the group was removed
+            on purpose, run `tradewind forget --group {{ $labels.group }}`.
       - alert: TradewindNodeGone
         expr: max(sum by (instance) (tradewind_nodes{state=~"gone|silent"})) > 0
         for: 1m
