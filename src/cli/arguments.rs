@@ -13,7 +13,6 @@ use super::completion;
 use super::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
 use super::differences::PruneArguments;
 use super::drain_arguments::{DrainArguments, SubjectArguments};
-use super::fleet::StatusArguments;
 use super::identity::{JoinTokenArguments, RevokeArguments, TokenArguments};
 use super::import::ImportArguments;
 use super::keys::KeysArguments;
@@ -157,6 +156,15 @@ pub(crate) enum Command {
     },
     /// Print the version
     Version,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArguments {
+    /// List every node of each group, not only those that need attention
+    #[arg(long)]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) client: ClientArguments,
 }
 
 #[derive(Debug, Args)]

@@ -1,8 +1,8 @@
 //! `status`, `propagation` and `check`: the fleet as the orchestrator sees it.
 
-use clap::Args;
 use serde_json::json;
 
+use super::arguments::StatusArguments;
 use super::connection::{ClientArguments, FleetArguments};
 use super::groups;
 use crate::console::client::{Fleet, NodeRow, Problem};
@@ -12,15 +12,6 @@ use crate::console::output::{self, Format, say};
 use crate::console::propagation::{ago, propagation_text};
 use crate::model::plural::plural;
 use crate::wire::rules::yaml::to_yaml;
-
-#[derive(Debug, Args)]
-pub(crate) struct StatusArguments {
-    /// List every node of each group, not only those that need attention
-    #[arg(long)]
-    all: bool,
-    #[command(flatten)]
-    client: ClientArguments,
-}
 
 /// `tradewind status`.
 pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {

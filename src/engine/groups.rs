@@ -14,12 +14,10 @@ use super::followers::{Follower, Followers};
 use super::node_state::{NodeState, Observation, Severity, node_state, span};
 use super::problems::Problem;
 use super::relay_regions::names;
-use crate::model::group::{GroupMembership, GroupName};
+use crate::model::group::{GroupMembership, GroupName, LOST_RETENTION};
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::moment::{Moment, WallTime};
 
-/// How long a node that is lost stays known.
-pub const LOST_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// How long a group may be without nodes before that is an error. A hand-over, or the switch to another
 /// orchestrator, takes less.
 pub const RECONNECT_GRACE: Duration = Duration::from_secs(5);

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use super::followers::{Follower, Followers};
-use super::groups::LOST_RETENTION;
 use super::times::TIMES;
 use crate::model::follow::RejectedRule;
+use crate::model::group::LOST_RETENTION;
 use crate::model::head::Position;
 use crate::model::moment::Moment;
 use crate::model::rule::RULE_FORMAT;

@@ -13,6 +13,8 @@ use super::ids::{NodeId, RuleId};
 use super::marks::REVOKED;
 use super::moment::{WallTime, millis};
 
+/// How long a node that is lost stays known.
+pub const LOST_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// The longest name of a group: the names of its nodes have a dash and `KEY_CHARACTERS` more.
 pub const MAX_NAME_LENGTH: usize = 63 - 1 - KEY_CHARACTERS;
 /// Characters of the hash of a key in the name of a node: 50 bits.

@@ -84,7 +84,7 @@ fn a_drain_holds_until_an_operator_ends_it() {
     assert_eq!(fra.answer(), Some((200, "ready".into())));
     ok(&["healthcheck", "--node", &sin.peer]);
     let explained = cluster.ok(&["explain", "http://a/ready", "--node", "sin1"]);
-    assert!(explained.contains("status 503, drained"), "{explained}");
+    assert!(explained.starts_with("503") && explained.contains("`drained`"), "{explained}");
     assert!(cluster.ok(&["status"]).contains("(power work): no requests arrive any more"));
     let status: Value = serde_json::from_str(&cluster.ok(&["status", "-o", "json"])).unwrap();
     let row = &status["drainedRegions"][0];

@@ -42,6 +42,10 @@ fn declared_fields(message: &MessageType, all: &mut BTreeSet<String>) {
 fn every_field_of_a_rule_is_read_and_kept() {
     let (mut found, mut all) = (BTreeSet::new(), BTreeSet::new());
     declared_fields(rule_data(), &mut all);
+    // `any_rule` makes no drains, because each is valid under one id only.
+    let drain = serde_json::json!({ "drain": { "region": "sin", "message": "power work" } });
+    let drain = rule_data_from_json("tradewind.drain.sin", &drain).unwrap();
+    given_fields(rule_data(), &stored_tree(&drain.data).unwrap(), &mut found);
     let (any_rule, mut runner) = (any_rule(), TestRunner::deterministic());
     for _ in 0..10_000 {
         if found.len() == all.len() {

@@ -107,7 +107,7 @@ fn start() -> Option<(Bind, Pebble, Fleet)> {
 /// The first row of `certificate list`.
 fn listed(fleet: &Fleet) -> serde_json::Value {
     let list = fleet.ok(&["certificate", "list", "-o", "json"]);
-    serde_json::from_str::<serde_json::Value>(&list).unwrap()["certificates"][0].take()
+    serde_json::from_str::<serde_json::Value>(&list).unwrap()["certificates"][0].clone()
 }
 
 fn restart(fleet: &mut Fleet) {

@@ -85,14 +85,14 @@ fn report_readiness(request: &Routed<'_>, trace: &mut Trace) -> Box<Verdict> {
         trace.assume("the node is ready and its region is not drained".to_owned());
     } else if let Some(NotReady { cause, failed_rule, .. }) = routes.readiness.answer(routes, route)
     {
-        let mut text = format!("the node reports that it is not ready: `{}`", cause.as_str());
+        let mut text = format!("the node reports `{}`", cause.as_str());
         if let Some(rule) = failed_rule {
             text.push_str(&format!(", because the rule `{rule}` has no usable target"));
         }
         let verdict = step(text).responds("ready", StatusCode::SERVICE_UNAVAILABLE);
         return verdict.with_next("tradewind check");
     }
-    step("the node reports that it is ready".to_owned()).responds("ready", StatusCode::OK)
+    step("the node reports `ready`".to_owned()).responds("ready", StatusCode::OK)
 }
 
 /// `limits.maxRequestBody`, `limits.maxInFlight`, and the edits of the request's headers.
