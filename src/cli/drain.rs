@@ -32,7 +32,7 @@ const NODE_REFRESH_TIME: Duration = Duration::from_millis(1_500);
 
 /// Where the rule of a drain is written.
 enum Destination {
-    Orchestrator(Client),
+    Orchestrator(Box<Client>),
     Node(Http),
 }
 
@@ -130,7 +130,7 @@ impl Destination {
             }
             failure.next("write it at any node instead: add --node http://HOST:7500")
         })?;
-        Ok(Destination::Orchestrator(client.with_note(subject.note.note())))
+        Ok(Destination::Orchestrator(Box::new(client.with_note(subject.note.note()))))
     }
 
     async fn rules(&self) -> Result<HeldRules, Failure> {

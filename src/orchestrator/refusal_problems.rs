@@ -46,7 +46,7 @@ fn past_versions(
     now: WallTime,
 ) -> Vec<PastVersion> {
     let versions = in_force(records, id).into_iter().map(|Filed { record, note, .. }| {
-        let rollout = record.body.data().and_then(|data| rollout_of(data));
+        let rollout = record.body.data().and_then(rollout_of);
         PastVersion {
             version: record.version,
             revision: record.revision,

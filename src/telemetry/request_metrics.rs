@@ -234,6 +234,11 @@ impl RequestMetrics {
         histogram::write("tradewind_request_duration_seconds", help, &[("", &duration)], out);
         let help = "To the response head, without the time spent waiting for the target.";
         histogram::write("tradewind_proxy_overhead_seconds", help, &[("", &overhead)], out);
+        self.write_totals(out);
+    }
+
+    /// Writes the gauges and counters that have no labels.
+    fn write_totals(&self, out: &mut String) {
         let gauges = [
             ("tradewind_requests_in_flight", &self.in_flight, "Requests under way."),
             ("tradewind_connections", &self.connections, "Open connections of clients."),

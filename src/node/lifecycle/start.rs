@@ -97,16 +97,16 @@ impl Node {
             auth_sources: serving.auth_sources,
             page: FleetPage::new(&options, view.clone(), serving.published.clone(), clock),
             published: serving.published,
-            activator: serving.activator.clone(),
+            activator: serving.activator,
             active: serving.active,
             clock,
-            metrics: metrics.clone(),
+            metrics,
             requests: serving.requests,
             traffic: options.traffic.clone(),
             access_log: options.access_log.clone(),
-            policy: policy.clone(),
+            policy,
             access: options.access(&view, clock),
-            events: events.clone(),
+            events,
             orchestrators: clients.orchestrators.clone(),
             disk: disk.clone(),
             rules_file: Arc::new(ArcSwap::from_pointee("none".to_string())),
@@ -124,29 +124,40 @@ impl Node {
         crate::node::readiness::start(&server, &over);
         let peers = peer_server::serve(listener, server.clone(), over.clone());
         let file_read = start_tasks(&options, &server, &serving.policy, &clients.peers, over);
-        let driver = Driver {
-            engine,
-            clock,
-            mailbox,
-            messages: messages.clone(),
-            view,
-            activator: serving.activator,
-            disk: disk.clone(),
-            policy,
-            clients,
-            metrics,
-            events,
-            event_json: peer_server::event_json,
-            waiting: task::Waiting::default(),
-            follow: Follow::default(),
-            problems: Problems::new(options.rules.is_some()),
-            summary_interval: Duration::ZERO,
-        };
+        let driver = new_driver(&options, &server, engine, mailbox, clients);
         let driver = background::spawn(driver.run());
         let rules_active = rules_active(prepared, file_read, &messages, &server);
         open(inherited, peers, rules_active, old.zip(Some(&*server.published))).await?;
         let proxy = ProxyHandle::start(proxy).map_err(NodeError::Traffic)?;
         Ok(Node { peer, peer_socket, messages, ended, server, disk, proxy, driver, _served })
+    }
+}
+
+/// The task that owns the engine. It shares the node's state with the peer port.
+fn new_driver(
+    options: &NodeOptions,
+    server: &peer_server::PeerState,
+    engine: Engine,
+    mailbox: mpsc::Receiver<Message>,
+    clients: ControlClients,
+) -> Driver {
+    Driver {
+        engine,
+        clock: server.clock,
+        mailbox,
+        messages: server.notes.clone(),
+        view: server.view.clone(),
+        activator: server.activator.clone(),
+        disk: server.disk.clone(),
+        policy: server.policy.clone(),
+        clients,
+        metrics: server.metrics.clone(),
+        events: server.events.clone(),
+        event_json: peer_server::event_json,
+        waiting: task::Waiting::default(),
+        follow: Follow::default(),
+        problems: Problems::new(options.rules.is_some()),
+        summary_interval: Duration::ZERO,
     }
 }
 
