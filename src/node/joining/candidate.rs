@@ -91,7 +91,7 @@ impl Candidate {
         loop {
             match seeds::find(urls, &client, &self.token.read().text, None).await {
                 Ok(_) => return Ok(()),
-                Err(SeedError::Unavailable(why)) => progress.at_seeds(why),
+                Err(SeedError::Unavailable(why)) => progress.not_admitted(why),
                 Err(refusal) => return Err(JoinError::Refused(refusal.to_string())),
             }
             tokio::time::sleep(SEARCH_INTERVAL).await;

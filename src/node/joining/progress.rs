@@ -1,6 +1,10 @@
 //! Why a node has no certificate yet, in words for its log and its health checks.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// How many different reasons of seeds get a warning of their own.
+const MAX_LOGGED_REASONS: usize = 32;
 
 /// The results of the latest attempts to join. Clones share them.
 #[derive(Clone, Default)]
@@ -10,6 +14,7 @@ pub(super) struct Progress(Arc<Mutex<Attempts>>);
 struct Attempts {
     at_orchestrators: String,
     at_seeds: String,
+    logged_reasons: BTreeSet<String>,
 }
 
 impl Progress {
@@ -21,6 +26,19 @@ impl Progress {
     /// Notes which seed the node follows, or why it follows none.
     pub(super) fn at_seeds(&self, text: String) {
         self.lock().at_seeds = text;
+    }
+
+    /// Notes why no seed has admitted the node, and logs each new reason once.
+    pub(super) fn not_admitted(&self, why: String) {
+        if self.is_new_reason(&why) {
+            tracing::warn!(%why, "no seed has admitted this node yet; retrying");
+        }
+        self.at_seeds(why);
+    }
+
+    fn is_new_reason(&self, why: &str) -> bool {
+        let logged = &mut self.lock().logged_reasons;
+        logged.len() < MAX_LOGGED_REASONS && logged.insert(why.to_owned())
     }
 
     /// Both in one line.
@@ -38,5 +56,19 @@ impl Progress {
 
     fn lock(&self) -> MutexGuard<'_, Attempts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reason_is_new_once_up_to_a_bound() {
+        let progress = Progress::default();
+        let new = ["a", "a", "b", "a"].map(|why| progress.is_new_reason(why));
+        assert_eq!(new, [true, false, true, false]);
+        assert!((2..MAX_LOGGED_REASONS).all(|number| progress.is_new_reason(&number.to_string())));
+        assert!(!progress.is_new_reason("c"));
     }
 }

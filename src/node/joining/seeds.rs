@@ -66,6 +66,10 @@ pub(super) async fn find(
             Step::Failed(seed, why) => failures.push(format!("seed {seed}: {why}")),
         }
     }
+    if !is_refused {
+        // The same failures give the same text, whichever seed answered first.
+        failures.sort();
+    }
     let mut text = failures[..failures.len().min(NAMED_FAILURES)].join("; ");
     if failures.len() > NAMED_FAILURES {
         text.push_str(&format!("; and {} more", failures.len() - NAMED_FAILURES));

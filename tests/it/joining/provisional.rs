@@ -284,3 +284,14 @@ fn a_token_from_before_the_rotation_of_the_cluster_key_works_at_a_seed() {
     cluster.start_orchestrator();
     assert_eq!(node.member(), name);
 }
+
+#[test]
+fn a_waiting_node_logs_why_its_seed_does_not_admit_it() {
+    let mut cluster = Cluster::start();
+    let token = group_token(&cluster, &[]);
+    cluster.stop_orchestrator();
+    let absent = format!("http://{}", free_ports(1)[0]);
+    let node = Node::start(&cluster, "new", &token, &["--seed", &absent]);
+    node.logs("no seed has admitted this node yet");
+    node.logs(&format!("seed {absent}: "));
+}
