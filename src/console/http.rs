@@ -13,6 +13,7 @@ use super::failure::Failure;
 use super::output;
 use crate::http_client::client::{HttpClient, Options};
 use crate::identity::grant::Grant;
+use crate::identity::stream::OTHER_CLUSTER;
 use crate::node::net::connect::Connector;
 use crate::wire::problem_document::ProblemDocument;
 
@@ -106,7 +107,16 @@ impl Http {
 
     fn unreachable(&self, why: &str) -> Failure {
         let cause = format!("no server can be reached at {}", self.base);
-        Failure::failed(cause).evidence(why).next(PEER_PORT)
+        let next = if why.contains(OTHER_CLUSTER) {
+            format!(
+                "check the address and the token; the node may also be provisional, and then has no \
+                 certificate of its cluster yet: curl '{}/readyz?verbose'",
+                self.base
+            )
+        } else {
+            PEER_PORT.to_owned()
+        };
+        Failure::failed(cause).evidence(why).next(next)
     }
 
     fn request(
@@ -228,3 +238,16 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The longest line of an event.
 const MAX_LINE_BYTES: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_without_a_certificate_of_the_cluster_may_be_provisional() {
+        let http = Http::new("http://127.0.0.1:7500", None);
+        let said = http.unreachable(OTHER_CLUSTER).to_string();
+        assert!(said.contains("provisional") && said.contains(":7500/readyz?verbose"), "{said}");
+        assert_eq!(http.unreachable("connection refused").next_step(), Some(PEER_PORT));
+    }
+}
