@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::connection::FleetArguments;
-use crate::console::client::{ForgottenGroup, GroupRow, RevokedGroup};
+use crate::console::client::{Client, ForgottenGroup, GroupRow, RevokedGroup};
 use crate::console::failure::Failure;
 use crate::console::output;
 use crate::model::plural::plural;
@@ -34,8 +34,8 @@ pub(super) async fn forget(group: &str, client: &FleetArguments) -> Result<(), F
     output::print(client.output, &value, || {
         if connected == 0 {
             return format!(
-                "group {group} is forgotten; its tokens stay valid until: tradewind revoke --group \
-                 {group}"
+                "group {group} is forgotten; that revokes no token, but this does: tradewind revoke \
+                 --group {group} --force"
             );
         }
         let (forgotten, connected) = (plural(forgotten, "lost node"), plural(connected, "node"));
@@ -43,14 +43,49 @@ pub(super) async fn forget(group: &str, client: &FleetArguments) -> Result<(), F
     })
 }
 
+/// Warns that the running nodes of a group cannot use a token for this region.
+pub(super) async fn warn_of_other_region(client: &Client, group: &str, region: &str) {
+    // A token can be made without this advice.
+    let Ok(fleet) = client.nodes().await else { return };
+    let running = fleet.groups.iter().find(|known| known.name == group && known.nodes > 0);
+    if let Some(known) = running.filter(|known| known.region != region) {
+        eprintln!(
+            "warning: group {group} runs in region {:?}, and its nodes cannot renew their \
+             certificates with a token for region {region:?}; check --region",
+            known.region
+        );
+    }
+}
+
+/// Refuses a name that may be misspelt: its revocation would leave a leaked token valid.
+fn check_known(group: &str, known: &[GroupRow]) -> Result<(), Failure> {
+    let names: Vec<&str> = known.iter().map(|known| known.name.as_str()).collect();
+    if names.contains(&group) {
+        return Ok(());
+    }
+    let evidence = if names.is_empty() {
+        "no group has a known node".to_owned()
+    } else {
+        format!("known groups: {}", names.join(", "))
+    };
+    let cause = format!("the orchestrator knows no node of group {group}; nothing was revoked");
+    Err(Failure::failed(cause)
+        .evidence(evidence)
+        .next("correct the name, or add --force if the group has a token but no nodes"))
+}
+
 /// `tradewind revoke --group NAME`.
 pub(super) async fn revoke(
     group: &str,
     tokens_only: bool,
+    force: bool,
     client: &FleetArguments,
 ) -> Result<(), Failure> {
-    let RevokedGroup { nodes, certificates } =
-        client.connect_to_write().await?.revoke_group(group, tokens_only).await?;
+    let connected = client.connect_to_write().await?;
+    if !force {
+        check_known(group, &connected.nodes().await?.groups)?;
+    }
+    let RevokedGroup { nodes, certificates } = connected.revoke_group(group, tokens_only).await?;
     let value = json!({
         "group": group, "tokensOnly": tokens_only, "nodes": nodes, "certificates": certificates,
     });
@@ -75,6 +110,14 @@ pub(super) async fn revoke(
                 "replacing {} of the fleet, because the token gave access to the keys; see \
                  `tradewind certificate list`",
                 plural(certificates, "certificate")
+            ));
+        }
+        if nodes > 0 && !tokens_only {
+            let revoked =
+                if certificates > 0 { ", and serve certificates that the CA revokes" } else { "" };
+            lines.push(format!(
+                "the revoked nodes still take clients, but they get no more rules or drains, lose \
+                 their relays{revoked}; unless their region was drained before, replace them at once"
             ));
         }
         output::lines(lines)

@@ -93,6 +93,9 @@ pub(crate) struct RevokeArguments {
     /// on until their certificates expire
     #[arg(long, conflicts_with = "name")]
     tokens_only: bool,
+    /// Revoke the group even if the orchestrator knows none of its nodes
+    #[arg(long, conflicts_with = "name")]
+    force: bool,
     #[command(flatten)]
     client: FleetArguments,
 }
@@ -102,8 +105,10 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
     let JoinTokenArguments { id, group, region, from, write, valid, replace, client } = arguments;
     if let Some(group) = group {
         let valid = duration(valid.as_deref().unwrap_or("90d"))?;
+        let connected = client.connect_to_write().await?;
+        groups::warn_of_other_region(&connected, &group, &region).await;
         let request = GroupTokenRequest { group, region, from, write, valid };
-        let (token, expires) = client.connect_to_write().await?.create_group_token(request).await?;
+        let (token, expires) = connected.create_group_token(request).await?;
         eprintln!(
             "note: whoever has this token can join the fleet and gets the private keys of all its \
              certificates; keep it in a store for secrets, not in user data or an image"
@@ -189,9 +194,9 @@ fn warn_of_loopback(token: &str) {
 
 /// `tradewind revoke`.
 pub(crate) async fn revoke(arguments: RevokeArguments) -> Result<(), Failure> {
-    let RevokeArguments { name, group, tokens_only, client } = arguments;
+    let RevokeArguments { name, group, tokens_only, force, client } = arguments;
     if let Some(group) = group {
-        return groups::revoke(&group, tokens_only, &client).await;
+        return groups::revoke(&group, tokens_only, force, &client).await;
     }
     let name = name.unwrap_or_default();
     let (is_node, certificates) = client.connect_to_write().await?.revoke(&name).await?;

@@ -162,16 +162,46 @@ fn a_revoked_group_loses_its_tokens_and_then_its_nodes() {
     let said = cluster.run(&["status", "--token-file", &file]).stderr;
     assert!(String::from_utf8_lossy(&said).contains("this is a join token"), "it reads nothing");
 
-    cluster.ok(&["revoke", "--group", "edge", "--tokens-only"]);
+    let said = cluster.ok(&["revoke", "--group", "edge", "--tokens-only"]);
+    assert!(!said.contains("replace them at once"), "{said}");
     assert!(refusal(&cluster, "c", &token).contains("the token was revoked"));
     check_says(&cluster, 0, "the token of group edge is revoked at");
     assert!(cluster.live(&node.name));
 
-    assert!(cluster.ok(&["revoke", "--group", "edge"]).contains("1 running node"));
+    let said = cluster.ok(&["revoke", "--group", "edge"]);
+    assert!(said.contains("1 running node") && said.contains("replace them at once"), "{said}");
     eventually(TIMEOUT, "it is cut off and forgotten", || known(&cluster).is_empty().then_some(()));
     assert_eq!(check(&cluster).0, Some(0));
     let next = start(&cluster, "d", &group_token(&cluster, &[]));
     assert_eq!(known(&cluster), [next.name]);
+}
+
+#[test]
+fn a_group_without_known_nodes_is_revoked_only_with_force() {
+    let cluster = Cluster::start();
+    let _node = start(&cluster, "a", &group_token(&cluster, &[]));
+    let unused = cluster.ok(&["join-token", "--group", "spare"]);
+    let revision = status(&cluster)["revision"].clone();
+    let refused = cluster.run(&["revoke", "--group", "spare"]);
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(1), "{said}");
+    assert!(said.contains("known groups: edge") && said.contains("--force"), "{said}");
+    assert_eq!(status(&cluster)["revision"], revision);
+
+    cluster.ok(&["revoke", "--group", "spare", "--force"]);
+    assert!(refusal(&cluster, "b", &unused).contains("the token was revoked"));
+}
+
+#[test]
+fn a_token_for_another_region_than_that_of_the_running_nodes_gets_a_warning() {
+    let cluster = Cluster::start();
+    let _node = start(&cluster, "a", &group_token(&cluster, &[]));
+    let warns = |group: &str, region: &str| {
+        let made = cluster.run(&["join-token", "--group", group, "--region", region]);
+        assert!(made.status.success());
+        String::from_utf8_lossy(&made.stderr).contains("runs in region \"fra\"")
+    };
+    assert!(warns("edge", "iad") && !warns("edge", "fra") && !warns("other", "iad"));
 }
 
 #[test]
