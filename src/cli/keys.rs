@@ -77,7 +77,7 @@ fn rotate(data: &std::path::Path) -> Result<(), Failure> {
     );
     say!(
         "next: restart this orchestrator; copy cluster.key and authority.key to each other one, and \
-         restart it; back both files up; make new tokens for people and programs; when `tradewind keys` \
+         restart it; back both files up; make new tokens for people, programs and groups; when `tradewind keys` \
          lists nobody any more, run `tradewind keys retire`"
     );
     Ok(())

@@ -16,7 +16,6 @@ use crate::identity::grant::{BadToken, Grant, REVOKED_CERTIFICATE};
 use crate::identity::name::Identity;
 use crate::identity::tls::Peer;
 use crate::model::expiry::Expiry;
-use crate::model::group::GroupName;
 use crate::model::ids::{ClusterId, RuleId};
 use crate::model::key::PublicKey;
 use crate::model::marks::retirement_of_key;
@@ -153,11 +152,6 @@ impl Token {
             _ if is_exposed => Err(BadToken::Exposed),
             grant => Ok(grant),
         }
-    }
-
-    /// A node has joined or renewed with a valid token of this group.
-    pub(crate) fn note_group_token(&self, group: &GroupName, is_of_former_key: bool) {
-        self.in_use.note_group_token(group, is_of_former_key);
     }
 
     /// Tokens of people and programs that are in use and should be renewed, and when they expire.

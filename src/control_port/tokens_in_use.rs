@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use crate::identity::grant::Grant;
 use crate::identity::name::Role;
 use crate::model::expiry::{Expiry, is_ending};
-use crate::model::group::GroupName;
 use crate::model::moment::{WallTime, millis};
 
 /// The tokens, by who uses them.
@@ -37,16 +36,7 @@ impl TokensInUse {
         let ends = Some(grant.expires).filter(|ends| is_ending(begins, *ends, now));
         let is_old = grant.signing.is_none() && grant.identity.role != Role::Reader;
         let in_use = InUse { ends, is_of_former_key, is_old, at: Instant::now() };
-        self.note(grant.identity.to_string(), in_use);
-    }
-
-    /// A node has sent a token of this group. When that expires is known from the certificates.
-    pub(super) fn note_group_token(&self, group: &GroupName, is_of_former_key: bool) {
-        let in_use = InUse { ends: None, is_of_former_key, is_old: false, at: Instant::now() };
-        self.note(format!("group {group}"), in_use);
-    }
-
-    fn note(&self, holder: String, in_use: InUse) {
+        let holder = grant.identity.to_string();
         let mut held = self.lock();
         if in_use.ends.is_none() && !in_use.is_of_former_key && !in_use.is_old {
             held.remove(&holder);

@@ -16,6 +16,7 @@ use super::problems::Problem;
 use super::relay_regions::names;
 use crate::model::group::{GroupMembership, GroupName, LOST_RETENTION};
 use crate::model::ids::{NodeId, RuleId};
+use crate::model::key::PublicKey;
 use crate::model::moment::{Moment, WallTime};
 
 /// How long a group may be without nodes before that is an error. A hand-over, or the switch to another
@@ -125,7 +126,38 @@ pub fn group_problems(
     problems
 }
 
+/// The groups that use a token which one of these cluster keys has signed. Lost nodes count only while
+/// their group has no connected node, as in the first seconds after an orchestrator has started.
+pub fn groups_with_token_of(followers: &Followers, keys: &[PublicKey]) -> Vec<GroupName> {
+    let mut groups = by_group(followers);
+    groups.retain(|_, members| {
+        let has_stream = members.iter().any(|(node, _)| node.stream.is_some());
+        let mut in_use = members.iter().filter(|(node, _)| node.stream.is_some() || !has_stream);
+        in_use.any(|(_, token)| keys.contains(&token.token_key))
+    });
+    groups.into_keys().collect()
+}
+
 impl Group<'_> {
+    /// The error that running nodes use a token which one of these retired cluster keys has signed.
+    pub fn retired_token(&self, retired: &[PublicKey]) -> Option<Problem> {
+        let affected = self.running.iter().filter(|(_, token)| retired.contains(&token.token_key));
+        let nodes: Vec<&Follower> = affected.map(|(node, _)| *node).collect();
+        if nodes.is_empty() {
+            return None;
+        }
+        let text = format!(
+            "a retired cluster key has signed the token of group {} at {}: no node joins or renews \
+             its certificate with it",
+            self.name,
+            names(&nodes)
+        );
+        let region = Some(self.region.to_owned()).filter(|region| !region.is_empty());
+        let problem =
+            Problem::new(Severity::Error, "token_key_retired", text, self.replace_token());
+        Some(Problem { region, ..problem })
+    }
+
     /// The token in use that expires first.
     pub fn first_expiring_token(&self) -> Option<&GroupMembership> {
         self.running.iter().map(|(_, token)| token).min_by_key(|token| token.token_expires)

@@ -21,7 +21,7 @@ use crate::model::network::Network;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupToken {
     pub(crate) cluster: ClusterId,
-    /// The group, and when the token was made and expires.
+    /// The group, when the token was made and expires, and the cluster key that signed it.
     pub(crate) group: GroupMembership,
     /// Of the nodes; empty when they have none.
     pub(crate) region: String,
@@ -32,8 +32,6 @@ pub(crate) struct GroupToken {
     pub(crate) writes: Vec<String>,
     /// The gRPC ports of the orchestrators that ran when it was made, `HOST:PORT`.
     pub(crate) addresses: Vec<String>,
-    /// The cluster key that signed it.
-    pub(crate) key: PublicKey,
 }
 
 /// A token for `tradewind node --join`.
@@ -93,7 +91,7 @@ impl GroupToken {
         };
         let message = GrantMessage {
             identity: holder_for_earlier_releases().uri(),
-            key: self.key.0.to_vec(),
+            key: self.group.token_key.0.to_vec(),
             group: Some(group),
             ..GrantMessage::default()
         };
@@ -115,12 +113,12 @@ impl GroupToken {
                 token_issued: WallTime(message.issued_ms),
                 token_expires: WallTime(message.expires_ms),
                 token_valid: Duration::from_millis(message.valid_ms),
+                token_key: key,
             },
             region: message.region,
             from: from.collect::<Option<_>>()?,
             writes: message.writes,
             addresses: message.addresses,
-            key,
         })
     }
 
@@ -133,7 +131,7 @@ impl GroupToken {
         caller: IpAddr,
         now: WallTime,
     ) -> Result<(), GroupRefusal> {
-        if self.cluster != cluster || !keys.contains(&self.key) {
+        if self.cluster != cluster || !keys.contains(&self.group.token_key) {
             return Err(GroupRefusal::Token(BadToken::OtherCluster));
         }
         if self.group.token_expires <= now {
@@ -242,12 +240,12 @@ mod tests {
                 token_issued: WallTime(ISSUED),
                 token_expires: WallTime(EXPIRES),
                 token_valid: Duration::from_millis(900),
+                token_key: key().public(),
             },
             region: "fra".to_owned(),
             from: vec![Network::parse("10.1.0.0/16").unwrap()],
             writes: Vec::new(),
             addresses: vec!["a.example:7400".to_owned(), "b.example:7400".to_owned()],
-            key: key().public(),
         }
     }
 
@@ -276,7 +274,8 @@ mod tests {
         assert_eq!(check("tradewind.revoked.node.edge", ISSUED, "10.1.0.1", 0), Ok(()));
         let forger = PrivateKey::from_seed([8; 32]);
         assert_eq!(GroupToken::parse(&token.sign(&forger)), None);
-        let forged = GroupToken { key: forger.public(), ..token.clone() };
+        let mut forged = token.clone();
+        forged.group.token_key = forger.public();
         let caller = "10.1.0.1".parse().unwrap();
         let checked = forged.check((token.cluster, &keys), |_| None, caller, WallTime(0));
         assert_eq!(checked, refused(BadToken::OtherCluster));

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::expiry::is_ending;
 use super::follow::Hello;
 use super::ids::{NodeId, RuleId};
+use super::key::PublicKey;
 use super::marks::REVOKED;
 use super::moment::{WallTime, millis};
 
@@ -39,6 +40,8 @@ pub struct GroupMembership {
     pub token_expires: WallTime,
     /// The lifetime that the token was issued with.
     pub token_valid: Duration,
+    /// The cluster key that signed the token.
+    pub token_key: PublicKey,
 }
 
 impl GroupName {
@@ -103,14 +106,15 @@ impl GroupMembership {
             token_issued: WallTime(number()?),
             token_expires: WallTime(number()?),
             token_valid: Duration::from_millis(number()?),
+            token_key: PublicKey::parse(parts.next()?)?,
         })
     }
 
     /// The first write prefix of the certificate.
     pub fn to_prefix(&self) -> String {
-        let GroupMembership { name, token_issued, token_expires, token_valid } = self;
+        let GroupMembership { name, token_issued, token_expires, token_valid, token_key } = self;
         let valid = millis(*token_valid);
-        format!("{GROUP_PREFIX}{name}:{}:{}:{valid}", token_issued.0, token_expires.0)
+        format!("{GROUP_PREFIX}{name}:{}:{}:{valid}:{token_key}", token_issued.0, token_expires.0)
     }
 
     /// Whether the group was revoked after the token was made. `written` gives the time of a record
@@ -185,6 +189,7 @@ mod tests {
             token_issued: WallTime(5),
             token_expires: WallTime(9_000),
             token_valid: Duration::from_secs(8),
+            token_key: PublicKey([0xab; 32]),
         };
         let prefixes = [membership.to_prefix(), "shop-".to_owned()];
         assert_eq!(GroupMembership::among(&prefixes), Some(membership));

@@ -94,7 +94,7 @@ impl SignedToken {
     pub(crate) fn key(&self) -> PublicKey {
         match &self.content {
             JoinToken::Node(grant) => grant.key,
-            JoinToken::Group(token) => token.key,
+            JoinToken::Group(token) => token.group.token_key,
         }
     }
 

@@ -13,6 +13,7 @@ use super::store::key_file::ClusterKeys;
 use super::view::Published;
 use crate::control_port::token::{ClusterState, Token};
 use crate::engine::followers::Followers;
+use crate::engine::groups::groups_with_token_of;
 use crate::identity::authority::{Authority, SKEW, Voucher};
 use crate::identity::grant::Grant;
 use crate::identity::name::{Identity, Role, revocation};
@@ -162,14 +163,26 @@ impl ClusterIdentity {
         self.verifier.keys()
     }
 
-    /// Nodes, people and programs whose certificates and tokens are of a former cluster key.
+    /// The former cluster keys whose signatures are no longer valid.
+    pub(crate) fn retired_keys(&self) -> Vec<PublicKey> {
+        let valid = self.valid_keys();
+        self.trust().keys().into_iter().filter(|key| !valid.contains(key)).collect()
+    }
+
+    /// Nodes, groups, people and programs whose certificates and tokens are of a former cluster key.
+    /// Nobody waits for a lost node of a group.
     pub(crate) fn users_of_former_keys(&self, followers: &Followers) -> Vec<String> {
         let current = self.keys.key.public();
         let nodes = followers
             .iter()
-            .filter(|node| node.hello.certified_by.is_some_and(|key| key != current));
+            .filter(|node| node.hello.certified_by.is_some_and(|key| key != current))
+            .filter(|node| node.stream.is_some() || node.hello.group().is_none());
         let nodes = nodes.map(|node| format!("node {}", node.hello.node));
-        nodes.chain(self.token.users_of_former_keys()).collect()
+        let mut former = self.valid_keys();
+        former.retain(|key| *key != current);
+        let groups = groups_with_token_of(followers, &former);
+        let groups = groups.iter().map(|group| format!("group {group}"));
+        nodes.chain(groups).chain(self.token.users_of_former_keys()).collect()
     }
 
     /// What is issued now comes after every record of the ledger, and before the next one.

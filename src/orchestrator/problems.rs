@@ -67,6 +67,8 @@ pub(crate) fn problems_with(
         problems.extend(node_problems(&followers, &seen));
         let (groups, wall) = (groups(&followers, &seen), shared.clock.wall());
         problems.extend(group_problems(&groups, |id| view.written(id), seen.now, wall));
+        let retired = shared.cluster.retired_keys();
+        problems.extend(groups.iter().filter_map(|group| group.retired_token(&retired)));
         problems.extend(peer_auth_problem(&followers));
     }
     {

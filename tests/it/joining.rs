@@ -1,6 +1,7 @@
 //! A node's side of joining: tokens of groups, orchestrators that are away, copied disks, and renewal.
-//! `provisional` has the tests of joining at a seed.
+//! `provisional` has the tests of joining at a seed, and `former_keys` those of key rotations.
 
+mod former_keys;
 mod node;
 mod provisional;
 

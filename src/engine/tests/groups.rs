@@ -8,6 +8,7 @@ use crate::engine::relays::AnnouncedRelays;
 use crate::model::follow::Hello;
 
 const DAY: u64 = 86_400_000;
+const FIRST_KEY: PublicKey = PublicKey([1; 32]);
 const RETENTION: u64 = LOST_RETENTION.as_secs();
 
 /// The known nodes of an orchestrator.
@@ -30,6 +31,7 @@ pub(super) fn member(name: &str, expiry_day: u64) -> Hello {
         token_issued: WallTime(1),
         token_expires: WallTime(expiry_day * DAY),
         token_valid: Duration::from_millis(90 * DAY),
+        token_key: FIRST_KEY,
     };
     Hello { writes: vec![membership.to_prefix()], region: "fra".to_owned(), ..hello(name) }
 }
@@ -212,4 +214,28 @@ fn a_token_in_use_is_named_two_weeks_before_it_expires_and_when_it_is_revoked() 
     assert_eq!(fleet.problems_at(0, 1, 90), [], "it has renewed with the next token");
     fleet.revocation = "tradewind.revoked.group-tokens.edge";
     assert_eq!(fleet.problems(0), [("token_revoked", Severity::Warning)]);
+}
+
+#[test]
+fn a_group_depends_on_a_key_until_its_running_nodes_have_a_token_of_another_one() {
+    let depends = |fleet: &Fleet| !groups_with_token_of(&fleet.followers, &[FIRST_KEY]).is_empty();
+    let after_retirement = |fleet: &Fleet| {
+        let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(1));
+        let problem = groups(&fleet.followers, &seen)[0].retired_token(&[FIRST_KEY]);
+        problem.map(|problem| (problem.kind, problem.severity))
+    };
+    let mut fleet = Fleet::of(&["a"]);
+    assert!(depends(&fleet));
+    assert!(depends(&fleet.restarted()), "its nodes have not connected again yet");
+    assert!(groups_with_token_of(&fleet.followers, &[PublicKey([2; 32])]).is_empty());
+
+    let mut next = member("b", 90);
+    let token = GroupMembership { token_key: PublicKey([2; 32]), ..next.group().unwrap() };
+    next.writes = vec![token.to_prefix()];
+    fleet.connect("b", next, 0);
+    assert!(depends(&fleet), "one node still has the first token");
+    assert_eq!(after_retirement(&fleet), Some(("token_key_retired", Severity::Error)));
+    fleet.kill("a", 1);
+    assert!(!depends(&fleet));
+    assert_eq!(after_retirement(&fleet), None);
 }

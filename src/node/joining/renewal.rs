@@ -192,7 +192,11 @@ fn is_due((from, to): (u64, u64), now: u64, since_renewal: Option<Duration>) -> 
 
 /// Whether a token should replace the one that the certificate was issued for.
 fn is_newer(offered: &GroupMembership, own: &GroupMembership) -> bool {
-    offered.token_issued > own.token_issued || offered.token_expires > own.token_expires
+    // Tokens from both sides of a key rotation have the same time if no record came between them.
+    let has_other_key = offered.token_key != own.token_key;
+    offered.token_issued > own.token_issued
+        || offered.token_expires > own.token_expires
+        || (has_other_key && offered.token_issued == own.token_issued)
 }
 
 #[cfg(test)]
@@ -217,9 +221,13 @@ mod tests {
             token_issued: WallTime(issued),
             token_expires: WallTime(expires),
             token_valid: Duration::ZERO,
+            token_key: PublicKey([1; 32]),
         };
         let own = token(10, 100);
         assert!(is_newer(&token(11, 50), &own) && is_newer(&token(10, 101), &own));
         assert!(!is_newer(&own, &own) && !is_newer(&token(9, 99), &own));
+        let rotated =
+            |issued| GroupMembership { token_key: PublicKey([2; 32]), ..token(issued, 50) };
+        assert!(is_newer(&rotated(10), &own) && !is_newer(&rotated(9), &own));
     }
 }

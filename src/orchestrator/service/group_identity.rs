@@ -75,8 +75,6 @@ impl Identities {
         let (keys, now) = (self.cluster.valid_keys(), self.records.clock.wall());
         let checked = token.check((self.cluster.id, &keys), |id| self.written(id), caller, now);
         checked.map_err(|why| self.refuse_group_token(&why.to_string()))?;
-        let is_of_former_key = keys.last() != Some(&token.key);
-        self.cluster.token.note_group_token(&token.group.name, is_of_former_key);
         match &self.records.view().fence {
             None | Some(Fence::StoreFailed(_)) => Ok(()),
             // The ledger here may lack a revocation. The caller is not trusted with the details.
@@ -108,12 +106,12 @@ impl Identities {
                 token_issued: self.cluster.issue_time(),
                 token_expires: expires,
                 token_valid: lifetime(valid_ms)?,
+                token_key: self.cluster.keys.key.public(),
             },
             region,
             from: networks(&from)?,
             writes: write_prefixes(write)?,
             addresses: self.addresses(),
-            key: self.cluster.keys.key.public(),
         };
         let token = token.sign(&self.cluster.keys.key);
         if token.len() > MAX_TOKEN_BYTES {
