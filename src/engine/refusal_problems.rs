@@ -1,4 +1,5 @@
-//! The refusals that need attention: a rise after a commit, and a rate limit that refuses most clients.
+//! The refusals that need attention: a rise after a commit, authentication that no longer accepts its
+//! clients, and a rate limit that refuses most clients.
 //!
 //! Each rule is judged by itself, so a busy rule does not hide a quiet one. The rules that one site
 //! refuses for one reason are reported together. Only requests after the last relevant change are
@@ -9,13 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::auth_problems::auth_problems;
 use super::fleet_traffic::FleetTraffic;
 use super::node_state::Severity;
 use super::problems::{Problem, named};
+pub use super::refusals::changes::Versions;
 use super::refusals::changes::{PastVersion, relevant_changes};
 use super::refusals::history::{Ongoing, RuleHistory};
 use super::refusals::rise::{
-    NEARLY_ALL, RISE_MIN, Rise, are_real_clients, effective_from, find_rise, second,
+    NEARLY_ALL, RISE_MIN, Rise, are_real_clients, effective_from, find_lockout, find_rise, second,
 };
 use crate::model::ids::{Revision, RuleId};
 use crate::model::moment::Moment;
@@ -32,9 +35,6 @@ const LIMITED_CLIENTS_MIN: usize = 4;
 /// Problems that are reported.
 const PROBLEMS_MAX: usize = 20;
 
-/// The versions of rules and sites, each with the newest first.
-pub type Versions = BTreeMap<RuleId, Vec<PastVersion>>;
-
 /// The refusals of one rule's requests that need attention.
 struct Finding<'a> {
     rule: &'a RuleId,
@@ -48,6 +48,8 @@ struct Finding<'a> {
 enum Verdict<'a> {
     /// A commit has locked clients out.
     Rise(Rise<'a>),
+    /// Since this second, authentication refuses the clients that it accepted, and no commit is the cause.
+    CredentialsRefused(u64),
     /// A rate limit refuses most clients.
     MostClientsLimited,
     /// A rate limit refuses the only clients, which have private addresses.
@@ -56,13 +58,16 @@ enum Verdict<'a> {
     NearlyAll,
 }
 
-/// The rules and sites whose versions `refusal_problems` needs, the most suspicious first.
+/// The rules and sites whose versions `refusal_problems` needs, the most suspicious first, and then the
+/// rules whose requests they refuse. It also uses the versions of their auth services.
 pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
     let mut suspects: Vec<(&RuleId, f64)> = Vec::new();
     for (rule, history, reason) in traffic.refusal_history().reasons() {
         let ongoing = history.ongoing(reason, 0..second(now));
         let share = ongoing.filter(|it| it.refused >= REFUSALS_MIN).map(|it| it.share());
-        suspects.extend(subject(rule, reason).zip(share));
+        if let Some((subject, share)) = subject(rule, reason).zip(share) {
+            suspects.extend([(subject, share), (rule, share - 1.0)]);
+        }
     }
     suspects.sort_by(|one, other| other.1.total_cmp(&one.1));
     let mut seen = BTreeSet::new();
@@ -104,7 +109,7 @@ fn judge<'a>(
 ) -> Option<Finding<'a>> {
     let subject = subject(rule, reason)?;
     let cause = reason.cause;
-    let changes = versions.get(subject).map_or_else(Vec::new, |it| relevant_changes(it, cause));
+    let changes = relevant_changes(versions, rule, subject, cause);
     let from = changes.first().map_or(0, |newest| effective_from(history, newest, now));
     let ongoing = history.ongoing(reason, from..second(now))?;
     let is_enough = ongoing.refused >= REFUSALS_MIN && ongoing.active_seconds >= ACTIVE_SECONDS_MIN;
@@ -115,8 +120,12 @@ fn judge<'a>(
         // A limit that stops a few clients does its job, also if a commit has just added it.
         RefusalCause::RateLimit => Some(judge_limit(&ongoing)?),
         RefusalCause::NoCredentials => None,
-        _ => (ongoing.share() >= NEARLY_ALL && are_real_clients(&ongoing))
-            .then_some(Verdict::NearlyAll),
+        _ if ongoing.share() < NEARLY_ALL || !are_real_clients(&ongoing) => None,
+        RefusalCause::Authentication => {
+            let onset = find_lockout(history, cause, &ongoing, now);
+            Some(onset.map_or(Verdict::NearlyAll, Verdict::CredentialsRefused))
+        }
+        _ => Some(Verdict::NearlyAll),
     };
     let rise = find_rise(history, cause, &ongoing, &changes, now).map(Verdict::Rise);
     let verdict = match (rise, without_commit) {
@@ -151,8 +160,9 @@ fn problem(group: &[&Finding<'_>], traffic: &FleetTraffic, now: Moment) -> Probl
             if let Some(address) = shared_address(subject, cause, traffic, now) {
                 text.push_str(&format!("; all clients are counted as {address}"));
             }
-            (text, undo_step(subject, rise))
+            (text, undo_step(rise))
         }
+        Verdict::CredentialsRefused(_) => credentials_texts(subject, &requests, traffic, now),
         Verdict::MostClientsLimited | Verdict::OnlyClientLimited => {
             limit_texts(first, &requests, shared_address(subject, cause, traffic, now))
         }
@@ -166,7 +176,9 @@ fn problem(group: &[&Finding<'_>], traffic: &FleetTraffic, now: Moment) -> Probl
         ),
     };
     let since = match first.verdict {
-        Verdict::Rise(rise) => Some(Moment::START + Duration::from_secs(rise.onset)),
+        Verdict::Rise(Rise { onset, .. }) | Verdict::CredentialsRefused(onset) => {
+            Some(Moment::START + Duration::from_secs(onset))
+        }
         _ => None,
     };
     Problem {
@@ -177,24 +189,37 @@ fn problem(group: &[&Finding<'_>], traffic: &FleetTraffic, now: Moment) -> Probl
     }
 }
 
-/// Such as `40 % of the requests for shop`.
+/// Such as `40 % of the requests for shop`, or `all of its requests` if a rule refuses its own.
 fn requests_text(group: &[&Finding<'_>]) -> String {
     let refused: f64 = group.iter().map(|it| it.ongoing.refused).sum();
     let requests: BTreeMap<&str, f64> =
         group.iter().map(|it| (it.rule.as_str(), it.ongoing.recent.requests)).collect();
     let share = refused / requests.values().sum::<f64>();
+    let Finding { rule, subject, cause, .. } = *group[0];
+    let is_own = requests.len() == 1 && rule == subject && cause != RefusalCause::NoRule;
     let rules = named(&requests.into_keys().collect::<Vec<_>>(), "rules");
-    if share > 0.995 {
-        format!("all requests for {rules}")
-    } else {
-        format!("{:.0} % of the requests for {rules}", share * 100.0)
+    match (is_own, share > 0.995) {
+        (true, true) => "all of its requests".to_owned(),
+        (true, false) => format!("{:.0} % of its requests", share * 100.0),
+        (false, true) => format!("all requests for {rules}"),
+        (false, false) => format!("{:.0} % of the requests for {rules}", share * 100.0),
     }
 }
 
 fn rise_text(subject: &RuleId, cause: RefusalCause, requests: &str, rise: &Rise<'_>) -> String {
-    let PastVersion { revision, author, outline, .. } = rise.change.after;
-    let by = if author.is_empty() { String::new() } else { format!(" by {author}") };
+    let PastVersion { revision, author, sync_source, outline, .. } = rise.change.after;
+    let by = match sync_source {
+        Some(source) => format!(" by the sync with {source}"),
+        None if author.is_empty() => String::new(),
+        None => format!(" by {author}"),
+    };
     let since = format!("since revision {}{by}", revision.0);
+    if rise.change.is_of_auth_service {
+        let (service, why) = (rise.change.id, cause_text(cause));
+        return format!(
+            "{subject} refuses {requests} {since}, which changed its auth service {service}: {why}"
+        );
+    }
     let Some(outline) = outline.as_ref().filter(|_| cause != RefusalCause::NoRule) else {
         let what = if outline.is_some() { "changed what it matches" } else { "deleted it" };
         return format!("{requests} get 404 (no rule matches) {since}, which {what}");
@@ -210,10 +235,45 @@ fn rise_text(subject: &RuleId, cause: RefusalCause, requests: &str, rise: &Rise<
     text
 }
 
-fn undo_step(subject: &RuleId, rise: &Rise<'_>) -> String {
+fn undo_step(rise: &Rise<'_>) -> String {
     let change = &rise.change;
+    let id = change.id;
+    if let Some(source) = &change.after.sync_source {
+        return format!(
+            "{id} follows {source}, so correct it there: check that its container is running and has \
+             the right labels, or check its Kubernetes objects"
+        );
+    }
+    let Some(command) = change.undo_command() else {
+        return format!(
+            "if that is not intended, correct the rule and apply it again: tradewind get {id}"
+        );
+    };
     let later = if change.has_successors() { " and the later ones" } else { "" };
-    format!("if that is not intended, undo this change{later}: {}", change.undo_command(subject))
+    format!("if that is not intended, undo this change{later}: {command}")
+}
+
+/// The text and the next step for authentication that has stopped accepting its clients. A fault that
+/// nodes report for the same rule or site is the probable cause.
+fn credentials_texts(
+    subject: &RuleId,
+    requests: &str,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> (String, String) {
+    let text =
+        format!("{subject} refuses {requests}: it no longer accepts the clients' credentials");
+    let mut faults = auth_problems(traffic, now).into_iter();
+    match faults.find(|fault| fault.rule.as_ref() == Some(subject)) {
+        Some(fault) => (format!("{text}; the probable cause is at {}", fault.text), fault.next),
+        None => (
+            text,
+            format!(
+                "check the password file, the issuer or the auth service of {subject}; \
+                 `auth_failure` in the access log says why each request is refused"
+            ),
+        ),
+    }
 }
 
 /// The text and the next step for a rate limit that no commit is blamed for.
@@ -268,7 +328,7 @@ impl Finding<'_> {
     fn severity(&self) -> Severity {
         match &self.verdict {
             Verdict::Rise(rise) if rise.change.after.age < ERROR_PERIOD => Severity::Error,
-            Verdict::MostClientsLimited => Severity::Error,
+            Verdict::MostClientsLimited | Verdict::CredentialsRefused(_) => Severity::Error,
             Verdict::Rise(_) | Verdict::OnlyClientLimited => Severity::Warning,
             Verdict::NearlyAll => Severity::Notice,
         }
@@ -277,6 +337,7 @@ impl Finding<'_> {
     fn kind(&self) -> &'static str {
         match self.verdict {
             Verdict::Rise(_) => "refusals_rose",
+            Verdict::CredentialsRefused(_) => "credentials_refused",
             Verdict::MostClientsLimited | Verdict::OnlyClientLimited => "limit_refuses_most",
             Verdict::NearlyAll => "mostly_refused",
         }

@@ -2,8 +2,9 @@
 //! the commit that caused it.
 //!
 //! The histories are in the store, so they survive a restart. Only those of suspects that have changed
-//! within the last hour are read.
+//! within the last hour are read. Of the others, the current version is taken from the ledger.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::fleet::state::FleetState;
@@ -22,6 +23,10 @@ use crate::wire::rules::rollout_proto::rollout_of;
 
 /// Histories that are read for one list of problems.
 const SUSPECTS_MAX: usize = 20;
+/// Rules and sites of which at least the current version is read.
+const OUTLINES_MAX: usize = 200;
+/// How `sync` begins the messages of its commits. The description of its source follows.
+const SYNC_MESSAGE: &str = "sync with ";
 
 /// The refusals of the fleet that need attention.
 pub(super) fn problems(records: &Records, fleet: &FleetState, now: Moment) -> Vec<Problem> {
@@ -32,10 +37,32 @@ pub(super) fn problems(records: &Records, fleet: &FleetState, now: Moment) -> Ve
     };
     // The traffic is not locked while the store is read.
     let suspects = suspects(&fleet.traffic(), now);
-    let changed = suspects.into_iter().filter(has_changed).take(SUSPECTS_MAX);
-    let versions: Versions =
-        changed.map(|id| (id.clone(), past_versions(records, &view.ledger, &id, wall))).collect();
+    let history = |id: &RuleId| (id.clone(), past_versions(records, &view.ledger, id, wall));
+    let changed = suspects.iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX);
+    let mut versions: Versions = changed.map(history).collect();
+    for id in suspects.iter().take(OUTLINES_MAX) {
+        let current = || view.ledger.record(id).map(|record| current_version(record, wall));
+        versions.entry(id.clone()).or_insert_with(|| current().into_iter().collect());
+    }
+    let outlines = versions.values().filter_map(|versions| versions.first()?.outline.as_ref());
+    let services: BTreeSet<RuleId> = outlines.flat_map(|it| it.auth_rules.clone()).collect();
+    versions.extend(services.iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
     refusal_problems(&fleet.traffic(), &versions, now)
+}
+
+/// The version in force, for its outline. It is never blamed, because its predecessor is unknown.
+fn current_version(record: &Record, now: WallTime) -> PastVersion {
+    PastVersion {
+        version: record.version,
+        revision: record.revision,
+        age: age(record.changed, now),
+        author: String::new(),
+        sync_source: None,
+        outline: outline(record),
+        is_first: false,
+        is_staged: false,
+        has_moved_protection: false,
+    }
 }
 
 /// The versions of a rule, the newest first.
@@ -51,6 +78,7 @@ fn past_versions(
             version: record.version,
             revision: record.revision,
             age: age(rollout.as_ref().map_or(record.changed, |rollout| rollout.began), now),
+            sync_source: note.message().strip_prefix(SYNC_MESSAGE).map(str::to_owned),
             outline: outline(&record),
             is_first: record.version == Version::FIRST || record.created == record.changed,
             is_staged: rollout.is_some(),

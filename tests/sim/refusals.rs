@@ -169,6 +169,7 @@ impl World {
             revision: Revision(self.revision),
             age: Duration::ZERO,
             author: String::new(),
+            sync_source: None,
             outline,
             is_first: versions.is_empty(),
             is_staged: false,

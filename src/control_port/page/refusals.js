@@ -11,7 +11,7 @@ const WARNING_SHARE = 0.5;
 /** From this share of refusals of any cause on, traffic is not shown as healthy. */
 const NEARLY_ALL_SHARE = 0.95;
 /** The problems that are about refusals. */
-const BLAMING_KINDS = new Set(["refusals_rose", "limit_refuses_most"]);
+const BLAMING_KINDS = new Set(["refusals_rose", "credentials_refused", "limit_refuses_most"]);
 /** Causes that are shown at first. */
 const ROWS = 3;
 

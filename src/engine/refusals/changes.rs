@@ -2,9 +2,13 @@
 //!
 //! A change is relevant to a cause if it alters which requests the rule is for, or its filters for
 //! that cause. Other edits, such as a new target, neither get the blame nor hide an earlier change.
+//! Neither do the versions of a site that are for other hosts. Every edit of an auth service's rule is
+//! relevant, because its targets decide who is admitted.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::engine::protection::host_index::HostIndex;
 use crate::engine::protection::outline::{Outline, ProtectionKind};
 use crate::model::ids::{Revision, RuleId, Version};
 use crate::model::refusal::RefusalCause;
@@ -23,6 +27,8 @@ pub struct PastVersion {
     pub age: Duration,
     /// Who wrote it; may be empty.
     pub author: String,
+    /// What the `sync` that wrote it follows, such as `the Docker daemon of vm`.
+    pub sync_source: Option<String>,
     /// None if the commit deleted the rule. In a rollout it is that of the new version.
     pub outline: Option<Outline>,
     /// Whether it created the rule.
@@ -37,6 +43,8 @@ pub struct PastVersion {
 /// A relevant change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Change<'v> {
+    /// The rule or site that was changed.
+    pub(crate) id: &'v RuleId,
     pub(crate) after: &'v PastVersion,
     /// None if the change created the rule.
     before: Option<&'v PastVersion>,
@@ -45,19 +53,61 @@ pub(crate) struct Change<'v> {
     /// The versions that followed `after`.
     later: &'v [PastVersion],
     cause: RefusalCause,
+    /// The rule whose requests are refused, if it is known.
+    refused_rule: Option<&'v Outline>,
+    /// Whether the changed rule is the auth service of the rule or site that refuses.
+    pub(crate) is_of_auth_service: bool,
 }
 
-/// The changes within `BLAME_PERIOD` that are relevant to a cause. Both lists have the newest first.
-pub(crate) fn relevant_changes(versions: &[PastVersion], cause: RefusalCause) -> Vec<Change<'_>> {
+/// The versions of rules and sites, each with the newest first.
+pub type Versions = BTreeMap<RuleId, Vec<PastVersion>>;
+
+/// The changes within `BLAME_PERIOD` that are relevant to the requests of `rule` which `subject` refuses
+/// for this cause, the newest first.
+pub(crate) fn relevant_changes<'v>(
+    versions: &'v Versions,
+    rule: &RuleId,
+    subject: &'v RuleId,
+    cause: RefusalCause,
+) -> Vec<Change<'v>> {
+    let current = |id: &RuleId| versions.get(id)?.first()?.outline.as_ref();
+    let refused_rule = current(rule);
+    let mut changes = recent_changes(versions, subject, cause, refused_rule);
+    changes.retain(|change| {
+        let (before, after) = (change.outline_before(), change.after.outline.as_ref());
+        !is_alike(before, after, cause) && (change.applies(before) || change.applies(after))
+    });
+    if protection_kind(cause) == Some(ProtectionKind::Authentication) {
+        for service in current(subject).into_iter().flat_map(|outline| &outline.auth_rules) {
+            let edits = recent_changes(versions, service, cause, refused_rule);
+            changes.extend(edits.into_iter().map(|it| Change { is_of_auth_service: true, ..it }));
+        }
+        changes.sort_by_key(|change| change.after.age);
+    }
+    changes
+}
+
+/// All changes of one rule or site within `BLAME_PERIOD` whose previous state is known.
+fn recent_changes<'v>(
+    versions: &'v Versions,
+    id: &'v RuleId,
+    cause: RefusalCause,
+    refused_rule: Option<&'v Outline>,
+) -> Vec<Change<'v>> {
+    let Some(versions) = versions.get(id) else { return Vec::new() };
     let recent = versions.iter().enumerate().take_while(|(_, one)| one.age < BLAME_PERIOD);
     let changes = recent.filter_map(|(place, after)| {
         let before = versions.get(place + 1);
-        let is_known = before.is_some() || after.is_first;
-        let before = before.filter(|before| before.outline.is_some());
-        let change =
-            Change { after, before, current: &versions[0], later: &versions[..place], cause };
-        (is_known && !is_alike(change.outline_before(), after.outline.as_ref(), cause))
-            .then_some(change)
+        (before.is_some() || after.is_first).then(|| Change {
+            id,
+            after,
+            before: before.filter(|before| before.outline.is_some()),
+            current: &versions[0],
+            later: &versions[..place],
+            cause,
+            refused_rule,
+            is_of_auth_service: false,
+        })
     });
     changes.collect()
 }
@@ -67,9 +117,13 @@ impl Change<'_> {
     /// them, and has not been undone.
     pub(crate) fn is_suspect(&self) -> bool {
         let before = self.outline_before();
+        if self.is_of_auth_service {
+            return before.is_some() && self.after.outline.is_some();
+        }
         let can_refuse = match (self.cause, &self.after.outline) {
             (RefusalCause::NoRule, _) => before.is_some(),
             (_, None) => false,
+            (_, after) if !self.applies(after.as_ref()) => false,
             (cause, Some(after)) => match protection_kind(cause) {
                 Some(kind) => after.protections.iter().any(|one| one.kind == kind),
                 None => after.has_limits,
@@ -89,19 +143,36 @@ impl Change<'_> {
         self.current.version.get() > self.after.version.get() + own
     }
 
-    /// The command that restores what was in force before.
-    pub(crate) fn undo_command(&self, id: &RuleId) -> String {
+    /// For how long it has been in force at all nodes; none while it is being rolled out.
+    pub(crate) fn time_in_force(&self) -> Option<Duration> {
+        let mut versions = std::iter::once(self.after).chain(self.later.iter().rev());
+        versions.find(|version| !version.is_staged).map(|version| version.age)
+    }
+
+    /// The command that restores what was in force before. There is none for a new rule: without
+    /// the rule, its requests would get a 404, or go to another rule that may not protect them.
+    pub(crate) fn undo_command(&self) -> Option<String> {
+        let id = self.id;
         let is_current = self.after.version == self.current.version;
         if is_current && self.after.is_staged {
-            return format!("tradewind rollout abort {id}");
+            return (!self.creates_rule()).then(|| format!("tradewind rollout abort {id}"));
         }
         if is_current && self.after.has_moved_protection {
-            return format!("tradewind rollback {} --yes", self.after.revision.0);
+            return Some(format!("tradewind rollback {} --yes", self.after.revision.0));
         }
-        match self.before {
-            Some(before) => format!("tradewind rule rollback {id} --to {}", before.version.get()),
-            None => format!("tradewind rule delete {id}"),
+        match self.before.map(|before| before.version.get()) {
+            Some(version) => Some(format!("tradewind rule rollback {id} --to {version}")),
+            None => (!self.creates_rule()).then(|| format!("tradewind rule delete {id}")),
         }
+    }
+
+    /// Whether this version exists and, if it is a site, has a host in common with the refused rule.
+    fn applies(&self, version: Option<&Outline>) -> bool {
+        let Some(version) = version else { return false };
+        let Some(rule) = self.refused_rule.filter(|_| version.is_site) else { return true };
+        let mut hosts = HostIndex::default();
+        hosts.insert_rule(version, ());
+        !hosts.overlapping_rule(rule).is_empty()
     }
 
     fn outline_before(&self) -> Option<&Outline> {

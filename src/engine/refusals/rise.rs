@@ -4,6 +4,7 @@
 //! out if served requests have turned into refused ones: the refused share has risen, and the served
 //! requests have fallen by more than chance explains. Where there are no earlier requests to compare
 //! with, nearly all requests must be refused, and their clients must not look like a scanner.
+//! A change after which the rule went on serving its clients is never blamed.
 
 use std::time::Duration;
 
@@ -26,10 +27,17 @@ const BASELINE_SECONDS: [u64; 3] = [60, 200, 600];
 const BASELINE_SERVED_ENOUGH: f64 = 200.0;
 /// Fewer requests are no baseline.
 const BASELINE_REQUESTS_MIN: f64 = 3.0;
-/// A change is cleared once the rule has served this many requests after it, if the refusals begin this
-/// much later or after the next change.
-const DELAY_SECONDS_MAX: u64 = 120;
-const DELAY_REQUESTS_MAX: f64 = 20.0;
+/// The time in which a change reaches all nodes. Requests that are served later speak for the change.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
+/// A new rate limit also admits requests until its burst is used up.
+const LIMIT_SETTLING_TIME: Duration = Duration::from_secs(120);
+/// This many served requests between a change and the refusals clear the change. Fewer are enough if
+/// nearly all requests are refused now, because it is then unlikely that they were served by chance.
+const CLEARING_REQUESTS: f64 = 20.0;
+const CLEARING_REQUESTS_IF_NEARLY_ALL: f64 = 5.0;
+/// A change from before the start of this process may have served clients unseen, so it is only blamed
+/// for this long.
+const UNOBSERVED_AGE_MAX: Duration = Duration::from_secs(300);
 /// The loss of served requests that chance does not explain, in standard deviations.
 const DEVIATIONS: f64 = 4.0;
 /// Locked-out clients retry, so they send up to this many times their usual requests.
@@ -77,10 +85,9 @@ pub(crate) fn find_rise<'v>(
         let changed = second(now - change.after.age);
         let onset = history.onset(changed..end, ongoing.recent.refused_share() / 2.0);
         let effective = effective_from(history, change, now);
-        let is_late = onset > changed + DELAY_SECONDS_MAX && !change.after.is_staged;
         let is_after_next = changes[..place].iter().any(|it| onset >= second(now - it.after.age));
-        if (is_late || is_after_next)
-            && history.period(effective..onset).served() >= DELAY_REQUESTS_MAX
+        if is_after_next && history.period(effective..onset).served() >= CLEARING_REQUESTS
+            || is_cleared(history, cause, ongoing, change, onset, now)
         {
             break;
         }
@@ -103,6 +110,42 @@ pub(crate) fn find_rise<'v>(
         }
     }
     without_baseline
+}
+
+/// Whether the rule has served its clients with this change in force, or may have done so before this
+/// process started. That also clears all earlier changes.
+fn is_cleared(
+    history: &RuleHistory,
+    cause: RefusalCause,
+    ongoing: &Ongoing,
+    change: &Change<'_>,
+    onset: u64,
+    now: Moment,
+) -> bool {
+    let Some(age) = change.time_in_force() else { return false };
+    let settling =
+        if cause == RefusalCause::RateLimit { LIMIT_SETTLING_TIME } else { SETTLING_TIME };
+    let is_nearly_all = ongoing.share() >= NEARLY_ALL;
+    let enough = if is_nearly_all { CLEARING_REQUESTS_IF_NEARLY_ALL } else { CLEARING_REQUESTS };
+    age > now.since(Moment::START).max(UNOBSERVED_AGE_MAX)
+        || history.period(second(now + settling - age)..onset).served() >= enough
+}
+
+/// The second since which a rule that was serving has lost nearly all of its served requests to these
+/// refusals, whether or not there was a change.
+pub(crate) fn find_lockout(
+    history: &RuleHistory,
+    cause: RefusalCause,
+    ongoing: &Ongoing,
+    now: Moment,
+) -> Option<u64> {
+    let end = second(now);
+    let onset = history.onset(0..end, NEARLY_ALL);
+    let (before, during) = (baseline(history, 0, onset), history.period(onset..end));
+    let is_nearly_all = ongoing.recent.served_rate() <= before.served_rate() * (1.0 - NEARLY_ALL);
+    let comparison = Comparison { cause, ongoing, before, during, since_change: during };
+    let has_baseline = before.requests >= BASELINE_REQUESTS_MIN;
+    (has_baseline && is_nearly_all && comparison.has_lost_clients()).then_some(onset)
 }
 
 /// The requests before `onset`, from `earliest` on at most.
@@ -182,7 +225,8 @@ impl Comparison<'_> {
         // The author of a new rule or password tries it out, and is refused on purpose.
         let may_be_trial = change.creates_rule() || self.cause == RefusalCause::NoCredentials;
         let clients = self.ongoing.clients;
-        self.ongoing.share() >= NEARLY_ALL
-            && (clients.at_least() >= MANY_CLIENTS || clients.has_private() && !may_be_trial)
+        // Scanners find a new host within minutes, from many addresses, and `access` is meant for them.
+        let are_many = clients.at_least() >= MANY_CLIENTS && self.cause != RefusalCause::Access;
+        self.ongoing.share() >= NEARLY_ALL && (are_many || clients.has_private() && !may_be_trial)
     }
 }

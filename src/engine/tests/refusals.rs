@@ -12,6 +12,7 @@ use crate::engine::protection::outline::{Outline, Protection, ProtectionKind};
 use crate::engine::refusals::changes::PastVersion;
 use crate::model::clients::ClientSet;
 use crate::model::ids::{NodeId, Revision, RuleId, Version};
+use crate::model::login::{AuthFault, AuthProblem};
 use crate::model::moment::Moment;
 use crate::model::refusal::{RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals};
 use crate::model::rule::HostPattern;
@@ -33,6 +34,10 @@ struct Bed {
     versions: Vec<(u64, PastVersion)>,
     /// The clients that a rate limit admits.
     admitted: Range<u32>,
+    /// The versions of other rules than the subject.
+    others: Versions,
+    /// What the node reports about its password files and keys.
+    auth_problems: Vec<AuthProblem>,
 }
 
 fn id(text: &str) -> RuleId {
@@ -60,7 +65,17 @@ impl Bed {
     fn new(cause: RefusalCause) -> Bed {
         let subject = id(if cause == RefusalCause::NoRule { "shop" } else { "office" });
         let (traffic, versions) = (FleetTraffic::default(), Vec::new());
-        Bed { traffic, second: 10_000, cause, subject, versions, admitted: 0..0 }
+        let (others, auth_problems) = (Versions::new(), Vec::new());
+        Bed {
+            traffic,
+            second: 10_000,
+            cause,
+            subject,
+            versions,
+            admitted: 0..0,
+            others,
+            auth_problems,
+        }
     }
 
     /// After five minutes with 100 served requests a second, a commit creates this.
@@ -82,6 +97,7 @@ impl Bed {
             revision: Revision(40 + number),
             age: Duration::ZERO,
             author: "anna".to_owned(),
+            sync_source: None,
             outline,
             is_first: number == 1,
             is_staged: false,
@@ -98,6 +114,7 @@ impl Bed {
         rule.answered = served + if is_unmatched { 0 } else { refused };
         self.admitted.clone().for_each(|client| rule.limited.insert(address(client), 0, false));
         let mut summary = TrafficSummary { window: Duration::from_secs(1), ..Default::default() };
+        summary.auth_problems.clone_from(&self.auth_problems);
         if refused > 0 {
             let mut set = ClientSet::default();
             for client in clients.map(address) {
@@ -133,10 +150,10 @@ impl Bed {
 
     fn problem(&self) -> Option<Problem> {
         let aged = self.versions.iter().map(|(second, version)| PastVersion {
-            age: Duration::from_secs(self.second - second),
+            age: version.age + Duration::from_secs(self.second - second),
             ..version.clone()
         });
-        let mut versions = Versions::new();
+        let mut versions = self.others.clone();
         if suspects(&self.traffic, self.now()).contains(&self.subject) {
             versions.insert(self.subject.clone(), aged.collect());
         }
@@ -228,7 +245,8 @@ fn banning_a_few_busy_clients_is_no_problem_but_refusing_the_only_ones_is() {
 
 #[test]
 fn refusals_that_begin_long_after_a_commit_are_not_blamed_on_it() {
-    for (delay, is_staged, is_error) in [(110, false, true), (130, false, false), (900, true, true)]
+    for (delay, is_staged, is_error) in
+        [(10, false, true), (11, false, false), (60, false, false), (900, true, true)]
     {
         let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
         bed.versions[0].1.is_staged = is_staged;
@@ -242,13 +260,13 @@ fn refusals_that_begin_long_after_a_commit_are_not_blamed_on_it() {
 fn without_earlier_traffic_the_clients_decide() {
     let new_rule = access("office").map(|site| Outline { is_site: false, ..site });
     for (outline, served, clients, is_error) in [
-        (access("office"), 0, MANY, true),
+        (access("office"), 0, MANY, false),
         (access("office"), 0, LOAD_BALANCER, true),
         (access("office"), 0, FEW, false),
-        (access("office"), 9, MANY, true),
-        (access("office"), 11, MANY, false),
+        (access("office"), 9, LOAD_BALANCER, true),
+        (access("office"), 11, LOAD_BALANCER, false),
         (new_rule.clone(), 0, LOAD_BALANCER, false),
-        (new_rule, 0, MANY, true),
+        (new_rule, 0, MANY, false),
     ] {
         let mut bed = Bed::new(RefusalCause::Access);
         bed.commit(outline);
@@ -265,8 +283,137 @@ fn a_restarted_orchestrator_finds_the_commit_again() {
     bed.commit(access("office"));
     bed.run(100, 0, 100, MANY);
     bed.traffic = FleetTraffic::default();
-    bed.run(3, 0, 100, MANY);
+    bed.run(3, 0, 100, LOAD_BALANCER);
     assert_eq!(bed.command(), "tradewind rule rollback office --to 1");
+}
+
+#[test]
+fn a_commit_from_before_the_start_is_only_blamed_if_it_is_recent_and_nobody_was_served() {
+    for (age, served, is_error) in [(290, 0, true), (291, 0, false), (60, 100, false)] {
+        let mut bed = Bed { second: 0, ..Bed::new(RefusalCause::Access) };
+        bed.commit(access("office")).age = Duration::from_secs(age);
+        bed.run(4, served, 100 - served, LOAD_BALANCER);
+        bed.run(6, 0, 100, LOAD_BALANCER);
+        assert_eq!(bed.is_error(), is_error, "{age} s old, {served} served");
+    }
+}
+
+#[test]
+fn a_finished_rollout_is_cleared_by_the_requests_that_were_served_after_it() {
+    for (delay, is_error) in [(0, true), (60, false)] {
+        let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
+        bed.versions[0].1.is_staged = true;
+        bed.run(60, 100, 0, MANY);
+        bed.commit(access("office"));
+        bed.run(delay, 100, 0, MANY);
+        bed.run(20, 0, 100, MANY);
+        assert_eq!(bed.is_error(), is_error, "{delay}");
+    }
+}
+
+#[test]
+fn a_version_of_a_site_for_other_hosts_is_not_blamed() {
+    let on = |host: &str| {
+        let hosts = vec![HostPattern::Exact(host.to_owned())];
+        access("office").map(|site| Outline { hosts, ..site })
+    };
+    for (rule, command) in [
+        (rule_for("shop"), "tradewind rule rollback office --to 1"),
+        (Some(Outline::default()), "tradewind rule delete office"),
+    ] {
+        let mut bed = Bed::after_commit(RefusalCause::Access, on("wiki"));
+        let shop = PastVersion { outline: rule, ..bed.commit(on("shop")).clone() };
+        bed.others.insert(id("shop"), vec![shop]);
+        bed.run(10, 0, 100, MANY);
+        assert_eq!(bed.command(), command);
+    }
+}
+
+#[test]
+fn a_new_rule_that_refuses_its_own_requests_is_corrected_and_not_deleted() {
+    let mut bed = Bed { subject: id("shop"), ..Bed::new(RefusalCause::Authentication) };
+    let rule = site(ProtectionKind::Authentication, "anna");
+    bed.commit(rule.map(|site| Outline { is_site: false, ..site }));
+    bed.run(10, 0, 100, MANY);
+    let text = bed.problem().unwrap().text;
+    assert!(text.starts_with("rule shop refuses all of its requests since revision 41"), "{text}");
+    assert_eq!(bed.command(), "tradewind get shop");
+}
+
+#[test]
+fn credentials_that_are_no_longer_accepted_are_an_error_without_a_commit() {
+    let keys = site(ProtectionKind::Authentication, "issuer");
+    let mut bed = Bed::after_commit(RefusalCause::Authentication, keys);
+    bed.run(60, 100, 0, MANY);
+    let began = bed.now();
+    bed.run(20, 0, 100, MANY);
+    let problem = bed.problem().unwrap();
+    assert_eq!((problem.kind, problem.severity), ("credentials_refused", Severity::Error));
+    assert_eq!((problem.revision, problem.since), (None, Some(began)));
+    assert!(problem.next.contains("`auth_failure`"), "{}", problem.next);
+
+    for (rule, is_named) in [("blog", false), ("office", true)] {
+        bed.auth_problems = vec![AuthProblem {
+            fault: AuthFault::StaleKeys,
+            source: "https://id.example/keys".to_owned(),
+            cause: "connection refused".to_owned(),
+            rule: id(rule),
+            failing_rules: Vec::new(),
+        }];
+        bed.run(1, 0, 100, MANY);
+        let problem = bed.problem().unwrap();
+        assert_eq!(problem.text.contains("https://id.example/keys"), is_named, "{}", problem.text);
+        assert_eq!(problem.next.contains("the issuer is up"), is_named, "{}", problem.next);
+    }
+}
+
+#[test]
+fn wrong_credentials_are_no_error_unless_clients_that_were_served_are_lost() {
+    for (before, served, clients) in [(0, 0, MANY), (100, 100, MANY), (100, 0, FEW)] {
+        let mut bed = Bed::new(RefusalCause::Authentication);
+        bed.run(60, before, 0, MANY);
+        bed.run(20, served, 5_000, clients);
+        assert!(!bed.is_error(), "{:?}", bed.problem());
+    }
+}
+
+#[test]
+fn a_change_of_the_auth_service_is_blamed() {
+    for (service, command) in [("login", Some("tradewind rule rollback login --to 1")), ("x", None)]
+    {
+        let mut bed = Bed::new(RefusalCause::Authentication);
+        let protected = site(ProtectionKind::Authentication, "login");
+        let protected = protected.map(|site| Outline { auth_rules: vec![id("login")], ..site });
+        let first = bed.commit(protected).clone();
+        bed.run(300, 100, 0, MANY);
+        bed.run(10, 0, 100, MANY);
+        let old =
+            PastVersion { outline: rule_for("login"), age: Duration::from_secs(310), ..first };
+        let new = PastVersion {
+            version: Version::new(2).unwrap(),
+            revision: Revision(61),
+            age: Duration::from_secs(10),
+            is_first: false,
+            ..old.clone()
+        };
+        bed.others.insert(id(service), vec![new, old]);
+        let problem = bed.problem().unwrap();
+        assert_eq!(problem.command().as_deref(), command);
+        assert_eq!(problem.revision, command.map(|_| Revision(61)));
+    }
+}
+
+#[test]
+fn a_commit_of_sync_is_corrected_at_its_source() {
+    let mut bed = Bed::after_commit(RefusalCause::NoRule, rule_for("shop"));
+    bed.run(30, 100, 0, MANY);
+    bed.commit(None).sync_source = Some("the Docker daemon of vm".to_owned());
+    bed.run(10, 0, 100, MANY);
+    let problem = bed.problem().unwrap();
+    let end = "since revision 42 by the sync with the Docker daemon of vm, which deleted it";
+    assert!(problem.text.ends_with(end), "{}", problem.text);
+    assert!(problem.next.contains("its container is running"), "{}", problem.next);
+    assert_eq!(problem.command(), None);
 }
 
 #[test]
