@@ -106,7 +106,10 @@ pub(crate) fn find_rise<'v>(
                 without_baseline.get_or_insert(rise);
             }
         } else if comparison.has_lost_clients() || comparison.has_served_nobody() {
-            return Some(Rise { share_before: Some(comparison.before.refused_share()), ..rise });
+            // The last second before the onset may already have some of the new refusals.
+            let earlier = baseline(history, previous, changed);
+            let is_enough = earlier.requests >= BASELINE_REQUESTS_MIN;
+            return Some(Rise { share_before: is_enough.then(|| earlier.refused_share()), ..rise });
         }
     }
     without_baseline

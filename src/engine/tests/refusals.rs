@@ -197,6 +197,17 @@ fn a_new_site_that_refuses_everybody_is_named_within_seconds_with_its_commit() {
 }
 
 #[test]
+fn the_first_refusals_after_a_commit_do_not_count_as_earlier_ones() {
+    let mut bed = Bed::new(RefusalCause::Access);
+    bed.run(5, 100, 0, MANY);
+    bed.commit(access("office"));
+    bed.run(1, 70, 30, MANY);
+    bed.run(10, 0, 100, MANY);
+    let text = bed.problem().unwrap().text;
+    assert!(text.contains("; 0 % were refused before"), "{text}");
+}
+
+#[test]
 fn a_rise_is_an_error_then_a_warning_and_then_a_notice() {
     let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
     for (seconds, severity) in [
