@@ -19,6 +19,7 @@ use crate::identity::group_token::JoinToken;
 use crate::model::group::GroupName;
 use crate::model::ids::NodeId;
 use crate::model::plural::plural;
+use crate::model::readiness::DRAIN_PREFIX;
 use crate::schema::quantity::parse_duration;
 use crate::storage::private_file;
 
@@ -107,12 +108,22 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
         let valid = duration(valid.as_deref().unwrap_or("90d"))?;
         let connected = client.connect_to_write().await?;
         groups::warn_of_other_region(&connected, &group, &region).await;
+        let may_drain =
+            write.iter().any(|prefix| prefix == "*" || DRAIN_PREFIX.starts_with(prefix.as_str()));
         let request = GroupTokenRequest { group, region, from, write, valid };
         let (token, expires) = connected.create_group_token(request).await?;
         eprintln!(
             "note: whoever has this token can join the fleet and gets the private keys of all its \
              certificates; keep it in a store for secrets, not in user data or an image"
         );
+        if may_drain {
+            eprintln!("note: whoever has this token can also drain every region");
+        } else {
+            eprintln!(
+                "note: to drain regions at these nodes while no orchestrator runs, the token needs \
+                 --write {DRAIN_PREFIX} (with the dot)"
+            );
+        }
         return hand_out(token, expires, &client, None);
     }
     let valid = duration(valid.as_deref().unwrap_or("1h"))?;

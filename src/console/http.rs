@@ -204,7 +204,9 @@ impl Http {
         let failure = Failure::failed(format!("{base}{path} answered {status} {code}: {detail}"));
         let is_other_port = answer.status == 404 && detail.ends_with("endpoint");
         let failure = if is_other_port { failure.next(PEER_PORT) } else { failure };
-        let failure = self.with_next_step(failure, status);
+        // The node's own certificate is the cause, so another token of the caller would not help.
+        let is_of_node = code == "node_not_allowed";
+        let failure = if is_of_node { failure } else { self.with_next_step(failure, status) };
         Err(if lines.is_empty() { failure } else { failure.evidence(output::lines(lines)) })
     }
 }

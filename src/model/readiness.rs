@@ -4,7 +4,7 @@ use super::ids::RuleId;
 use crate::model::words::words;
 
 /// What the ids of drain rules begin with; the region follows.
-const DRAIN_PREFIX: &str = "tradewind.drain.";
+pub const DRAIN_PREFIX: &str = "tradewind.drain.";
 
 /// The first rule format whose nodes know `ready` and `drain`.
 pub const READINESS_FORMAT: u32 = 5;

@@ -179,6 +179,11 @@ impl Joined {
         self.current().identity.group()
     }
 
+    /// Whether the present certificate allows a rule with this id to be written at the node.
+    pub(crate) fn may_write(&self, id: &str) -> bool {
+        self.current().identity.may_write(id)
+    }
+
     /// Whether the file was written on a machine with another id. Without both ids it was not.
     pub(crate) fn is_of_other_machine(&self) -> bool {
         let stored = self.current().stored.machine.clone();

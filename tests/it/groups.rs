@@ -144,7 +144,9 @@ fn nodes_of_a_group_write_only_what_their_token_allows() {
     eventually(TIMEOUT, "a write without an orchestrator", || {
         (write_at(&cluster, writer.peer, "shop-b").status == 200).then_some(())
     });
-    assert_eq!(write_at(&cluster, reader.peer, "shop-c").status, 503);
+    for (node, id) in [(&reader, "shop-c"), (&writer, "blog")] {
+        assert_eq!(write_at(&cluster, node.peer, id).status, 403, "{id}");
+    }
     cluster.start_orchestrator();
     eventually(TIMEOUT, "it is adopted", || {
         cluster.run(&["rule", "get", "shop-b"]).status.success().then_some(())

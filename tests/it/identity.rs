@@ -212,7 +212,7 @@ fn nodes_join_once_and_persons_do_what_their_role_allows() {
 }
 
 #[test]
-fn a_rule_that_its_node_may_not_write_is_refused_whoever_hands_it_in() {
+fn in_an_outage_a_node_takes_only_rules_that_an_orchestrator_will_adopt() {
     let mut cluster = Cluster::start();
     let wait = Duration::from_secs(30);
     let limited = cluster.ok(&["join-token", "--id", "fra1", "--write", "shop-"]);
@@ -230,21 +230,28 @@ fn a_rule_that_its_node_may_not_write_is_refused_whoever_hands_it_in() {
     };
 
     cluster.orchestrator = None;
-    for id in ["blog", "shop-a"] {
-        let path = format!("/v1/configuration/{id}");
-        eventually(wait, "a write without an orchestrator", || {
-            let answer = http_with(at_fra1, "POST", &path, &headers, Some(&respond_rule(id)))?;
-            (answer.status == 200).then_some(())
-        });
-        eventually(wait, "its neighbour has it", || has(at_fra2, id).then_some(()));
+    let write = |id: &str, query: &str| {
+        let path = format!("/v1/configuration/{id}{query}");
+        http_with(at_fra1, "POST", &path, &headers, Some(&respond_rule(id)))
+    };
+    for query in ["", "?dry_run=true"] {
+        let refusal = eventually(wait, "an answer", || write("blog", query));
+        assert_eq!(refusal.status, 403, "{}", refusal.body);
+        assert!(refusal.body.contains("join-token --write blog"), "{}", refusal.body);
     }
+    assert!(!has(at_fra1, "blog"));
+    let overlay = eventually(wait, "an answer", || write("blog", "?scope=node&ttl=1m"));
+    assert_eq!(overlay.status, 200, "an overlay stays at its node: {}", overlay.body);
+    eventually(wait, "a write without an orchestrator", || {
+        write("shop-a", "").filter(|answer| answer.status == 200)
+    });
+    eventually(wait, "its neighbour has it", || has(at_fra2, "shop-a").then_some(()));
     drop(fra1);
     cluster.start_orchestrator();
     let known = |id| cluster.run(&["rule", "get", id]).status.success();
     eventually(wait, "the orchestrator takes what fra1 may write", || {
         known("shop-a").then_some(())
     });
-    eventually(wait, "the other rule ends", || (!has(at_fra2, "blog")).then_some(()));
     assert!(!known("blog"));
 }
 

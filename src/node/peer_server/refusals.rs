@@ -6,8 +6,9 @@ use http::StatusCode;
 use super::super::subscriber::writes::{Refusal, RefusalKind};
 use crate::control_port::problem;
 use crate::engine::port::WriteRefused;
-use crate::model::ids::Version;
+use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::limits;
+use crate::model::readiness::{DRAIN_PREFIX, is_drain_rule_id};
 use crate::wire::problem_document::ProblemDocument;
 use crate::wire::rules::by_id::ReadError;
 
@@ -77,6 +78,17 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
     problem::answer(&document)
 }
 
+/// A write of a rule that the certificate of this node does not allow, whoever asks for it.
+pub(super) fn not_allowed_here(node: &NodeId, id: &RuleId) -> Response {
+    let prefix = if is_drain_rule_id(id.as_str()) { DRAIN_PREFIX } else { id.as_str() };
+    let detail = format!(
+        "node {node} may not write rule {id}, because its join token has no --write prefix for that \
+         id; nothing was changed: write at an orchestrator, or at a node whose token was made with \
+         `tradewind join-token --write {prefix}`"
+    );
+    problem::response(StatusCode::FORBIDDEN, "node_not_allowed", &detail)
+}
+
 /// A write that an orchestrator refused.
 pub(super) fn refused_by_orchestrator(refusal: &Refusal) -> Response {
     let (status, code) = match refusal.kind {
@@ -98,7 +110,7 @@ pub(super) fn refused_by_orchestrator(refusal: &Refusal) -> Response {
 }
 
 const NOT_CERTIFIED: &str = "no orchestrator can be reached, and none has certified this node as an \
-    author yet; nodes of a group are certified only if their token has --write";
+    author yet: write at another node, or start an orchestrator";
 const TOO_MANY: &str =
     "too many writes at once without an orchestrator, or too many overrides held";
 const NOT_STORED: &str = "the node could not store the write on its disk; nothing was changed";

@@ -24,7 +24,7 @@ use super::super::subscriber::writes::{Forwarded, RefusalKind};
 use super::answers::{self, Lookup};
 use super::preconditions::Condition;
 use super::protection::{check_ready_rules, prepare_overrides};
-use super::refusals::{not_json, refuse, refused_by_orchestrator, unreadable};
+use super::refusals::{not_allowed_here, not_json, refuse, refused_by_orchestrator, unreadable};
 use super::state::PeerState;
 use crate::control_port::caller::Caller;
 use crate::control_port::host_rights::refuse_changes;
@@ -254,6 +254,12 @@ async fn respond(
     }
     if let Some(why) = refused_hosts(server, &writes, &options.caller) {
         return problem::response(StatusCode::FORBIDDEN, "forbidden", &why);
+    }
+    // An orchestrator would refuse such a rule, or discard it when it returns. It never sees overlays.
+    if let Some(joined) = server.joined.as_ref().filter(|_| options.overlay.is_none())
+        && let Some(refused) = writes.iter().find(|write| !joined.may_write(write.id.as_str()))
+    {
+        return not_allowed_here(&server.node, &refused.id);
     }
     if options.dry_run {
         let ids: Vec<&str> = writes.iter().map(|write| write.id.as_str()).collect();

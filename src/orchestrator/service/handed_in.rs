@@ -61,3 +61,27 @@ pub(super) fn no_rule(offered: &Override) -> Settled {
     let why = "its body is not a rule".to_owned();
     Settled { mark: offered.mark(), outcome: SettledOutcome::Refused, why }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::followers::tests::hello;
+    use crate::model::follow::Hello;
+    use crate::orchestrator::{Orchestrator, OrchestratorOptions};
+
+    /// Nodes refuse such writes themselves, but not those of earlier releases, or stolen ones.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_rules_within_the_prefixes_of_their_node_are_adopted() {
+        let home = tempfile::tempdir().unwrap();
+        let options = OrchestratorOptions::local(home.path());
+        let orchestrator = Orchestrator::start(options).await.unwrap();
+        let shared = orchestrator.shared();
+        let limited = Hello { writes: vec!["shop-".to_owned()], ..hello("fra1") };
+        let node = limited.node.clone();
+        shared.fleet.followers().hello(limited, shared.clock.now());
+        let ids = ["shop-a", "blog", "tradewind.drain.sin"];
+        let allowed = ids.map(|id| is_allowed_at(shared, &node, &RuleId::parse(id).unwrap()));
+        assert_eq!(allowed, [true, false, false]);
+        orchestrator.shutdown().await;
+    }
+}
