@@ -10,10 +10,12 @@ use super::followers::Followers;
 use super::node_state::Severity;
 use super::overview::Overview;
 use super::problems::{Problem, named};
+use super::refusals::rise::second;
 use crate::model::follow::Hello;
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::moment::{Moment, WallTime, millis};
 use crate::model::readiness::{Drain, NotReady, NotReadyCause, READINESS_FORMAT};
+use crate::model::refusal::RefusalCause;
 use crate::model::rule::NodeSelector;
 
 /// A rule with the action `ready`.
@@ -215,7 +217,40 @@ pub fn ignored_rule_problems(
         let problem = Problem::new(Severity::Warning, "ready_rule_ignored", text, next);
         Some(Problem { rule: Some(ready.id.clone()), ..problem })
     });
-    problems.take(MAX_IGNORED_RULES).collect()
+    problems.take(MAX_WARNINGS).collect()
+}
+
+/// Warnings about `ready` rules whose checks an `access` filter keeps refusing.
+///
+/// Checks that are answered are not counted, so the share of the refused ones is unknown.
+pub fn refused_check_problems(
+    ready: &[ReadyRule],
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Vec<Problem> {
+    let reasons = traffic.refusal_history().reasons();
+    let problems = reasons.filter_map(|(rule, history, reason)| {
+        if reason.cause != RefusalCause::Access || !ready.iter().any(|one| one.id == *rule) {
+            return None;
+        }
+        let ongoing = history.ongoing(reason, 0..second(now))?;
+        if ongoing.active_seconds < MIN_REFUSED_SECONDS {
+            return None;
+        }
+        let by = reason.by.as_ref()?;
+        let noun = if by == rule { "rule" } else { "site" };
+        let text = format!(
+            "the access filter of {noun} {by} refuses health checks of rule {rule}, so DNS or BGP \
+             may take healthy nodes out of service"
+        );
+        let next = format!(
+            "allow the addresses of your health checkers in {noun} {by}, or exempt their path with \
+             the filter's `when`"
+        );
+        let problem = Problem::new(Severity::Warning, "ready_checks_refused", text, next);
+        Some(Problem { rule: Some(rule.clone()), ..problem })
+    });
+    problems.take(MAX_WARNINGS).collect()
 }
 
 /// The nodes that have not shut down.
@@ -233,8 +268,10 @@ fn names<'a>(nodes: impl Iterator<Item = &'a Hello>) -> Option<String> {
     (!names.is_empty()).then(|| named(&names, "nodes"))
 }
 
-/// Ignored rules that become problems; the list of all problems holds 100.
-const MAX_IGNORED_RULES: usize = 20;
+/// Warnings of one kind; the list of all problems holds 100.
+const MAX_WARNINGS: usize = 20;
+/// A health checker keeps asking. Refusals in fewer different seconds are those of a stray client.
+const MIN_REFUSED_SECONDS: usize = 3;
 
 #[cfg(test)]
 #[path = "tests/readiness.rs"]

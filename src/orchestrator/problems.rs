@@ -23,6 +23,7 @@ use crate::engine::overview::{Overview, Rules};
 use crate::engine::problems::{Problem, node_problems};
 use crate::engine::readiness::{
     drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
+    refused_check_problems,
 };
 use crate::engine::refused_clients::refused_clients;
 use crate::engine::relay_problems::relay_problems;
@@ -197,6 +198,7 @@ fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Problem> 
     let ready = shared.records.readiness.ready_rules(&view.ledger);
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
     let mut problems = not_ready_problems(&shared.fleet.traffic(), now);
+    problems.extend(refused_check_problems(&ready, &shared.fleet.traffic(), now));
     problems.extend(drain_notices(&drains, overview, now, shared.clock.wall()));
     let followers = shared.fleet.followers();
     problems.extend(drain_problems(&drains, &ready, &followers));

@@ -166,3 +166,20 @@ fn a_node_that_reaches_no_relay_of_its_only_target_is_not_ready() {
     sin.process = Some(Process::start(&sin.arguments));
     fra.wait_for("ready");
 }
+
+#[test]
+fn check_names_the_site_that_refuses_health_checks() {
+    let cluster = Cluster::start();
+    let fra = Node::join(&cluster, "fra1");
+    let filter = json!({ "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } });
+    let site = json!({ "id": "office", "data": { "site": {}, "filters": [filter] } });
+    for file in [ready_file(&cluster, &[]), cluster.file("site.json", &site.to_string())] {
+        cluster.ok(&["apply", "-f", &file, "--wait=all"]);
+    }
+    eventually(TIMEOUT, "a warning", || {
+        assert_eq!(fra.answer()?.0, 403);
+        let output = cluster.run(&["check"]);
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        said.contains("site office refuses health checks of rule ready").then_some(())
+    });
+}

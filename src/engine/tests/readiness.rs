@@ -3,6 +3,7 @@
 use super::*;
 use crate::engine::followers::tests::hello;
 use crate::engine::overview::Rules;
+use crate::model::refusal::{RefusalReason, RefusalSummary, Refusals, RuleRefusals};
 use crate::model::traffic::{Requests, TrafficSummary};
 
 const NOW: Moment = Moment::START;
@@ -114,4 +115,26 @@ fn a_named_rule_that_readiness_cannot_depend_on_is_a_warning() {
     assert_eq!(warning(&[], Some((&["fra"], true))).unwrap(), "shop is not for sin1");
     assert_eq!(warning(&[], Some((&[], false))).unwrap(), "shop has no health.active");
     assert_eq!(warning(&[], None).unwrap(), "shop does not exist");
+}
+
+#[test]
+fn checks_that_access_keeps_refusing_are_a_warning() {
+    // One request is refused in each of so many seconds, and `check` runs so much later.
+    let warnings = |rule: &str, seconds: u64, later: u64| {
+        let reason = RefusalReason { cause: RefusalCause::Access, by: Some(id("office")) };
+        let causes = vec![Refusals { reason, requests: 1, clients: Default::default() }];
+        let rules = vec![RuleRefusals { answered: 1, causes, ..RuleRefusals::new(id(rule)) }];
+        let refusals = Some(RefusalSummary { refused: 1, rules, ..Default::default() });
+        let summary = TrafficSummary { refusals, ..Default::default() };
+        let mut traffic = FleetTraffic::default();
+        for at in (0..seconds).map(|second| NOW + Duration::from_secs(second)) {
+            traffic.heard(&NodeId::parse("fra1").unwrap(), "fra", &summary, at);
+        }
+        refused_check_problems(&[ready(&[])], &traffic, NOW + Duration::from_secs(seconds + later))
+    };
+    let found = warnings("ready", 3, 0);
+    assert!(found[0].text.contains("site office refuses health checks of rule ready"));
+    assert!(warnings("ready", 2, 0).is_empty(), "a stray client");
+    assert!(warnings("ready", 3, 300).is_empty(), "it has ended");
+    assert!(warnings("shop", 3, 0).is_empty(), "not a ready rule");
 }
