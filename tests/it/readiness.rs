@@ -183,3 +183,20 @@ fn check_names_the_site_that_refuses_health_checks() {
         said.contains("site office refuses health checks of rule ready").then_some(())
     });
 }
+
+#[test]
+fn ready_rules_and_drains_have_no_stages() {
+    let cluster = Cluster::start();
+    let sin = Node::join(&cluster, "sin1");
+    let roll_out = |file: &str| cluster.ok(&["apply", "-f", file, "--rollout"]);
+    let drain = json!({ "id": DRAIN, "data": { "drain": { "region": "sin" } } });
+    let drain = cluster.file("drain.json", &drain.to_string());
+    for (file, word) in [(ready_file(&cluster, &[]), "ready"), (drain, "drained")] {
+        let said = roll_out(&file);
+        assert!(!said.contains("begins"), "{said}");
+        sin.wait_for(word);
+    }
+    let shop = json!({ "id": "shop", "data": { "respond": { "status": 200 } } });
+    let said = roll_out(&cluster.file("shop.json", &shop.to_string()));
+    assert!(said.contains("begins: shop"), "{said}");
+}

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a change that requires a change in a rollout (`engine/protection/order.rs`) is in that
 //! same rollout, so every node has both or neither. Rules join a rollout for this, whatever their
-//! prefix.
+//! prefix. `ready` rules and drains are the exception: they have no traffic figures by which a stage
+//! could pass, and serve nothing that needs protection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use crate::model::record::Body;
 use crate::model::rollout::Rollout;
 use crate::orchestrator::indexes::staged_rules::Group;
 use crate::wire::rules::protection::StoredRules;
+use crate::wire::rules::readiness::{drain, ready_rule};
 use crate::wire::rules::rollout_proto::decode;
 
 /// Where a new version takes effect.
@@ -112,7 +114,7 @@ fn keep_together(rules: &mut [Placed]) -> Result<(), Unplaceable> {
 /// Puts a rule into the rollout of one that it requires; returns whether a rule was moved.
 fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplaceable> {
     let (rule, place) = (&rules[at], rules[required].place.clone());
-    if place == Place::Everywhere || place == rule.place {
+    if place == Place::Everywhere || place == rule.place || rule.is_only_readiness() {
         return Ok(false);
     }
     if rule.intent.body.is_retired() {
@@ -128,6 +130,11 @@ fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplac
     Ok(true)
 }
 
+/// Whether this version of a rule is a `ready` rule or a drain.
+fn is_readiness(id: &RuleId, data: &Bytes) -> bool {
+    drain(id, data).is_some() || ready_rule(id, data).is_some()
+}
+
 impl Placed {
     /// The rule where its writer and the settings want it.
     fn new(ledger: &Ledger, intent: Intent, is_chosen: bool) -> Placed {
@@ -137,7 +144,8 @@ impl Placed {
             None => (held.cloned(), None),
         };
         let mut rule = Placed { intent, old, running, place: Place::Everywhere };
-        if is_chosen && rule.is_changed() && !rule.intent.body.is_retired() {
+        let has_stages = |data: &Bytes| !is_readiness(&rule.intent.id, data);
+        if is_chosen && rule.is_changed() && rule.intent.body.data().is_some_and(has_stages) {
             rule.place = rule.unchanged_rollout().unwrap_or(Place::New);
         }
         rule
@@ -152,6 +160,12 @@ impl Placed {
     fn is_changed(&self) -> bool {
         let is_deleted = self.intent.body.is_retired() && self.running.is_some();
         is_deleted || self.old.as_ref() != self.intent.body.data()
+    }
+
+    /// Whether it is a `ready` rule or a drain, and replaces no other kind of rule.
+    fn is_only_readiness(&self) -> bool {
+        let mut versions = self.before().into_iter().chain(self.intent.body.data());
+        versions.all(|data| is_readiness(&self.intent.id, data))
     }
 
     fn protects(&self) -> bool {
