@@ -13,9 +13,12 @@ use crate::proxy::routes::readiness::ReadinessWatch;
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps the answers of the `ready` rules up to date until the node has `ended`.
-pub(super) fn start(server: &Arc<PeerState>, ended: &watch::Receiver<bool>) {
+pub(super) fn start(server: &Arc<PeerState>, ended: &watch::Receiver<bool>, is_hand_over: bool) {
     let (routes, clock) = (server.published.clone(), server.clock);
     let (server, replaced) = (Arc::downgrade(server), ended.clone());
+    if !is_hand_over {
+        routes.load().readiness.set_starting();
+    }
     routes.load().readiness.set_node_check(move || {
         // After a hand-over this process drains, but another one serves the same ports. A checker
         // that still reaches this one must not take the node out of DNS.

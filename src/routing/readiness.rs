@@ -34,15 +34,20 @@ pub struct Hysteresis {
 }
 
 impl Hysteresis {
+    /// For a node that has just started: the rule counts as failed until its first result.
+    pub fn starting() -> Hysteresis {
+        Hysteresis { is_failed: true, ..Hysteresis::default() }
+    }
+
     /// Records the usability of the rule's best target, and returns whether the rule counts as failed.
     ///
-    /// If the first result is `Down`, the rule fails at once, so that a node which starts without its
-    /// targets attracts no clients.
+    /// The first result decides at once, so that a node which starts without its targets attracts no
+    /// clients, and one that has them does not wait for `RECOVERY_DELAY`.
     pub fn observe(&mut self, best: Usability, now: Moment) -> bool {
-        if !self.has_result && best == Usability::Down {
-            self.is_failed = true;
+        if !self.has_result && best != Usability::Unknown {
+            self.has_result = true;
+            self.is_failed = best == Usability::Down;
         }
-        self.has_result |= best != Usability::Unknown;
         let fails = best != Usability::Usable;
         if fails == self.is_failed {
             self.contradicted_since = None;
@@ -99,5 +104,15 @@ mod tests {
         assert_eq!(changes(&[(Unknown, 2_000), (Down, 1)]), [2_000]);
         assert_eq!(changes(&[(Unknown, 2_000), (Usable, 1), (Down, 5_000)]), [0; 0]);
         assert_eq!(changes(&[(Unknown, 6_000)]), [5_000]);
+    }
+
+    #[test]
+    fn after_a_start_a_rule_counts_as_failed_until_it_is_first_usable() {
+        let verdicts = |observed: [Usability; 3]| {
+            let mut hysteresis = Hysteresis::starting();
+            observed.map(|best| hysteresis.observe(best, Moment::START))
+        };
+        assert_eq!(verdicts([Unknown, Usable, Unknown]), [true, false, false]);
+        assert_eq!(verdicts([Unknown, Down, Usable]), [true, true, true]);
     }
 }

@@ -121,7 +121,7 @@ impl Node {
             relays: clients.relays.clone(),
         });
         read_for_traffic(&options, &server, &proxy, &clients, &_served, &over)?;
-        crate::node::readiness::start(&server, &over);
+        crate::node::readiness::start(&server, &over, old.is_some());
         let peers = peer_server::serve(listener, server.clone(), over.clone());
         let file_read = start_tasks(&options, &server, &serving.policy, &clients.peers, over);
         let driver = new_driver(&options, &server, engine, mailbox, clients);

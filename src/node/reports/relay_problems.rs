@@ -114,7 +114,8 @@ impl RelayProblems {
         for problem in problems.iter().filter(|problem| problem.fault.blocks_requests()) {
             let RelayProblem { fault, region, rule, .. } = problem;
             if before.remove(region) != Some(*fault) {
-                let (cause, next) = (problem.cause(), problem.next_step());
+                let (cause, next) =
+                    (problem.cause(), next_step(problem, self.access.tls.is_some()));
                 tracing::warn!(
                     %region, %rule, %cause, %next,
                     "this node cannot reach the targets of a region over relays"
@@ -125,5 +126,28 @@ impl RelayProblems {
         for region in before.keys() {
             tracing::info!(%region, "the problem with the relays of a region has ended");
         }
+    }
+}
+
+/// What an operator should do. A node that has joined lacks a certificate only while it is provisional.
+fn next_step(problem: &RelayProblem, has_joined: bool) -> String {
+    if has_joined && problem.fault == RelayFault::NoCertificate {
+        return "start an orchestrator: this node is provisional until one has certified it".into();
+    }
+    problem.next_step()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_provisional_node_needs_an_orchestrator_and_no_other_token() {
+        let rule = RuleId::parse("shop").unwrap();
+        let advice =
+            |fault, has_joined| next_step(&RelayProblem::new(fault, "sin", &rule, &[]), has_joined);
+        assert!(advice(RelayFault::NoCertificate, true).starts_with("start an orchestrator"));
+        assert!(advice(RelayFault::NoCertificate, false).contains("--join TOKEN"));
+        assert!(advice(RelayFault::NoRelay, true).contains("--relay-listen"));
     }
 }

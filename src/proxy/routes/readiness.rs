@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Release};
 
 use crate::model::ids::RuleId;
 use crate::model::moment::Moment;
@@ -34,8 +35,17 @@ impl Readiness {
         if let Some(cause) = self.node_check.get().and_then(|check| check()) {
             return Some(not_ready(cause, None));
         }
+        let is_starting = self.is_starting.load(Acquire);
         let failed = self.failed_rules.load();
-        let failed_rule = required_rules(rule).iter().find(|id| failed.contains(*id))?;
+        let is_failed = |id: &RuleId| {
+            if !is_starting {
+                return failed.contains(id);
+            }
+            // Before the first update, no report of a relay is old enough for the time to matter.
+            let best = table.route(id).and_then(|route| self.best_target(route, Moment::START));
+            best.is_some_and(|best| best != Usability::Usable)
+        };
+        let failed_rule = required_rules(rule).iter().find(|&id| is_failed(id))?;
         Some(not_ready(NotReadyCause::NoTarget, Some(failed_rule.clone())))
     }
 
@@ -93,12 +103,14 @@ impl ReadinessWatch {
         let named: BTreeSet<&RuleId> =
             table.readiness_rules().flat_map(|route| required_rules(route)).collect();
         let before = std::mem::take(&mut self.required);
+        let is_starting = readiness.is_starting.load(Acquire);
+        let unobserved = if is_starting { Hysteresis::starting() } else { Hysteresis::default() };
         let mut failed = BTreeSet::new();
         for id in named {
             // A rule that is not active here, or has no health checks, fails nothing.
             let best = table.route(id).and_then(|route| readiness.best_target(route, now));
             let Some(best) = best else { continue };
-            let mut hysteresis = before.get(id).copied().unwrap_or_default();
+            let mut hysteresis = before.get(id).copied().unwrap_or(unobserved);
             if hysteresis.observe(best, now) {
                 failed.insert(id.clone());
             }
@@ -106,6 +118,10 @@ impl ReadinessWatch {
         }
         if **readiness.failed_rules.load() != failed {
             readiness.failed_rules.store(Arc::new(failed));
+        }
+        // A rule that is named later must not take all nodes out of DNS until its first result.
+        if is_starting && table.readiness_rules().any(|route| route.is_ready_rule()) {
+            readiness.is_starting.store(false, Release);
         }
     }
 }

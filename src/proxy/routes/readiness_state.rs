@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use arc_swap::ArcSwap;
 
@@ -23,6 +24,8 @@ pub(crate) struct Readiness {
     pub(super) node_check: OnceLock<NodeCheck>,
     /// The named rules that count as failed.
     pub(super) failed_rules: ArcSwap<BTreeSet<RuleId>>,
+    /// Whether the node has just started, and `failed_rules` does not cover a `ready` rule yet.
+    pub(super) is_starting: AtomicBool,
     /// The nanoseconds of the `Moment` since which a `ready` rule answers 503 for a drain.
     draining_since: AtomicU64,
 }
@@ -34,6 +37,7 @@ impl Readiness {
             drain_rule: drain_rule_id(region),
             node_check: OnceLock::new(),
             failed_rules: ArcSwap::default(),
+            is_starting: AtomicBool::new(false),
             draining_since: AtomicU64::new(NOT_DRAINING),
         }
     }
@@ -44,6 +48,12 @@ impl Readiness {
         check: impl Fn() -> Option<NotReadyCause> + Send + Sync + 'static,
     ) {
         self.node_check.get_or_init(|| Box::new(check));
+    }
+
+    /// Makes the rules that the first `ready` rules name count as failed until a target is usable.
+    /// Call it before the first request, and not in a hand-over, where the node has clients already.
+    pub(crate) fn set_starting(&self) {
+        self.is_starting.store(true, Release);
     }
 
     /// Since when a `ready` rule answers 503 because the node or its region is drained.

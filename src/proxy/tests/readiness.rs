@@ -188,6 +188,30 @@ fn readiness_follows_the_health_checks_of_the_named_rules() {
     assert_eq!(check(&bed).0, 200, "a deleted rule fails nothing");
 }
 
+#[test]
+fn a_rule_without_a_result_fails_only_a_node_that_has_just_started() {
+    let checked = || {
+        let target = json!({ "url": format!("http://{}", closed_port()) });
+        rule(&json!({ "targets": [target], "health": { "active": { "tcp": true } } }))
+    };
+    for (has_started, word) in [(true, "no_target"), (false, "ready")] {
+        let (mut bed, mut watch) = (Bed::start(ready(&["shop", "blog"])), Default::default());
+        bed.put("shop", checked());
+        let routes = bed.state.published().load_full();
+        if has_started {
+            routes.readiness.set_starting();
+        }
+        assert_eq!(check(&bed).1, word, "before the first update");
+        update(&bed, &mut watch, Moment::START);
+        assert_eq!(check(&bed).1, word);
+        let shop = routes.route(&RuleId::parse("shop").unwrap()).unwrap();
+        shop.payload.upstreams[0].check.as_ref().unwrap().record(true);
+        bed.put("blog", checked());
+        update(&bed, &mut watch, Moment::START);
+        assert_eq!(check(&bed).1, "ready", "shop is usable, and blog came after the start");
+    }
+}
+
 /// Sends a request on a kept connection, and returns whether the response ends it.
 fn is_ended(client: &mut TcpStream) -> bool {
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
