@@ -125,17 +125,19 @@ impl Destination {
     }
 }
 
+/// A flag after a space, with its value quoted for a shell.
+fn flag(name: &str, value: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./:@".contains(it);
+    if value.chars().all(is_plain) {
+        return format!(" --{name} {value}");
+    }
+    format!(" --{name} '{}'", value.replace('\'', r"'\''"))
+}
+
 impl FleetArguments {
     /// The flags with which a suggested command reaches the same cluster, each after a space and quoted
     /// for a shell.
     pub(crate) fn destination_flags(&self) -> String {
-        let flag = |name: &str, value: &str| {
-            let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./:@".contains(it);
-            if value.chars().all(is_plain) {
-                return format!(" --{name} {value}");
-            }
-            format!(" --{name} '{}'", value.replace('\'', r"'\''"))
-        };
         let orchestrators = self.orchestrator.iter().map(|url| flag("orchestrator", url));
         let token = self.token_file.iter().map(|path| flag("token-file", &path.to_string_lossy()));
         orchestrators.chain(token).collect()
@@ -299,6 +301,13 @@ impl ClientArguments {
             return Err(failure.next("tradewind status"));
         }
         Ok(nodes)
+    }
+
+    /// The flags with which a suggested command reaches the same node; empty without `--node`.
+    pub(crate) fn node_flags(&self) -> String {
+        let flags =
+            |node: &str| format!("{}{}", flag("node", node), self.fleet.destination_flags());
+        self.node.as_deref().map(flags).unwrap_or_default()
     }
 
     /// Whether `--node` names another node than the environment does.

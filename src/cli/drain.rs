@@ -1,7 +1,7 @@
 //! `drain` and `undrain`: takes a region out of service with a rule, or passes a node on to `nodes`.
 //!
 //! The rule makes the `ready` rules of the region answer 503. It holds for nodes that restart or join
-//! later, and can be written at any node while no orchestrator is reachable.
+//! later, and can be written at a node while no orchestrator is reachable.
 
 mod regions;
 
@@ -58,19 +58,28 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     if !force {
         regions.check_another_serves(region)?;
     }
-    let has_ready_rule = warn_without_ready_rule(&held, region);
-    destination.warn_of_older_nodes(region).await?;
+    let older_nodes = destination.older_nodes_warning(region).await?;
     let mut data = json!({ "drain": { "region": region } });
     let note = subject.note.note();
     if !note.message().is_empty() {
         data["drain"]["message"] = note.message().into();
     }
-    destination.write(rule_id(region)?, Some(data), subject).await?;
+    let written = destination.write(rule_id(region)?, Some(data), subject).await;
+    // Before the warnings: an older orchestrator shows neither `ready` rules nor what its nodes know.
+    if let Some(too_old) = written.as_ref().err().and_then(older_orchestrator) {
+        return Err(too_old);
+    }
+    let has_ready_rule = warn_without_ready_rule(&held, region);
+    if let Some(warning) = older_nodes {
+        eprintln!("warning: {warning}");
+    }
+    written?;
     if subject.client.fleet.output == Format::Table {
         let effect = ": its ready rules answer 503, and kept connections end within a minute";
         say!("region {region} is drained{}", if has_ready_rule { effect } else { "" });
-        say!("the requests that still arrive: tradewind status");
-        say!("to put it back: tradewind undrain --region {region}");
+        let flags = subject.client.node_flags();
+        say!("the requests that still arrive: tradewind status{flags}");
+        say!("to put it back: tradewind undrain --region {region}{flags}");
     }
     Ok(())
 }
@@ -128,7 +137,7 @@ impl Destination {
             if failure.is_usage() {
                 return failure;
             }
-            failure.next("write it at any node instead: add --node http://HOST:7500")
+            failure.next("write it at a node instead: add --node http://HOST:7500")
         })?;
         Ok(Destination::Orchestrator(Box::new(client.with_note(subject.note.note()))))
     }
@@ -152,25 +161,25 @@ impl Destination {
     }
 
     /// Says what the rejection of the rule by nodes of earlier releases means for the drain.
-    async fn warn_of_older_nodes(&self, region: &str) -> Result<(), Failure> {
-        let Destination::Orchestrator(client) = self else { return Ok(()) };
+    async fn older_nodes_warning(&self, region: &str) -> Result<Option<String>, Failure> {
+        let Destination::Orchestrator(client) = self else { return Ok(None) };
         let mut older = client.nodes().await?.nodes;
         older.retain(|node| node.connected && node.rule_format < READINESS_FORMAT);
         let inside = older.iter().filter(|node| node.region.eq_ignore_ascii_case(region));
         let inside: Vec<&str> = inside.map(|node| node.node.as_str()).collect();
         if !inside.is_empty() {
-            eprintln!(
-                "warning: the release of {} is too old for a drain, so clients may keep coming \
-                 there; update these nodes, or remove their addresses from DNS by hand",
+            return Ok(Some(format!(
+                "the release of {} is too old for a drain, so clients may keep coming there; update \
+                 these nodes, or remove their addresses from DNS by hand",
                 inside.join(", ")
-            );
-        } else if !older.is_empty() {
-            eprintln!(
-                "warning: older nodes in other regions will reject the rule; that does not affect \
-                 the drain of {region}"
-            );
+            )));
         }
-        Ok(())
+        Ok((!older.is_empty()).then(|| {
+            format!(
+                "older nodes in other regions reject the rule; that does not affect the drain of \
+                 {region}"
+            )
+        }))
     }
 
     /// Writes the rule, or deletes it if there is no data.
@@ -199,6 +208,14 @@ impl Destination {
     }
 }
 
+/// The advice for a write that an orchestrator has refused because it does not know the field `drain`.
+fn older_orchestrator(failure: &Failure) -> Option<Failure> {
+    failure.summary().contains("there is no field with the number").then(|| {
+        Failure::failed("no region was drained: the orchestrator is of a release without drains")
+            .next("upgrade all orchestrators first")
+    })
+}
+
 fn rule_id(region: &str) -> Result<RuleId, Failure> {
     drain_rule_id(region).ok_or_else(|| {
         Failure::usage(format!("rules cannot name the region {region:?}"))
@@ -222,4 +239,19 @@ fn warn_without_ready_rule(held: &HeldRules, region: &str) -> bool {
         );
     }
     applies
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_field_leads_to_the_advice_to_upgrade() {
+        let is_older = |evidence: &str| {
+            let failure = Failure::failed("the rules were not applied").evidence(evidence);
+            older_orchestrator(&failure).is_some()
+        };
+        assert!(is_older("unknown_key: there is no field with the number 17 here"));
+        assert!(!is_older("writer may not write rule tradewind.drain.sin"));
+    }
 }

@@ -22,7 +22,13 @@ struct Node {
 
 impl Node {
     fn join(cluster: &Cluster, name: &str) -> Node {
-        let token = cluster.ok(&["join-token", "--id", name, "--region", &name[..3]]);
+        Node::join_with(cluster, name, &[])
+    }
+
+    /// `more` are further flags of `join-token`.
+    fn join_with(cluster: &Cluster, name: &str, more: &[&str]) -> Node {
+        let token =
+            cluster.ok(&[&["join-token", "--id", name, "--region", &name[..3]], more].concat());
         let (ports, data) = (free_ports(3), cluster.home.path().join(name));
         let flags = ["--listen", "--peer-listen", "--relay-listen"].into_iter().zip(&ports);
         let mut arguments: Vec<String> =
@@ -133,7 +139,9 @@ fn only_an_operator_drains_also_without_an_orchestrator() {
     cluster.stop_orchestrator();
     refused(&cluster, &["drain", "--region", "sin"], "add --node");
     writer_is_refused(&cluster, &["--node", &fra.peer]);
-    cluster.ok(&["drain", "--region", "sin", "--node", &fra.peer, "--token-file", &operator]);
+    let said =
+        cluster.ok(&["drain", "--region", "sin", "--node", &fra.peer, "--token-file", &operator]);
+    assert!(said.contains(&format!("undrain --region sin --node {}", fra.peer)), "{said}");
     sin.wait_for("drained");
     cluster.start_orchestrator();
     check_says(&cluster, "region sin is drained by operator");
@@ -199,4 +207,20 @@ fn ready_rules_and_drains_have_no_stages() {
     let shop = json!({ "id": "shop", "data": { "respond": { "status": 200 } } });
     let said = roll_out(&cluster.file("shop.json", &shop.to_string()));
     assert!(said.contains("begins: shop"), "{said}");
+}
+
+#[test]
+fn in_an_outage_a_drain_needs_a_node_whose_token_allows_it() {
+    let mut cluster = Cluster::start();
+    let fra = Node::join_with(&cluster, "fra1", &["--write", "shop"]);
+    let sin = Node::join_with(&cluster, "sin1", &["--write", "tradewind.drain."]);
+    cluster.ok(&["apply", "-f", &ready_file(&cluster, &[]), "--wait=all"]);
+    let operator = cluster.file("anna", &cluster.ok(&["token", "anna", "--role", "operator"]));
+    let drain = ["drain", "--region", "sin", "--force", "--token-file", &operator, "--node"];
+    cluster.stop_orchestrator();
+    refused(&cluster, &[&drain[..], &[fra.peer.as_str()]].concat(), "--write tradewind.drain.`");
+    cluster.ok(&[&drain[..], &[sin.peer.as_str()]].concat());
+    sin.wait_for("drained");
+    cluster.start_orchestrator();
+    check_says(&cluster, "region sin is drained by anna");
 }
