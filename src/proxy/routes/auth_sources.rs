@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::mpsc;
 
 use super::active::Upstream;
+use super::service_watch::ServiceWatch;
 use super::sites::Routes;
 use super::source::{Fault, Publisher, Source};
 use crate::filters::{ActiveFilters, AuthMethod};
@@ -51,8 +52,9 @@ enum Name {
 enum Dependency {
     Users(String, Source<Vec<User>>),
     Keys(KeySource, Source<KeySet>),
-    /// The rule of an auth service. Nothing is loaded, but it is a problem if the rule is missing.
-    Service(RuleId),
+    /// The rule of an auth service. Nothing is loaded, but it is a problem if the rule is missing or
+    /// the service is down.
+    Service(RuleId, ServiceWatch),
 }
 
 impl AuthSources {
@@ -79,7 +81,7 @@ impl AuthSources {
             match &*dependency {
                 Dependency::Users(_, source) => _ = source.content().await,
                 Dependency::Keys(_, source) => _ = source.content().await,
-                Dependency::Service(_) => {}
+                Dependency::Service(..) => {}
             }
         }
     }
@@ -93,7 +95,7 @@ impl AuthSources {
         let is_loading = self.in_use().iter().any(|dependency| match &**dependency {
             Dependency::Users(_, source) => source.is_loading(),
             Dependency::Keys(_, source) => source.is_loading(),
-            Dependency::Service(_) => false,
+            Dependency::Service(..) => false,
         });
         self.lock().has_started |= !is_loading;
         !is_loading
@@ -172,6 +174,14 @@ impl RuleSources {
         })
     }
 
+    /// What observes the calls to the auth service with this rule.
+    pub(in crate::proxy) fn service_watch(&self, service: &RuleId) -> Option<&ServiceWatch> {
+        self.0.iter().find_map(|dependency| match &**dependency {
+            Dependency::Service(rule, watch) if rule == service => Some(watch),
+            _ => None,
+        })
+    }
+
     /// The users in a password file, or `None` while it cannot be read.
     pub(crate) async fn users(&self, file: &str) -> Option<Arc<Vec<User>>> {
         let source = self.0.iter().find_map(|dependency| match &**dependency {
@@ -209,7 +219,7 @@ impl Registry {
                 self.load(NewSource::Keys(keys.clone(), publisher));
                 Dependency::Keys(keys, source)
             }
-            Name::Service(rule) => Dependency::Service(rule),
+            Name::Service(rule) => Dependency::Service(rule, ServiceWatch::default()),
         });
         self.dependencies.insert(name, Arc::downgrade(&dependency));
         dependency
@@ -228,7 +238,7 @@ impl Dependency {
         match self {
             Dependency::Users(name, _)
             | Dependency::Keys(KeySource::File(name) | KeySource::Url(name), _) => name,
-            Dependency::Service(rule) => rule.as_str(),
+            Dependency::Service(rule, _) => rule.as_str(),
         }
     }
 
@@ -236,11 +246,14 @@ impl Dependency {
         match self {
             Dependency::Users(_, source) => source.fault(),
             Dependency::Keys(_, source) => source.fault(),
-            Dependency::Service(rule) => {
+            Dependency::Service(rule, watch) => {
                 let cause = match routes.route(rule) {
                     None => "no such rule is active",
                     Some(route) if route.payload.upstreams.is_empty() => "that rule has no targets",
-                    Some(route) => return outage(&route.payload.upstreams, now),
+                    Some(route) => {
+                        return outage(&route.payload.upstreams, now)
+                            .or_else(|| freeze(watch, now));
+                    }
                 };
                 Some((AuthFault::NoService, cause.to_owned()))
             }
@@ -266,6 +279,12 @@ fn outage(targets: &[Upstream], now: Moment) -> Option<Fault> {
         count => format!("all {count} targets fail, among them {first}"),
     };
     Some((AuthFault::ServiceDown, cause))
+}
+
+/// The fault of an auth service that leaves its calls waiting.
+fn freeze(watch: &ServiceWatch, now: Moment) -> Option<Fault> {
+    let cause = "it has not responded to any request for several seconds";
+    watch.is_frozen(now).then(|| (AuthFault::ServiceDown, cause.to_owned()))
 }
 
 /// Adds a rule to the list in a problem, if the list has room for it.

@@ -14,6 +14,7 @@ pub(crate) mod readiness_state;
 pub(crate) mod relay_routes;
 pub(in crate::proxy) mod relay_verdicts;
 mod report_poller;
+pub(in crate::proxy) mod service_watch;
 pub(crate) mod sites;
 pub(crate) mod source;
 pub(crate) mod table;

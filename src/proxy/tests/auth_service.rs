@@ -2,14 +2,16 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::time::Duration;
 
 use http::Request;
 use serde_json::{Value, json};
 
 use super::access_log::Logged;
 use super::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth, protected, variable};
-use super::bed::{Origin, block_on, closed_port, field, status};
+use super::bed::{Origin, block_on, closed_port, eventually, field, status};
 use super::http2;
+use crate::model::login::AuthFault;
 use crate::wire::rules::document::rule_data_from_json;
 
 /// The auth service, which responds according to the path that the client has asked for.
@@ -23,6 +25,7 @@ fn service(head: &str, stream: &mut TcpStream) -> bool {
         "/401" => ("401 Unauthorized".to_owned(), "page"),
         "/403" => ("403 Forbidden".to_owned(), "page"),
         "/500" => ("500 Internal Server Error".to_owned(), "page"),
+        "/frozen" => return true,
         // The announced body never arrives.
         "/stalled" => ("200 OK".to_owned(), ""),
         _ => (format!("202 Accepted\r\n{cookies}"), "fine"),
@@ -198,4 +201,22 @@ fn a_response_that_depends_on_the_user_is_private() {
         let found = ["cache-control", "cdn-cache-control"].map(|name| field(&response, name));
         assert_eq!(found, expected, "{response}");
     }
+}
+
+#[test]
+fn a_service_that_leaves_requests_waiting_is_down_until_it_responds() {
+    let AuthBed { bed, target: _target, service: _service } = start(json!({}), &[]);
+    let faults = || -> Vec<AuthFault> {
+        let later = bed.clock.now() + Duration::from_secs(5);
+        let problems = bed.state.auth_sources().problems(&bed.state.published().load(), later);
+        problems.iter().map(|problem| problem.fault).collect()
+    };
+    let mut clients = [bed.client(), bed.client(), bed.client()];
+    for client in &mut clients {
+        client.write_all(b"GET /frozen HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
+    }
+    eventually("the service is reported", || faults() == [AuthFault::ServiceDown]);
+    let refused = bed.raw("GET /401 HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n");
+    assert_eq!(status(&refused), 401);
+    assert!(faults().is_empty());
 }

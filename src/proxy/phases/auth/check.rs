@@ -41,7 +41,9 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
             AuthMethod::Token(settings) => {
                 jwt::check(sources, settings, exchange).await.map_err(Reply::from)
             }
-            AuthMethod::Forward(settings) => forward::check(state, settings, exchange).await,
+            AuthMethod::Forward(settings) => {
+                forward::check(state, sources, settings, exchange).await
+            }
         };
         let found =
             found.inspect_err(|reply| refusal::record_authentication(exchange, method, reply))?;

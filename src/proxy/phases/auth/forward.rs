@@ -1,5 +1,6 @@
 //! Forward authentication: an auth service decides about each request, in a sub-request.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
@@ -17,6 +18,7 @@ use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::reply::Reply;
 use crate::proxy::forward::attempts;
 use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::routes::auth_sources::RuleSources;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::unused_body;
@@ -26,6 +28,7 @@ use crate::telemetry::auth_failure::AuthFailure;
 /// service that is no success.
 pub(super) async fn check(
     state: &AuthState,
+    sources: &RuleSources,
     settings: &ForwardAuth,
     exchange: &mut Exchange,
 ) -> Result<Identity, Reply> {
@@ -37,7 +40,7 @@ pub(super) async fn check(
     if let Some(identity) = keys.as_ref().and_then(|keys| keys.find(state, asked_at)) {
         return Ok(identity);
     }
-    let response = ask_service(settings, service, request, exchange).await?;
+    let response = ask_service(sources, settings, service, request, exchange).await?;
     if !response.status().is_success() {
         return Err(refusal(response, exchange).await);
     }
@@ -63,6 +66,7 @@ pub(super) fn service<'r>(
 
 /// Sends the request to the service. If that fails, nobody is let in.
 async fn ask_service(
+    sources: &RuleSources,
     settings: &ForwardAuth,
     service: Arc<ActiveRoute>,
     request: ServiceRequest,
@@ -72,7 +76,13 @@ async fn ask_service(
     let mut subrequest = request.into_subrequest(exchange, service);
     subrequest.outgoing.uri = service_path.into();
     subrequest.outgoing.host = rewritten_host(&subrequest)?;
-    let response = attempts::forward(&mut subrequest).await;
+    let response = {
+        let call = pin!(attempts::forward(&mut subrequest));
+        match sources.service_watch(&settings.rule) {
+            Some(watch) => watch.observe(exchange.worker.clock, call).await,
+            None => call.await,
+        }
+    };
     let status = response.as_ref().map_or(StatusCode::SERVICE_UNAVAILABLE, Response::status);
     subrequest.recorder.respond(status);
     response.map_err(|_| unavailable(exchange))

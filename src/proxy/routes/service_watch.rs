@@ -1,0 +1,149 @@
+//! Notices an auth service that accepts connections but does not respond.
+//!
+//! The health of targets does not show this: clients usually give up before the response timeout,
+//! and an abandoned request is no failure of its target. So a call counts as soon as it is overdue,
+//! whether or not its client goes on waiting.
+
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::model::moment::Moment;
+use crate::telemetry::clock::Clock;
+
+/// Whether one auth service responds to this node.
+#[derive(Debug, Default)]
+pub(crate) struct ServiceWatch {
+    /// The moment of the last response, in nanoseconds.
+    last_response: AtomicU64,
+    overdue: Mutex<Option<Overdue>>,
+}
+
+/// Overdue calls between which the service has sent no response.
+#[derive(Clone, Copy, Debug)]
+struct Overdue {
+    count: u32,
+    first_began: Moment,
+    last_began: Moment,
+}
+
+impl ServiceWatch {
+    /// Awaits a call to the service. A result that is `Ok` is a response, whatever its status.
+    pub(crate) async fn observe<T, E>(
+        &self,
+        clock: Clock,
+        mut call: Pin<&mut impl Future<Output = Result<T, E>>>,
+    ) -> Result<T, E> {
+        let began = clock.now();
+        let in_time = tokio::time::timeout(OVERDUE_AFTER, call.as_mut()).await.ok();
+        let result = if let Some(result) = in_time {
+            result
+        } else {
+            self.note_overdue(began);
+            call.await
+        };
+        if result.is_ok() {
+            self.note_response(clock.now());
+        }
+        result
+    }
+
+    /// Whether several recent calls are overdue, and the service has responded to none since they began.
+    pub(super) fn is_frozen(&self, now: Moment) -> bool {
+        let overdue = *self.overdue.lock().unwrap_or_else(PoisonError::into_inner);
+        overdue.is_some_and(|overdue| {
+            self.is_current(overdue, now)
+                && overdue.count >= FROZEN_CALLS
+                && now.since(overdue.first_began) >= FROZEN_AFTER
+        })
+    }
+
+    fn note_response(&self, now: Moment) {
+        self.last_response.fetch_max(now.as_nanos(), Ordering::Relaxed);
+    }
+
+    fn note_overdue(&self, began: Moment) {
+        if self.has_responded_since(began) {
+            return;
+        }
+        let mut overdue = self.overdue.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = overdue.filter(|earlier| self.is_current(*earlier, began));
+        *overdue = Some(Overdue {
+            count: earlier.map_or(1, |earlier| earlier.count.saturating_add(1)),
+            first_began: earlier.map_or(began, |earlier| earlier.first_began),
+            last_began: began,
+        });
+    }
+
+    fn is_current(&self, overdue: Overdue, now: Moment) -> bool {
+        !self.has_responded_since(overdue.first_began)
+            && now.since(overdue.last_began) < FORGOTTEN_AFTER
+    }
+
+    fn has_responded_since(&self, moment: Moment) -> bool {
+        self.last_response.load(Ordering::Relaxed) > moment.as_nanos()
+    }
+}
+
+/// A client that gives up earlier says nothing about the service.
+const OVERDUE_AFTER: Duration = Duration::from_secs(2);
+/// Fewer overdue calls can be chance.
+const FROZEN_CALLS: u32 = 3;
+/// A service that responds within this time is only slow.
+const FROZEN_AFTER: Duration = Duration::from_secs(5);
+/// Without further calls, nothing is known about the service after this time.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::pin::pin;
+
+    use super::*;
+
+    fn at(seconds: u64) -> Moment {
+        Moment::START + Duration::from_secs(seconds)
+    }
+
+    fn with_overdue_calls(began: &[u64]) -> ServiceWatch {
+        let watch = ServiceWatch::default();
+        began.iter().for_each(|second| watch.note_overdue(at(*second)));
+        watch
+    }
+
+    #[test]
+    fn a_service_is_frozen_while_several_recent_calls_are_overdue() {
+        let watch = with_overdue_calls(&[10, 11, 12]);
+        let frozen = [14, 15, 131, 132].map(|second| watch.is_frozen(at(second)));
+        assert_eq!(frozen, [false, true, true, false]);
+        assert!(!with_overdue_calls(&[10, 11]).is_frozen(at(20)));
+        assert!(!with_overdue_calls(&[10, 11, 500]).is_frozen(at(510)));
+    }
+
+    #[test]
+    fn a_service_that_responds_to_other_calls_is_not_frozen() {
+        let watch = with_overdue_calls(&[10, 11, 12]);
+        watch.note_response(at(20));
+        assert!(!watch.is_frozen(at(20)));
+        for second in [19, 19, 19, 21, 22] {
+            watch.note_overdue(at(second));
+        }
+        assert!(!watch.is_frozen(at(30)));
+        watch.note_overdue(at(23));
+        assert!(watch.is_frozen(at(30)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_abandoned_call_counts_only_if_its_client_has_waited_for_seconds() {
+        for (patience_ms, is_frozen) in [(1_900, false), (2_100, true)] {
+            let (watch, clock) = (ServiceWatch::default(), Clock::new());
+            for _ in 0..FROZEN_CALLS {
+                let call = pin!(pending::<Result<(), ()>>());
+                let patience = Duration::from_millis(patience_ms);
+                assert!(tokio::time::timeout(patience, watch.observe(clock, call)).await.is_err());
+            }
+            assert_eq!(watch.is_frozen(clock.now() + FROZEN_AFTER), is_frozen);
+        }
+    }
+}
