@@ -97,3 +97,18 @@ fn the_fleet_document_has_the_sites_and_the_protection_of_each_rule() {
     assert_eq!(row(peer, "api").unwrap()["protection"], api["protection"]);
     assert_eq!(affects_one(peer), Some(()));
 }
+
+#[test]
+fn the_first_fleet_document_of_a_node_after_a_change_has_that_change() {
+    let fleet = protected_fleet();
+    let deleted = ok(&["rule", "delete", "api", "--orchestrator", &fleet.url(), "-o", "json"]);
+    let revision = serde_json::from_str::<Value>(&deleted).unwrap()["revision"].clone();
+    let document = |at: SocketAddr| http(at, "GET", "/v1/fleet", None).unwrap().json();
+    let current = eventually(TIMEOUT, "the orchestrator shows the change", || {
+        Some(document(fleet.http)).filter(|it| it["position"]["revision"] == revision)
+    });
+    let at_node = document(fleet.nodes[0].peer);
+    assert_eq!(at_node["position"], current["position"]);
+    // A document that the node makes by itself has no changes.
+    assert_ne!(at_node["changes"], json!([]));
+}

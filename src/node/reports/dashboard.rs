@@ -2,7 +2,8 @@
 //! its neighbours know.
 //!
 //! The orchestrator is asked every second while somebody reads the dashboard, and once a minute
-//! otherwise, so that a node that loses it still has the changes of the last hour.
+//! otherwise, so that a node that loses it still has the changes of the last hour. The first reader
+//! after a pause waits for a current document.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -33,6 +34,7 @@ use crate::model::rule::RULE_FORMAT;
 use crate::model::traffic::TrafficSummary;
 use crate::node::options::NodeOptions;
 use crate::node::peers::client::{PeerClient, PeerError};
+use crate::node::reports::readers::Readers;
 use crate::node::reports::readiness::drained_regions;
 use crate::node::reports::site_summary::LastSiteSummary;
 use crate::node::subscriber::writes::Orchestrators;
@@ -52,6 +54,7 @@ pub(crate) struct FleetPage {
     routes: Arc<ArcSwap<Routes>>,
     sites: LastSiteSummary,
     clock: Clock,
+    readers: Readers,
     state: Mutex<State>,
 }
 
@@ -64,7 +67,6 @@ struct State {
     received: Option<(Moment, Value)>,
     /// Neighbours since the orchestrator was last there: one that is gone is missing, not forgotten.
     neighbours: BTreeMap<NodeId, Known>,
-    last_read: Option<Moment>,
     /// The URL of the orchestrator that the node followed last, for the dashboard's commands.
     orchestrator: Option<String>,
 }
@@ -95,6 +97,7 @@ impl FleetPage {
             routes,
             sites: LastSiteSummary::default(),
             clock,
+            readers: Readers::default(),
             state: Mutex::default(),
         })
     }
@@ -115,12 +118,12 @@ impl FleetPage {
         self.state().summary.clone()
     }
 
-    /// The document as JSON text.
+    /// The document as JSON text. This can block the thread for `UPDATE_TIMEOUT`.
     pub(crate) fn document(&self) -> Bytes {
+        self.readers.wait_until_current(self.clock.now(), UPDATE_TIMEOUT);
         let now = self.clock.now();
         let without = self.without_orchestrator();
-        let mut state = self.state();
-        state.last_read = Some(now);
+        let state = self.state();
         let mut document = match (&state.received, &without) {
             (Some((at, document)), None) => {
                 let mut document = document.clone();
@@ -280,10 +283,11 @@ impl FleetPage {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = self.readers.update_wanted() => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
             let now = self.clock.now();
-            let is_read = self.state().last_read.is_some_and(|at| now.since(at) < READER_TIMEOUT);
+            let is_read = self.readers.are_present(now);
             let is_due = is_read || asked.is_none_or(|at| now.since(at) >= IDLE_INTERVAL);
             let is_followed = self.without_orchestrator().is_none();
             self.note_neighbours(!is_followed);
@@ -301,6 +305,9 @@ impl FleetPage {
                 }
             } else if is_read {
                 self.ask_neighbours(&peers, &mut numbers).await;
+            }
+            if is_read {
+                self.readers.note_update();
             }
         }
     }
@@ -389,8 +396,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the orchestrator is asked while nobody reads the dashboard.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// For how long after the last request the dashboard is taken to have a reader.
-const READER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a reader waits for a current document. After that, `ageMs` says how old it is.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Neighbours that are remembered, and asked for their traffic.
 const KNOWN: usize = 32;
 /// Time for their answers: one that hangs does not make the others seem silent.

@@ -5,6 +5,7 @@ pub(super) mod limit_reports;
 pub(super) mod metrics;
 pub(super) mod own_certificates;
 pub(super) mod problems;
+mod readers;
 pub(super) mod readiness;
 mod recent_figures;
 mod refusal_summary;

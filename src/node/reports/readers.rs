@@ -1,0 +1,95 @@
+//! Whether somebody reads the fleet document at this node.
+//!
+//! The node keeps its view of the fleet current only while there are readers. So the first reader
+//! after a pause waits for an update, and so do those who come while that update is under way.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::model::moment::Moment;
+
+/// Connects the threads that serve the document with the task that updates it.
+#[derive(Default)]
+pub(super) struct Readers {
+    state: Mutex<State>,
+    wanted: Notify,
+    updated: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    last_read: Option<Moment>,
+    is_outdated: bool,
+}
+
+impl Readers {
+    /// Notes a reader, and blocks its thread until the view is current or `timeout` has passed.
+    pub(super) fn wait_until_current(&self, now: Moment, timeout: Duration) {
+        let mut state = self.state();
+        if !state.is_read(now) {
+            state.is_outdated = true;
+            self.wanted.notify_one();
+        }
+        state.last_read = Some(now);
+        drop(self.updated.wait_timeout_while(state, timeout, |state| state.is_outdated));
+    }
+
+    /// Whether the document was read a short time ago.
+    pub(super) fn are_present(&self, now: Moment) -> bool {
+        self.state().is_read(now)
+    }
+
+    /// Waits until a reader needs an update at once.
+    pub(super) async fn update_wanted(&self) {
+        self.wanted.notified().await;
+    }
+
+    /// Lets the readers go on after an update, also after one that has failed.
+    pub(super) fn note_update(&self) {
+        self.state().is_outdated = false;
+        self.updated.notify_all();
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn is_read(&self, now: Moment) -> bool {
+        self.last_read.is_some_and(|at| now.since(at) < READER_TIMEOUT)
+    }
+}
+
+/// For how long after the last request the document is taken to have a reader.
+const READER_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_first_reader_after_a_pause_waits_for_an_update() {
+        let readers = Arc::new(Readers::default());
+        let shared = readers.clone();
+        let first = tokio::task::spawn_blocking(move || {
+            shared.wait_until_current(Moment::START, Duration::from_secs(60));
+            shared.state().is_outdated
+        });
+        readers.update_wanted().await;
+        assert!(readers.are_present(Moment::START));
+        readers.note_update();
+        assert!(!first.await.unwrap());
+
+        let soon = Moment::START + Duration::from_secs(9);
+        readers.wait_until_current(soon, Duration::ZERO);
+        assert!(!readers.state().is_outdated);
+        // Nobody updates the view, so this returns because of the timeout.
+        readers.wait_until_current(soon + READER_TIMEOUT, Duration::from_millis(1));
+        assert!(readers.state().is_outdated);
+    }
+}
