@@ -83,6 +83,16 @@ pub(crate) struct Problem {
     pub(crate) revision: Option<u64>,
 }
 
+impl Problem {
+    /// The text and the next step in one line, as an orchestrator words its notices.
+    fn line(&self) -> String {
+        match self.next.as_deref() {
+            None | Some("") => self.text.clone(),
+            Some(next) => format!("{}; next: {next}", self.text),
+        }
+    }
+}
+
 /// The fleet as one orchestrator sees it.
 pub(crate) struct Fleet {
     pub(crate) nodes: Vec<NodeRow>,
@@ -254,7 +264,18 @@ impl Fleet {
             last_seen_ms: number(document, "at").saturating_sub(number(one, "lastMessageAt")),
             ..NodeRow::default()
         });
-        let problems = list("problems").filter_map(|one| Problem::deserialize(one).ok());
+        let problems: Vec<Problem> =
+            list("problems").filter_map(|one| Problem::deserialize(one).ok()).collect();
+        let notices = problems.iter().filter(|problem| problem.severity == "notice");
+        let notices = notices.map(Problem::line).collect();
+        let age_ms = number(document, "ageMs");
+        let outdated = (age_ms > OUTDATED_MS).then(|| Problem {
+            severity: "warning".to_owned(),
+            kind: Some("outdated_view".to_owned()),
+            text: format!("this node's view of the fleet is {} s old", age_ms / 1_000),
+            next: Some("repeat the command, or ask an orchestrator".to_owned()),
+            ..Problem::default()
+        });
         let detached = document["detached"].as_str().map(|why| Problem {
             severity: "warning".to_owned(),
             kind: Some("no_orchestrator".to_owned()),
@@ -267,8 +288,8 @@ impl Fleet {
             epoch: number(&document["position"], "epoch"),
             revision: number(&document["position"], "revision"),
             fenced: String::new(),
-            notices: Vec::new(),
-            problems: detached.into_iter().chain(problems).collect(),
+            notices,
+            problems: detached.into_iter().chain(outdated).chain(problems).collect(),
         }
     }
 
@@ -366,3 +387,30 @@ fn rejected(one: proto::RejectedRule) -> RejectedRule {
 const PAGE: u32 = 1_000;
 /// A node of a fleet of the first release that has been behind for less time is catching up.
 const BEHIND_MS: u64 = 1_000;
+/// A node renews its view of the fleet every second while it is read.
+const OUTDATED_MS: u64 = 5_000;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_notices_in_the_document_of_a_node_are_listed() {
+        let problems = json!([
+            { "severity": "warning", "text": "slow" },
+            { "severity": "notice", "text": "office refuses all", "next": "tradewind tap" },
+            { "severity": "notice", "text": "drained", "next": null },
+        ]);
+        let fleet = Fleet::of_node(&json!({ "problems": problems }));
+        assert_eq!(fleet.notices, ["office refuses all; next: tradewind tap", "drained"]);
+    }
+
+    #[test]
+    fn an_old_document_of_a_node_gets_a_warning() {
+        let problems = |age_ms: u64| Fleet::of_node(&json!({ "ageMs": age_ms })).problems;
+        assert!(problems(OUTDATED_MS).is_empty());
+        assert_eq!(problems(OUTDATED_MS + 1)[0].text, "this node's view of the fleet is 5 s old");
+    }
+}
