@@ -358,6 +358,21 @@ fn explaining_uses_nothing_of_a_rate_limit_and_asks_no_auth_service() {
 }
 
 #[test]
+fn a_forwarding_header_gets_a_note_about_the_address_of_the_client() {
+    let compared = Compared::start();
+    for (headers, is_noted) in
+        [("x-forwarded-for: 10.1.1.1", true), ("forwarded: for=10.1.1.1", true), ("x-a: 1", false)]
+    {
+        let notes = compared.explain(Asked { headers, ..PLAIN }, None).trace.notes;
+        assert_eq!(
+            notes.iter().any(|note| note.contains("trusted proxies")),
+            is_noted,
+            "{headers}"
+        );
+    }
+}
+
+#[test]
 fn the_limits_of_the_rule_and_of_the_node_are_explained() {
     let mut compared = Compared::start();
     compared.set_rules(&[("shop", json!({ "limits": { "maxRequestBody": "4B" } }))]);

@@ -54,6 +54,9 @@ pub(crate) fn explain(
         explanation.trace = Trace { steps: vec![verdict.step.clone()], ..Trace::default() };
         explanation.verdict = *verdict;
     }
+    if ["x-forwarded-for", "forwarded"].iter().any(|name| parts.headers.contains_key(*name)) {
+        explanation.trace.notes.push(FORWARDED_CLIENT.to_owned());
+    }
     let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let taken = taken.map(|route| &route.id);
     let others = rejected(routes.routes(), &asked, &header, taken, MAX_OTHER_RULES);
@@ -268,5 +271,8 @@ fn has_client_address(alternative: &Alternative) -> bool {
     })
 }
 
+const FORWARDED_CLIENT: &str = "the client's address is not taken from `X-Forwarded-For` or `Forwarded` here, \
+                                as it is for a request from a trusted proxy. `--from` is the address of the \
+                                client behind the trusted proxies";
 const UNKNOWN_CLIENT: &str = "the result may depend on the client's address. None is given (`--from`), so no \
                               `clientAddress` matches and no limit per address is reached";
