@@ -144,10 +144,11 @@ impl HeldRules {
     }
 
     /// What the sites affect that are written or deleted.
-    pub(super) fn site_effects(&self, rules: &[ParsedRule], gone: &[Write]) -> SiteEffects {
+    pub(super) fn site_effects(&self, rules: &[ParsedRule], writes: &[Write]) -> SiteEffects {
         let held = self.0.iter().map(|(id, held)| (id, &held.data)).collect();
         let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data)));
-        SiteEffects::of(&held, &written.chain(gone.iter().map(|write| (&write.id, None))).collect())
+        let further = writes.iter().map(|write| (&write.id, write.data.as_ref()));
+        SiteEffects::of(&held, &written.chain(further).collect())
     }
 
     /// A value per rule that is deleted.

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::author::WriteArguments;
 use super::commit::print_applied;
 use super::connection::FleetArguments;
+use super::differences::HeldRules;
 use super::values::rule_id;
 use crate::console::client::{Changed, Client, RuleChange, Stored, Write};
 use crate::console::confirm::{ask, can_ask};
@@ -13,6 +14,7 @@ use crate::console::failure::Failure;
 use crate::console::output;
 use crate::model::ids::RuleId;
 use crate::wire::rules::document::rule_data_to_json;
+use crate::wire::rules::protection::is_site;
 use crate::wire::rules::rollout_proto::rollout_json;
 
 /// `tradewind rule history RULE`.
@@ -97,14 +99,32 @@ pub(super) async fn roll_back(
     let rule = rule_id(id)?;
     let client = arguments.connect_to_write().await?.with_note(note.note());
     let versions = client.history(id).await?;
+    let was_site = versions.iter().filter_map(|one| one.data.as_ref()).any(|data| is_site(data));
+    let current = versions.iter().find(|one| was_in_force(one));
+    let is_staged = current.is_some_and(|one| one.rollout.is_some());
     let write = match version_of_new_rule(&versions).filter(|_| to.is_none()) {
         Some(version) => {
-            offer_deletion(id, version, arguments)?;
+            let cause = format!("rule {id} is new, so it has no earlier version");
+            offer_deletion(id, version, &cause, arguments)?;
             Write { expected: Some(version), ..Write::new(rule, None) }
         }
-        None => rollback(rule, versions, to)?,
+        None => {
+            let write = rollback(rule, versions, to)?;
+            // A new rule whose rollout still runs is withdrawn, as `rollout abort` does.
+            if write.data.is_none() && !is_staged {
+                let cause = format!("rule {id} did not exist before its last change");
+                offer_deletion(id, write.expected.unwrap_or(0), &cause, arguments)?;
+            }
+            write
+        }
     };
-    let applied = client.apply(&[write], false).await?;
+    let writes = [write];
+    if was_site {
+        let effects = HeldRules::of_orchestrator(&client).await?.site_effects(&[], &writes);
+        effects.warn();
+        effects.print(arguments.output);
+    }
+    let applied = client.apply(&writes, false).await?;
     print_applied(&applied, arguments.output)
 }
 
@@ -117,8 +137,12 @@ fn version_of_new_rule(versions: &[Stored]) -> Option<u64> {
 }
 
 /// Asks whether to delete a new rule. Without a terminal it fails, and names the command that does.
-fn offer_deletion(id: &str, version: u64, arguments: &FleetArguments) -> Result<(), Failure> {
-    let cause = format!("rule {id} is new, so it has no earlier version");
+fn offer_deletion(
+    id: &str,
+    version: u64,
+    cause: &str,
+    arguments: &FleetArguments,
+) -> Result<(), Failure> {
     if can_ask() {
         return ask(&format!("The {cause}. Delete it?"));
     }

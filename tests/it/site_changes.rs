@@ -135,3 +135,26 @@ fn the_rollback_of_a_new_rule_names_the_command_that_deletes_it() {
     assert!(deleted.status.success(), "{deleted:?}");
     assert_ne!(rules.run(&["get", "office"]).0, 0);
 }
+
+#[test]
+fn a_rollback_asks_before_it_deletes_a_rule_that_was_created_again() {
+    let rules = Rules::start();
+    rules.apply(&[rule("shop", &["shop.example"])]);
+    assert_eq!(rules.run(&["rule", "delete", "shop"]).0, 0);
+    rules.apply(&[rule("shop", &["store.example"])]);
+    let (code, text) = rules.run(&["rule", "rollback", "shop"]);
+    assert_eq!((code, rules.run(&["get", "shop"]).0), (1, 0), "{text}");
+    assert!(text.contains("next: tradewind rule delete shop --if-version 3"), "{text}");
+    let (code, text) = rules.run(&["rule", "rollback", "shop", "--to", "1"]);
+    assert!(code == 0 && !text.contains("affects"), "{text}");
+}
+
+#[test]
+fn a_rollback_says_what_the_restored_site_affects() {
+    let rules = Rules::start();
+    rules.apply(&[site(&[]), rule("shop", &["shop.example"])]);
+    assert_eq!(rules.run(&["rule", "delete", "office"]).0, 0);
+    let (code, text) = rules.run(&["rule", "rollback", "office"]);
+    let said = "site office has no hosts, so it affects every host and 1 of 1 rule (shop)";
+    assert!(code == 0 && text.contains(said), "{text}");
+}
