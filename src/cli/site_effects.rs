@@ -122,7 +122,8 @@ impl Effect {
 /// The effects of those rules in `ids` that are sites.
 fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleId, Effect> {
     let site = |id: &&RuleId| Some(((*id).clone(), site_scope(rules.get(id)?)?));
-    let sites: Vec<(RuleId, Scope)> = ids.iter().filter_map(site).collect();
+    let sites: Vec<(RuleId, Scope)> =
+        ids.iter().filter_map(site).filter(|(_, scope)| !is_marker(scope)).collect();
     if sites.is_empty() {
         return BTreeMap::new();
     }
@@ -144,6 +145,11 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
         }
     }
     effects
+}
+
+/// `sync` stores its markers as sites for a host that no client requests.
+fn is_marker(site: &Scope) -> bool {
+    site.hosts.first().is_some_and(|host| host_text(Some(host)).ends_with(".owner.invalid"))
 }
 
 fn first_few(names: &[String]) -> String {

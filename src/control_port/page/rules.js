@@ -132,7 +132,8 @@ function does(rule, fleet) {
   return total > shown ? `${named} and ${total - shown} more` : named;
 }
 
-function siteReach({ rulesAffected }) {
+function siteReach({ hosts, rulesAffected }) {
+  if (hosts?.[0]?.endsWith(".owner.invalid")) return "marker of sync";
   if (!isKnown(rulesAffected)) return "site for all rules of its hosts";
   return rulesAffected > 0 ? `site for ${plural(rulesAffected, "rule")}`
     : h("span", { class: "warn" }, "site that affects no rule");

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::engine::protection::scope::Scope;
+use crate::model::rule::Action;
 use crate::proxy::routes::sites::Routes;
 use crate::wire::fleet_protection::SiteSummary;
 
@@ -17,6 +18,8 @@ impl LastSiteSummary {
         if summarized.as_ptr() != Arc::as_ptr(routes) {
             let sites = routes.routes().filter(|route| route.is_site());
             let rules = routes.routes().filter(|route| !route.is_site() && !route.is_maintenance());
+            let rules = rules
+                .filter(|route| !matches!(route.rule.action, Action::Ready(_) | Action::Drain(_)));
             *summary = Arc::new(SiteSummary::new(
                 sites.map(|site| (&site.id, &*site.rule)),
                 rules.map(|route| Scope::of(&route.rule)),

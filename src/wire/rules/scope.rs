@@ -18,9 +18,10 @@ pub(crate) fn site_scope(data: &[u8]) -> Option<Scope> {
     decode(data).filter(|rule| rule.site.is_some()).map(scope)
 }
 
-/// The scope of a rule that sites can protect; `None` for a site and for maintenance.
+/// The scope of a rule that sites can protect; `None` for a site, maintenance, `ready` and a drain.
 pub(crate) fn rule_scope(data: &[u8]) -> Option<Scope> {
-    decode(data).filter(|rule| rule.site.is_none() && rule.maintenance.is_none()).map(scope)
+    let rule = decode(data).filter(|rule| rule.site.is_none() && rule.maintenance.is_none());
+    rule.filter(|rule| rule.ready.is_none() && rule.drain.is_none()).map(scope)
 }
 
 /// The hosts that have rules before and after a write. A rule in `written` without data is deleted.
@@ -46,5 +47,19 @@ fn scope(rule: proto::RuleData) -> Scope {
     Scope {
         hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
         nodes: NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ready_rules_and_drains_do_not_count_as_rules_that_a_site_affects() {
+        let counts = |rule: proto::RuleData| rule_scope(&rule.encode_to_vec()).is_some();
+        let plain = || proto::RuleData { r#match: Some(Default::default()), ..Default::default() };
+        assert!(counts(plain()));
+        assert!(!counts(proto::RuleData { ready: Some(proto::Ready::default()), ..plain() }));
+        assert!(!counts(proto::RuleData { drain: Some(proto::Drain::default()), ..plain() }));
     }
 }
