@@ -159,6 +159,8 @@ async fn read(body: Incoming, max_bytes: usize) -> Result<Bytes, BoxError> {
 }
 
 fn lost<E: std::fmt::Display>(path: &str) -> impl Fn(E) -> Refused {
+    // An encoded query can be so long that it hides the cause.
+    let path = path.split_once('?').map_or(path, |(path, _)| path);
     move |error| Refused::lost(format!("{path}: {error}"))
 }
 
@@ -227,3 +229,14 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_DOCUMENT_BYTES: usize = 256 << 20;
 /// The largest error that is read.
 const MAX_ERROR_BYTES: usize = 64 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::lost;
+
+    #[test]
+    fn the_error_of_a_lost_connection_has_the_path_without_its_query() {
+        assert_eq!(lost("/events?filters=%7B%22")("refused").why, "/events: refused");
+        assert_eq!(lost("/version")("refused").why, "/version: refused");
+    }
+}
