@@ -104,16 +104,15 @@ pub(super) async fn roll_back(
     let is_staged = current.is_some_and(|one| one.rollout.is_some());
     let write = match version_of_new_rule(&versions).filter(|_| to.is_none()) {
         Some(version) => {
-            let cause = format!("rule {id} is new, so it has no earlier version");
-            offer_deletion(id, version, &cause, arguments)?;
+            offer_deletion(id, version, arguments)?;
             Write { expected: Some(version), ..Write::new(rule, None) }
         }
         None => {
             let write = rollback(rule, versions, to)?;
-            // A new rule whose rollout still runs is withdrawn, as `rollout abort` does.
-            if write.data.is_none() && !is_staged {
-                let cause = format!("rule {id} did not exist before its last change");
-                offer_deletion(id, write.expected.unwrap_or(0), &cause, arguments)?;
+            // A new rule whose rollout still runs is withdrawn, as `rollout abort` does. Scripts rely
+            // on the deletion, so only a person is asked.
+            if write.data.is_none() && !is_staged && can_ask() {
+                ask(&format!("The rule {id} did not exist before its last change. Delete it?"))?;
             }
             write
         }
@@ -137,12 +136,8 @@ fn version_of_new_rule(versions: &[Stored]) -> Option<u64> {
 }
 
 /// Asks whether to delete a new rule. Without a terminal it fails, and names the command that does.
-fn offer_deletion(
-    id: &str,
-    version: u64,
-    cause: &str,
-    arguments: &FleetArguments,
-) -> Result<(), Failure> {
+fn offer_deletion(id: &str, version: u64, arguments: &FleetArguments) -> Result<(), Failure> {
+    let cause = format!("rule {id} is new, so it has no earlier version");
     if can_ask() {
         return ask(&format!("The {cause}. Delete it?"));
     }

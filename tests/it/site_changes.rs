@@ -137,14 +137,14 @@ fn the_rollback_of_a_new_rule_names_the_command_that_deletes_it() {
 }
 
 #[test]
-fn a_rollback_asks_before_it_deletes_a_rule_that_was_created_again() {
+fn a_rollback_in_a_script_deletes_a_rule_that_was_created_again() {
     let rules = Rules::start();
     rules.apply(&[rule("shop", &["shop.example"])]);
     assert_eq!(rules.run(&["rule", "delete", "shop"]).0, 0);
     rules.apply(&[rule("shop", &["store.example"])]);
     let (code, text) = rules.run(&["rule", "rollback", "shop"]);
-    assert_eq!((code, rules.run(&["get", "shop"]).0), (1, 0), "{text}");
-    assert!(text.contains("next: tradewind rule delete shop --if-version 3"), "{text}");
+    assert_eq!(code, 0, "{text}");
+    assert_ne!(rules.run(&["get", "shop"]).0, 0);
     let (code, text) = rules.run(&["rule", "rollback", "shop", "--to", "1"]);
     assert!(code == 0 && !text.contains("affects"), "{text}");
 }
