@@ -77,7 +77,7 @@ MODULES
 } >/root/cloud-init.log 2>&1 || { cat /root/cloud-init.log; fail "cloud-init"; }
 expect "cloud-init installs the package" [ -x /usr/bin/tradewind ]
 
-eventually "the node waits for its orchestrator" curl --fail --silent --insecure https://127.0.0.1:7500/livez
+eventually "the node waits for its orchestrator" curl --fail --silent http://127.0.0.1:7500/livez
 systemctl start tradewind-orchestrator
 eventually "the node joins with the credential and serves" serves
 eventually "systemd knows that the node is ready" systemctl is-active tradewind-node
