@@ -229,7 +229,11 @@ impl Comparison<'_> {
         let may_be_trial = change.creates_rule() || self.cause == RefusalCause::NoCredentials;
         let clients = self.ongoing.clients;
         // Scanners find a new host within minutes, from many addresses, and `access` is meant for them.
-        let are_many = clients.at_least() >= MANY_CLIENTS && self.cause != RefusalCause::Access;
+        // A site without hosts is the exception, because forgotten hosts are the usual mistake.
+        let outline = change.after.outline.as_ref();
+        let covers_all_hosts = outline.is_some_and(|it| it.is_site && it.hosts.is_empty());
+        let may_be_scanners = self.cause == RefusalCause::Access && !covers_all_hosts;
+        let are_many = clients.at_least() >= MANY_CLIENTS && !may_be_scanners;
         self.ongoing.share() >= NEARLY_ALL && (are_many || clients.has_private() && !may_be_trial)
     }
 }

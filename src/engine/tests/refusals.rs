@@ -270,8 +270,11 @@ fn refusals_that_begin_long_after_a_commit_are_not_blamed_on_it() {
 #[test]
 fn without_earlier_traffic_the_clients_decide() {
     let new_rule = access("office").map(|site| Outline { is_site: false, ..site });
+    let hosts = vec![HostPattern::Exact("shop".to_owned())];
+    let site_of_one_host = access("office").map(|site| Outline { hosts, ..site });
     for (outline, served, clients, is_error) in [
-        (access("office"), 0, MANY, false),
+        (access("office"), 0, MANY, true),
+        (site_of_one_host, 0, MANY, false),
         (access("office"), 0, LOAD_BALANCER, true),
         (access("office"), 0, FEW, false),
         (access("office"), 9, LOAD_BALANCER, true),
