@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::expiry::{expires, expiry_problem};
 use super::followers::{Follower, Followers};
-use super::node_state::{NodeState, Observation, Severity, node_state, span};
+use super::node_state::{NodeState, Observation, Severity, is_lost, node_state, span};
 use super::problems::Problem;
 use super::relay_regions::names;
 use crate::model::group::{GroupMembership, GroupName, LOST_RETENTION};
@@ -65,12 +65,6 @@ pub fn groups<'a>(followers: &'a Followers, seen: &Observation) -> Vec<Group<'a>
         group
     };
     by_group(followers).into_iter().map(group).collect()
-}
-
-/// Whether this is a node of a group that is silent or gone. Nobody has to look after it, and nothing
-/// waits for it.
-pub fn is_lost(node: &Follower, state: NodeState) -> bool {
-    matches!(state, NodeState::Gone | NodeState::Silent) && node.hello.group().is_some()
 }
 
 /// The nodes to forget now. `written` gives the time of a record of the ledger.

@@ -111,6 +111,12 @@ pub fn longest_silence(beacon_interval: Duration) -> Duration {
     beacon_interval.max(TIMES.pace.report) * SILENT_INTERVALS
 }
 
+/// Whether this is a node of a group that is silent or gone. Nobody has to look after it, and nothing
+/// waits for it.
+pub fn is_lost(node: &Follower, state: NodeState) -> bool {
+    matches!(state, NodeState::Gone | NodeState::Silent) && node.hello.group().is_some()
+}
+
 /// The state of a node: the worst of its conditions.
 pub fn node_state(follower: &Follower, seen: &Observation) -> Condition {
     conditions(follower, seen).swap_remove(0)

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use super::followers::{Follower, Followers};
-use super::groups::is_lost;
 use super::next_command::next_command;
-use super::node_state::{Condition, NodeState, Observation, Severity, conditions, correct, reason};
+use super::node_state::{
+    Condition, NodeState, Observation, Severity, conditions, correct, is_lost, reason,
+};
 use crate::model::ids::{NodeId, Revision, RuleId, Version};
 use crate::model::moment::Moment;
 

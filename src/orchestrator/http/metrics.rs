@@ -4,8 +4,8 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::engine::fence::Fence;
-use crate::engine::groups::{groups, is_lost};
-use crate::engine::node_state::{NodeState, node_state};
+use crate::engine::groups::groups;
+use crate::engine::node_state::{NodeState, is_lost, node_state};
 use crate::model::expiry::Expiry;
 use crate::orchestrator::inventory;
 use crate::orchestrator::metrics::Metrics;
