@@ -42,13 +42,15 @@ fn credential() -> Option<String> {
 /// The message and the exit code. A service manager does not restart a node after a refusal.
 pub(super) fn failure(error: JoinError) -> Failure {
     match error {
-        JoinError::Refused(why) => Failure::configuration(CANNOT_JOIN)
-            .evidence(why)
-            .next("start the node with another token of `tradewind join-token`"),
+        JoinError::NoToken(why) => Failure::failed(CANNOT_JOIN).evidence(why).next(ANOTHER_TOKEN),
+        JoinError::Refused(why) => {
+            Failure::configuration(CANNOT_JOIN).evidence(why).next(ANOTHER_TOKEN)
+        }
         JoinError::Conflict(why) => Failure::configuration(why),
         JoinError::Failed(why) => Failure::failed(CANNOT_JOIN).evidence(why),
     }
 }
 
 const CREDENTIAL: &str = "tradewind.join-token";
+const ANOTHER_TOKEN: &str = "start the node with another token of `tradewind join-token`";
 const CANNOT_JOIN: &str = "the node cannot join the cluster";

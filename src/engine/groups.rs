@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::expiry::{expires, expiry_problem};
 use super::followers::{Follower, Followers};
-use super::node_state::{NodeState, Observation, Severity, is_lost, node_state, span};
+use super::node_state::{NodeState, Observation, Severity, node_state, span};
 use super::problems::Problem;
 use super::relay_regions::names;
 use crate::model::group::{GroupMembership, GroupName, LOST_RETENTION};

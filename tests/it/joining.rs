@@ -80,8 +80,14 @@ fn a_bad_token_or_a_conflicting_flag_ends_the_node_and_changes_nothing() {
     };
     refuses(&cluster, &token, &["--id", "fra1"], "remove --id");
     refuses(&cluster, &token, &["--region", "iad"], "is for region fra");
-    refuses(&cluster, &token[..token.len() - 9], &[], "no join token");
-    refuses(&cluster, &cluster.ok(&["token", "bob"]), &[], "the token of reader bob");
+    // What is no join token ends a node with 1, as in earlier releases.
+    let reader = cluster.ok(&["token", "bob"]);
+    for (text, cause) in [(&token[..token.len() - 9], "no join token"), (&reader, "of reader bob")]
+    {
+        let mut node = Node::start(&cluster, "refused", text, &[]);
+        node.ends_with(1, cause);
+        assert!(!node.data.exists(), "{cause}");
+    }
     refuses(&cluster, &expired, &[], "the token has expired");
     let elsewhere = group_token(&cluster, &["--from", "192.0.2.0/24"]);
     refuses(&cluster, &elsewhere, &[], "may not be used from 127.0.0.1");

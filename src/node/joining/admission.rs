@@ -61,7 +61,7 @@ pub(crate) async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinE
     };
     let admission = match (member, token) {
         (None, None) => return Ok(None),
-        (None, Some(token)) => flags.candidate(token.map_err(JoinError::Refused)?)?.into(),
+        (None, Some(token)) => flags.candidate(token.map_err(JoinError::NoToken)?)?.into(),
         (Some(member), token) => {
             let token = token.unwrap_or_else(|| Err("--join is missing".to_owned()));
             flags.with_membership(member, token).await?

@@ -3,7 +3,11 @@
 /// A node has not joined. Its data directory was not changed, except after `Failed`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
-    /// The token is missing, malformed or refused. Another attempt would end in the same way.
+    /// `--join` is no join token, and names no file with one. The file may still be written.
+    #[error("{0}")]
+    NoToken(String),
+    /// The token is refused, or a membership needs one that is missing. Another attempt would end in
+    /// the same way.
     #[error("{0}")]
     Refused(String),
     /// A flag contradicts the token.

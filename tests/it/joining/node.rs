@@ -137,7 +137,11 @@ impl Node {
 
     /// Waits until it ends with the code of a refusal, and for this cause.
     pub fn is_refused(&mut self, cause: &str) {
-        assert_eq!(self.process.as_mut().unwrap().ended(WAIT), Some(78), "{cause}");
+        self.ends_with(78, cause);
+    }
+
+    pub fn ends_with(&mut self, code: i32, cause: &str) {
+        assert_eq!(self.process.as_mut().unwrap().ended(WAIT), Some(code), "{cause}");
         let log = self.log();
         let message = log.rsplit_once("error: ").unwrap_or_default().1;
         assert!(message.contains(cause), "{cause}: {log}");
