@@ -33,7 +33,7 @@ const NODE_REFRESH_TIME: Duration = Duration::from_millis(1_500);
 /// Where the rule of a drain is written.
 enum Destination {
     Orchestrator(Box<Client>),
-    Node(Http),
+    Node(Box<Http>),
 }
 
 /// `tradewind drain`.
@@ -131,7 +131,7 @@ impl SubjectArguments {
 impl Destination {
     async fn connect(subject: &SubjectArguments) -> Result<Destination, Failure> {
         if let Some(node) = subject.client.node_to_write().await? {
-            return Ok(Destination::Node(node));
+            return Ok(Destination::Node(Box::new(node)));
         }
         let client = subject.client.fleet.connect_to_write().await.map_err(|failure| {
             if failure.is_usage() {

@@ -245,7 +245,8 @@ def sync_source(setting):
         fleet.stack.callback(daemon.shutdown)
         sync = fleet.start(f"tradewind sync docker --socket {daemon.server_address} "
                            f"--heartbeat-timeout 5s {fleet.server}")
-        fleet.tab.finds(r"build-host Docker\s+live")
+        # Only a sync that has run for its timeout writes this marker, and is missed afterwards.
+        fleet.tab.finds(r"build-host Docker\s+live", r"docker-sync\.heartbeat")
         kill(sync)
         fleet.tab.finds(r"1 sync source needs attention", r"silent\s+\d+ s ago")
         fleet.run(fleet.copy("rule delete"))
