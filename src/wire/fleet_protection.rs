@@ -79,8 +79,8 @@ impl SiteSummary {
             Action::Site => {
                 row["rulesAffected"] = json!(self.sites.get(id).map_or(0, |it| it.rules_affected));
             }
-            // It responds before the protection of any site.
-            Action::Maintenance(_) => {}
+            // Maintenance responds before the protection of any site, and a drain takes no requests.
+            Action::Maintenance(_) | Action::Drain(_) => {}
             _ => sites = self.index.sites_of(&scope),
         }
         for (site, _) in &sites {
@@ -90,6 +90,10 @@ impl SiteSummary {
             }
             let part = if self.index.covers(site, &scope) { "" } else { ", on some of its hosts" };
             protection.extend(filters.iter().map(|filter| filter.json(site, part)));
+        }
+        if matches!(rule.action, Action::Ready(_)) {
+            // Authentication and rate limits do not apply to readiness checks.
+            protection.retain(|filter| filter["kind"] == "access");
         }
         protection.truncate(MAX_LISTED);
         row["sites"] = sites.iter().take(MAX_LISTED).map(|(site, _)| site.as_str()).collect();
@@ -141,6 +145,7 @@ mod tests {
       - rateLimit: { rate: 1/s, dryRun: true }
 - { id: both, data: { match: { hosts: [a.example, b.example] }, respond: {} } }
 - { id: closed, data: { match: { hosts: [a.example] }, maintenance: {} } }
+- { id: ready, data: { match: { any: [{ path: { exact: /ready } }] }, ready: {} } }
 ";
 
     #[test]
@@ -157,7 +162,8 @@ mod tests {
         let mut document = json!({ "rules": rows });
         summary.add_to(&mut document, &rules);
 
-        let [all, office, typo, shop, both, closed] = &document["rules"].as_array().unwrap()[..]
+        let [all, office, typo, shop, both, closed, ready] =
+            &document["rules"].as_array().unwrap()[..]
         else {
             panic!("{document}");
         };
@@ -175,5 +181,6 @@ mod tests {
         assert_eq!(office["protection"], json!([expected[1]]));
         assert_eq!(both["protection"][0]["text"], "password for /admin, on some of its hosts");
         assert_eq!(closed["protection"], json!([]));
+        assert_eq!(ready["protection"], json!([]));
     }
 }
