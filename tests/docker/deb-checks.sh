@@ -34,6 +34,8 @@ is_booted() { systemctl is-system-running | grep -x 'running\|degraded'; }
 set +o pipefail
 eventually "systemd has started" is_booted
 set -o pipefail
+# systemd empties the temporary directory while it starts.
+scratch=$(mktemp -d)
 
 # --- installation ---------------------------------------------------------------------------------
 
@@ -48,9 +50,9 @@ expect "bash finds the completions" bash -c \
 echo TRADEWIND_ADVERTISE=127.0.0.1 >/etc/tradewind/orchestrator
 systemctl enable --quiet --now tradewind-orchestrator
 export TRADEWIND_DATA=/var/lib/tradewind-orchestrator
-tradewind join-token --group edge-fra --region fra >/root/secret
-echo '{ id: hello, data: { respond: { body: hello } } }' >/root/rule.yaml
-tradewind apply -f /root/rule.yaml
+tradewind join-token --group edge-fra --region fra >"$scratch/secret"
+echo '{ id: hello, data: { respond: { body: hello } } }' >"$scratch/rule.yaml"
+tradewind apply -f "$scratch/rule.yaml"
 
 dpkg --remove tradewind >/dev/null
 expect "removing stops the services" is_empty running_units
@@ -58,7 +60,7 @@ expect "removing stops the services" is_empty running_units
 # --- the cloud-init example, with local stand-ins for the package server and the secret store -------
 
 expect "cloud-init accepts the example" cloud-init schema --config-file /test/cloud-init.yaml
-printf '#!/bin/sh\ncat /root/secret\n' | install /dev/stdin /usr/bin/aws
+printf '#!/bin/sh\ncat %s\n' "$scratch/secret" | install /dev/stdin /usr/bin/aws
 seed=/var/lib/cloud/seed/nocloud
 mkdir -p $seed
 echo 'instance-id: test' >$seed/meta-data
@@ -74,7 +76,7 @@ MODULES
 {
     cloud-init init --local && cloud-init init &&
         cloud-init modules --mode config && cloud-init modules --mode final
-} >/root/cloud-init.log 2>&1 || { cat /root/cloud-init.log; fail "cloud-init"; }
+} >"$scratch/cloud-init.log" 2>&1 || { cat "$scratch/cloud-init.log"; fail "cloud-init"; }
 expect "cloud-init installs the package" [ -x /usr/bin/tradewind ]
 
 eventually "the node waits for its orchestrator" curl --fail --silent http://127.0.0.1:7500/livez
@@ -88,13 +90,13 @@ name=$(node_names)
 
 node=$(main_pid tradewind-node)
 orchestrator=$(main_pid tradewind-orchestrator)
-(until [ -e /root/stop ]; do serves && echo served || echo failed; done >/root/requests) &
+(until [ -e "$scratch/stop" ]; do serves && echo served || echo failed; done >"$scratch/requests") &
 load=$!
 dpkg --install /test/new.deb >/dev/null
-touch /root/stop
+touch "$scratch/stop"
 wait "$load"
-expect "all $(wc -l </root/requests) requests during the upgrade were served" \
-    [ "$(sort -u /root/requests)" = served ]
+expect "all $(wc -l <"$scratch/requests") requests during the upgrade were served" \
+    [ "$(sort -u "$scratch/requests")" = served ]
 expect "the node has a new process" [ "$(main_pid tradewind-node)" != "$node" ]
 expect "the orchestrator has restarted" [ "$(main_pid tradewind-orchestrator)" != "$orchestrator" ]
 eventually "the fleet is healthy" tradewind check
