@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `wire/rules/format.rs` has the format of each field.
-pub const RULE_FORMAT: u32 = 5;
+pub const RULE_FORMAT: u32 = 6;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
 #[derive(Clone, Debug, PartialEq)]

@@ -64,6 +64,15 @@ const FIELDS: &[(u32, &str, &str)] = &[
     (5, "RuleData", "ready drain"),
     (5, "Ready", "rules"),
     (5, "Drain", "region message"),
+    (6, "RuleData", "pool home"),
+    (6, "Pool", "name"),
+    (6, "Target", "pool priority leaving"),
+    (6, "Balance", "regions spillBelow sticky"),
+    (6, "RegionPreference", "from use"),
+    (6, "RegionStep", "regions"),
+    (6, "Sticky", "cookie maxAge path sameSite"),
+    (6, "Filter", "cache"),
+    (6, "Cache", "ttl staleIfError ignoreQuery parent off"),
 ];
 
 /// The lowest format that has all fields of one version of a rule.
