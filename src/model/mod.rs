@@ -2,6 +2,7 @@
 //!
 //! No IO, no clock, no randomness, no serialisation framework: values in, values out.
 
+pub mod balance;
 pub mod certificate;
 pub mod commit_note;
 pub mod condition;
@@ -14,6 +15,7 @@ pub mod moment;
 pub mod network;
 pub mod readiness;
 pub mod rule;
+pub mod target;
 pub mod template;
 
 pub mod fingerprint;
