@@ -39,6 +39,7 @@ pub mod group;
 pub mod latencies;
 pub mod latency;
 pub mod peer;
+pub mod purge;
 pub mod rate_limit;
 pub mod refusal;
 pub mod relay_problem;

@@ -23,6 +23,8 @@ pub(crate) mod upstream;
 
 pub(crate) mod transport;
 
+pub(crate) mod applied_purges;
+
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 #[cfg(test)]
