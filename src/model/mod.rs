@@ -13,6 +13,7 @@ pub mod login;
 pub mod marks;
 pub mod moment;
 pub mod network;
+pub mod pool;
 pub mod readiness;
 pub mod rule;
 pub mod target;

@@ -7,6 +7,7 @@ pub use crate::model::balance::{Balance, HashKey};
 use crate::model::condition::FurtherConditions;
 use crate::model::given::Given;
 use crate::model::ids::RuleId;
+use crate::model::pool::{Home, Pool, UsedPools};
 use crate::model::readiness::Drain;
 pub use crate::model::target::{Scheme, Target, TargetAddress};
 pub use crate::model::template::{RequestValue, TemplatePart, UrlTemplates};
@@ -46,6 +47,10 @@ pub struct Rule {
     pub buffering: Buffering,
     /// Where the rule is in force.
     pub nodes: NodeSelector,
+    /// The region whose nodes prefer it to rules that match equally.
+    pub home: Option<Home>,
+    /// The pools that it uses. Invariant: only with `Action::Forward`.
+    pub pools: Option<Box<UsedPools>>,
     /// What it says itself of `timeouts` and `retry`; none where it says nothing.
     pub given: Option<Box<Given>>,
 }
@@ -239,7 +244,7 @@ pub enum PathRewrite {
 /// What answers a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// One of these targets. Invariant: never empty, no address twice.
+    /// One of these targets. Invariant: no address twice; empty only in a rule with pools.
     Forward(Vec<Target>),
     /// The client is sent elsewhere.
     Redirect(Redirect),
@@ -253,6 +258,8 @@ pub enum Action {
     Ready(Vec<RuleId>),
     /// Nothing: the `ready` rules in a region answer 503.
     Drain(Drain),
+    /// Nothing: other rules use these targets.
+    Pool(Pool),
 }
 
 /// Sends the client elsewhere.
@@ -478,7 +485,7 @@ impl Rule {
         match &self.action {
             Action::Forward(targets) => targets,
             Action::Redirect(_) | Action::Respond(_) | Action::Maintenance(_) | Action::Site => &[],
-            Action::Ready(_) | Action::Drain(_) => &[],
+            Action::Ready(_) | Action::Drain(_) | Action::Pool(_) => &[],
         }
     }
 

@@ -51,7 +51,7 @@ pub fn rejected<'t, 'h, T: 't>(
 ) -> Vec<Rejected> {
     let others = routes.filter(|route| {
         Some(&route.id) != taken
-            && !matches!(route.rule.action, Action::Site | Action::Drain(_))
+            && !matches!(route.rule.action, Action::Site | Action::Drain(_) | Action::Pool(_))
             && is_for_host(&route.rule, request.host)
     });
     let mut rejected: Vec<Rejected> = others
@@ -179,6 +179,8 @@ mod tests {
             limits: Limits::default(),
             buffering: Buffering::default(),
             nodes: NodeSelector::default(),
+            home: None,
+            pools: None,
             given: None,
         };
         let id = RuleId::parse(id).unwrap();

@@ -56,8 +56,8 @@ impl Shadowing {
             // Maintenance hides other rules on purpose, and for a time; a site hides none.
             return;
         }
-        if matches!(rule.action, Action::Ready(_) | Action::Drain(_)) {
-            // No ordinary rule hides a `ready` rule, and a drain takes no request.
+        if matches!(rule.action, Action::Ready(_) | Action::Drain(_) | Action::Pool(_)) {
+            // No ordinary rule hides a `ready` rule, and drains and pools take no request.
             return;
         }
         let hosts: Vec<Option<&HostPattern>> = match rule.hosts.as_slice() {

@@ -364,7 +364,7 @@ impl<T> Table<T> {
             Action::Maintenance(_) => &mut self.maintenance,
             Action::Site => &mut self.sites,
             Action::Ready(_) => &mut self.readiness.hosts,
-            Action::Drain(_) => return,
+            Action::Drain(_) | Action::Pool(_) => return,
             _ => &mut self.hosts,
         };
         hosts.change(self.seed, route, change);

@@ -113,6 +113,13 @@ impl<'a> Section<'a> {
         self.tree(key).is_some()
     }
 
+    /// The fields of the message that are given, except these.
+    pub(crate) fn other_keys(&self, except: &[&str]) -> Vec<&'static str> {
+        let mut keys = self.message.map(MessageType::keys).unwrap_or_default();
+        keys.retain(|key| self.has(key) && !except.contains(key));
+        keys
+    }
+
     /// Whether the list under the key is written without items. One whose items are all wrong is
     /// not: they have their own problems.
     pub(crate) fn has_empty_list(&self, key: &str) -> bool {

@@ -336,8 +336,9 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
         let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
         row.extend(site.unwrap_or_default());
         let mut labels = Vec::new();
-        // Readiness checks are not counted, and a drain takes no requests.
-        let is_counted = !matches!(rule.action, Action::Ready(_) | Action::Drain(_));
+        // Readiness checks are not counted, and drains and pools take no requests.
+        let is_counted =
+            !matches!(rule.action, Action::Ready(_) | Action::Drain(_) | Action::Pool(_));
         if let Some(by) = never.get(id) {
             labels.push(json!({ "kind": "never_matches", "by": by.to_string() }));
         } else if is_counted
@@ -435,6 +436,7 @@ fn action(rule: &Rule) -> &'static str {
         Action::Site => "site",
         Action::Ready(_) => "ready",
         Action::Drain(_) => "drain",
+        Action::Pool(_) => "pool",
     }
 }
 

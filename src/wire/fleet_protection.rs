@@ -79,8 +79,8 @@ impl SiteSummary {
             Action::Site => {
                 row["rulesAffected"] = json!(self.sites.get(id).map_or(0, |it| it.rules_affected));
             }
-            // Maintenance responds before the protection of any site, and a drain takes no requests.
-            Action::Maintenance(_) | Action::Drain(_) => {}
+            // Maintenance responds before the protection of any site, and the others take no requests.
+            Action::Maintenance(_) | Action::Drain(_) | Action::Pool(_) => {}
             _ => sites = self.index.sites_of(&scope),
         }
         for (site, _) in &sites {

@@ -40,6 +40,8 @@ fn shop(weights: &[u32]) -> Rules {
         limits: Default::default(),
         buffering: Default::default(),
         nodes: Default::default(),
+        home: None,
+        pools: None,
         given: None,
     };
     Rules::from([(RuleId::parse("shop").unwrap(), (Version::new(7).unwrap(), Arc::new(rule)))])

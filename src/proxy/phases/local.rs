@@ -48,9 +48,11 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
         }
         Action::Respond(respond) | Action::Maintenance(respond) => reply::fixed(respond).into(),
         Action::Ready(_) => ready::respond(exchange, route).into(),
-        // `wire` rejects a rule that forwards without targets, `route` has refused a site, and a drain
-        // matches nothing.
-        Action::Forward(_) | Action::Site | Action::Drain(_) => Failure::NoTarget.into(),
+        // The pools of a rule that forwards are empty. `route` has refused a site, and drains and
+        // pools match nothing.
+        Action::Forward(_) | Action::Site | Action::Drain(_) | Action::Pool(_) => {
+            Failure::NoTarget.into()
+        }
     })
 }
 

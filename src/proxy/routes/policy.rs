@@ -213,6 +213,8 @@ mod tests {
             limits: Limits::default(),
             buffering: Buffering::default(),
             nodes: NodeSelector::default(),
+            home: None,
+            pools: None,
             given: None,
         }
     }

@@ -251,6 +251,8 @@ pub(super) fn forward_by(scheme: Scheme, origins: &[SocketAddr]) -> Rule {
         limits: Limits::default(),
         buffering: Buffering::default(),
         nodes: NodeSelector::default(),
+        home: None,
+        pools: None,
         given: None,
     }
 }

@@ -27,6 +27,8 @@ fn rule(hosts: Vec<HostPattern>, alternatives: Vec<Alternative>) -> Rule {
         limits: Limits::default(),
         buffering: Buffering::default(),
         nodes: NodeSelector::default(),
+        home: None,
+        pools: None,
         given: None,
     }
 }

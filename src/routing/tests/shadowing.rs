@@ -43,6 +43,8 @@ fn rule(hosts: &[&str], alternatives: Vec<Alternative>) -> Rule {
         limits: Limits::default(),
         buffering: Buffering::default(),
         nodes: NodeSelector::default(),
+        home: None,
+        pools: None,
         given: None,
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn answer_without_targets(request: &Routed<'_>, trace: &mut Trace) ->
         step(action, text).responds(action, status)
     };
     Err(match &request.route.rule.action {
-        Action::Forward(_) | Action::Site | Action::Drain(_) => return Ok(()),
+        Action::Forward(_) | Action::Site | Action::Drain(_) | Action::Pool(_) => return Ok(()),
         Action::Ready(_) => report_readiness(request, trace),
         Action::Respond(respond) => fixed("respond", respond, "the proxy responds itself"),
         Action::Maintenance(respond) if respond.status == 503 => {

@@ -16,13 +16,22 @@ const SIZE: &str = "^[0-9]+(B|KiB|MiB|GiB|TiB)$";
 const PERCENTAGE: &str = r"^[0-9]{1,3}(\.[0-9]{1,2})?%$";
 const RATE: &str = r"^\s*\+?[0-9]+\s*/\s*(s|min|h|day)\s*$";
 const RULE_ID: &str = "^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$";
+const POOL_NAME: &str = "^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$";
 const TARGET_URL: &str = "^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc])://[^/]+/?$";
 const ERROR_STATUS: &str = "^[45][0-9][0-9]$";
 
 /// The keywords for the keys that a message needs.
 pub(super) fn of_message(message: &MessageType) -> Option<Value> {
     Some(match message.name.as_str() {
-        "RuleData" => one_of(&ACTIONS),
+        "RuleData" => json!({
+            "if": { "required": ["pool"] },
+            "then": { "propertyNames": { "enum": ["pool", "targets"] } },
+            "else": {
+                "oneOf": each_required(&ACTIONS),
+                "properties": { "targets": { "minItems": 1 } },
+            },
+        }),
+        "Pool" => json!({ "required": ["name"] }),
         "Filter" => one_of(&filters::names().collect::<Vec<&str>>()),
         "PathMatch" | "RateLimitKey" | "HashKey" => one_of(&message.keys()),
         "ActiveHealth" => one_of(&["path", "grpc", "tcp"]),
@@ -42,7 +51,7 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
         "Cors" => json!({ "required": ["origins"] }),
         "Errors" => json!({ "required": ["pages"] }),
         "Drain" => json!({ "required": ["region"] }),
-        "Target" => json!({ "required": ["url"] }),
+        "Target" => one_of(&["url", "pool"]),
         _ => return None,
     })
 }
@@ -66,6 +75,7 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         | ("Rewrite" | "Redirect", "path" | "prefix")
         | ("ForwardAuth" | "ActiveHealth", "path") => pattern("^/"),
         ("RateLimit", "rate") => pattern(RATE),
+        ("Pool", "name") | ("Target", "pool") => pattern(POOL_NAME),
         ("Target", "url") => pattern(TARGET_URL),
         (_, "scheme") => words_in_any_case(&["http", "https"]),
         ("Target", "protocol") => words_in_any_case(&["http/1.1"]),
@@ -95,8 +105,7 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
 pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
     matches!(
         (message.name.as_str(), field.name.as_str()),
-        ("RuleData", "targets")
-            | ("Filter", "when")
+        ("Filter", "when")
             | ("Alternative" | "Condition", "clientAddress")
             | ("ForwardAuth", "copyCookies")
             | ("Cors", "origins")

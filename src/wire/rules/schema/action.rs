@@ -12,6 +12,7 @@ use crate::filters::{self, RuleMatch};
 use crate::model::limits::{
     LATENCY_HINT_SECONDS, RESPOND_BODY_BYTES, TARGET_WEIGHT, TARGETS_PER_RULE,
 };
+use crate::model::pool::{Pool, PoolEntry};
 use crate::model::rule::{Action, Redirect, Respond, Scheme, Target, TargetAddress};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
@@ -19,22 +20,29 @@ use crate::schema::section::Section;
 use crate::schema::text;
 use crate::schema::tree::Tree;
 use crate::wire::rules::schema::policies::{self, label_value};
-use crate::wire::rules::schema::readiness;
 use crate::wire::rules::schema::target_url::target_address;
+use crate::wire::rules::schema::{pools, readiness};
 
-/// The keys of which every rule has exactly one.
+/// The keys of which every rule has exactly one, unless it is a pool.
 pub(in crate::wire::rules) const ACTIONS: [&str; 7] =
     ["targets", "redirect", "respond", "maintenance", "site", "ready", "drain"];
 
-/// Reads the one of them that is given; nothing where there is not exactly one.
+/// Reads the one of them that is given; nothing where there is not exactly one. The pools that
+/// `targets` names are appended to `entries`.
 pub(super) fn read(
     data: &mut Section<'_>,
     matching: &RuleMatch,
+    entries: &mut Vec<PoolEntry>,
     findings: &mut Findings,
 ) -> Option<Action> {
+    if data.has("pool") {
+        let name = pools::pool(data, findings);
+        let targets = target_list(data, None, findings);
+        return Some(Action::Pool(Pool { name: name?, targets }));
+    }
     // All that is given is read, so that the faults inside are found, too.
     let actions = [
-        targets(data, findings).map(Action::Forward),
+        targets(data, entries, findings).map(Action::Forward),
         redirect(data, matching, findings).map(Action::Redirect),
         fixed_response(data, ("respond", 200), findings).map(Action::Respond),
         // Nodes that do not know this field see a rule without an action, and refuse it.
@@ -47,17 +55,41 @@ pub(super) fn read(
     actions.into_iter().flatten().next()
 }
 
-fn targets(data: &mut Section<'_>, findings: &mut Findings) -> Option<Vec<Target>> {
+fn targets(
+    data: &mut Section<'_>,
+    entries: &mut Vec<PoolEntry>,
+    findings: &mut Findings,
+) -> Option<Vec<Target>> {
     if data.has_empty_list("targets") {
         let flaw = Flaw::new("empty target list");
         let hint = "a target with weight 0 stays known and gets no traffic";
         findings.add(&data.place("targets"), flaw.hint(hint));
         return None;
     }
+    let targets = target_list(data, Some(&mut *entries), findings);
+    (!targets.is_empty() || !entries.is_empty()).then_some(targets)
+}
+
+/// The targets that have a `url`. Without `entries` the list is that of a pool, and names no pool.
+fn target_list(
+    data: &mut Section<'_>,
+    mut entries: Option<&mut Vec<PoolEntry>>,
+    findings: &mut Findings,
+) -> Vec<Target> {
     let mut targets = Vec::new();
     let mut seen: BTreeSet<TargetAddress> = BTreeSet::new();
     for element in data.elements("targets", TARGETS_PER_RULE, findings) {
         let Some(mut section) = element.open(findings) else { continue };
+        match entries.as_deref_mut() {
+            None => pools::check_member(&section, findings),
+            Some(entries) if section.has("pool") => {
+                pools::add_entry(&mut section, targets.len(), entries, findings);
+            }
+            Some(_) => {}
+        }
+        if section.has("pool") {
+            continue;
+        }
         let known_problems = findings.count();
         let Some(target) = target(&mut section, findings) else { continue };
         // With a problem in `via` or `region`, it is not known which address is meant.
@@ -69,7 +101,7 @@ fn targets(data: &mut Section<'_>, findings: &mut Findings) -> Option<Vec<Target
             findings.note(&section.place("url"), ProblemCode::Duplicate, detail);
         }
     }
-    (!targets.is_empty()).then_some(targets)
+    targets
 }
 
 fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> {

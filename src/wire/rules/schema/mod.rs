@@ -10,6 +10,7 @@ pub(crate) mod target_url;
 mod action;
 mod matching;
 mod policies;
+mod pools;
 mod readiness;
 
 pub(super) use action::ACTIONS;
@@ -18,6 +19,7 @@ pub(super) use readiness::check_drain_id;
 
 use crate::filters::{self, Reading};
 use crate::model::given::Given;
+use crate::model::pool::UsedPools;
 use crate::model::rule::{Action, Health, Probe, Rule, Scheme, Target};
 use crate::schema::descriptor::rule_data;
 use crate::schema::problems::{Findings, Flaw, ProblemCode};
@@ -43,7 +45,8 @@ pub(crate) fn read_data(
     let matching = matching::read(&mut data, state, findings);
     let mut reading = Reading { matching: &matching.for_filters, state };
     let filters = filters::read(&mut data, &mut reading, findings);
-    let action = action::read(&mut data, &matching.for_filters, findings);
+    let mut entries = Vec::new();
+    let action = action::read(&mut data, &matching.for_filters, &mut entries, findings);
     if let Some(action) = &action {
         refuse_without_targets(&data, action, findings);
     }
@@ -59,6 +62,7 @@ pub(crate) fn read_data(
     let limits = policies::limits(&mut data, findings);
     let buffering = policies::buffering(&mut data, findings);
     let nodes = policies::nodes(&mut data, findings);
+    let home = pools::home(&mut data, findings);
     if let Some(Action::Forward(targets)) = &action {
         refuse_grpc_over_http1(&data, &health, targets, findings);
     }
@@ -74,6 +78,9 @@ pub(crate) fn read_data(
         limits,
         buffering,
         nodes,
+        home,
+        pools: (!entries.is_empty())
+            .then(|| Box::new(UsedPools { entries, ..UsedPools::default() })),
         given: (given != Given::default()).then(|| Box::new(given)),
     })
 }
@@ -82,7 +89,8 @@ pub(crate) fn read_data(
 /// rewrite for.
 fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Findings) {
     let answer = match action {
-        Action::Forward(_) => return,
+        // `pools::pool` has refused all other fields of a pool.
+        Action::Forward(_) | Action::Pool(_) => return,
         Action::Site => return refuse_in_site(data, findings),
         Action::Drain(_) => return readiness::check_drain(data, findings),
         Action::Ready(_) => "ready",

@@ -60,7 +60,7 @@ pub(super) fn check_ready(
 
 /// Refuses every other field beside `drain`.
 pub(super) fn check_drain(data: &Section<'_>, findings: &mut Findings) {
-    let keys = "match filters balance timeouts retry health limits buffering nodes".split(' ');
+    let keys = "match filters balance timeouts retry health limits buffering nodes home".split(' ');
     for key in keys.filter(|key| data.has(key)) {
         findings.note(
             &data.place(key),
