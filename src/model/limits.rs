@@ -129,6 +129,10 @@ pub const HEADER_EDITS: usize = 64;
 
 /// Targets of a rule.
 pub const TARGETS_PER_RULE: usize = 4096;
+/// The highest `priority` of a target.
+pub const MAX_PRIORITY: u8 = 7;
+/// Steps in the `use` of an entry of `balance.regions`.
+pub const REGION_STEPS: usize = 4;
 
 /// Weight of a target, as in Gateway API.
 pub const TARGET_WEIGHT: u32 = 1_000_000;

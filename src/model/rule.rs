@@ -3,7 +3,8 @@
 //! Not its text and not its bytes: `wire` turns YAML, JSON and protobuf into these types and back,
 //! and nothing past `wire` checks them again. Invariants are stated beside the fields.
 
-pub use crate::model::balance::{Balance, HashKey};
+pub use crate::model::balance::{Balance, BalanceOptions, HashKey};
+use crate::model::balance::{RegionPreference, Sticky};
 use crate::model::condition::FurtherConditions;
 use crate::model::given::Given;
 use crate::model::ids::RuleId;
@@ -35,6 +36,8 @@ pub struct Rule {
     pub action: Action,
     /// How a target is chosen.
     pub balance: Balance,
+    /// Regions and the sticky cookie; none where `balance` has only a policy.
+    pub balance_options: Option<Box<BalanceOptions>>,
     /// Deadlines of a request under this rule.
     pub timeouts: Timeouts,
     /// When a failed attempt is made again.
@@ -487,6 +490,23 @@ impl Rule {
             Action::Redirect(_) | Action::Respond(_) | Action::Maintenance(_) | Action::Site => &[],
             Action::Ready(_) | Action::Drain(_) | Action::Pool(_) => &[],
         }
+    }
+
+    /// The entries of `balance.regions`; without any, all regions are alike.
+    pub fn region_preferences(&self) -> &[RegionPreference] {
+        self.balance_options.as_ref().map_or(&[], |options| &options.regions)
+    }
+
+    /// Whether `balance.regions` lets a node use the targets in a region.
+    pub fn allows_region(&self, node_region: &str, target_region: &str) -> bool {
+        let entries = self.region_preferences();
+        let entry = RegionPreference::of_node(entries, node_region);
+        entries.is_empty() || entry.is_some_and(|it| it.step(node_region, target_region).is_some())
+    }
+
+    /// The cookie that keeps a visitor on one target.
+    pub fn sticky(&self) -> Option<&Sticky> {
+        self.balance_options.as_ref()?.sticky.as_ref()
     }
 
     /// Whether one of its filters refuses requests that must not reach a target.

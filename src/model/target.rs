@@ -25,6 +25,11 @@ pub struct Target {
     pub http1_only: bool,
     /// After how long it closes idle connections; none where the rule does not say.
     pub idle_timeout: Option<Duration>,
+    /// A higher number gets requests only while the lower ones have too few available targets.
+    /// Invariant: at most `MAX_PRIORITY`.
+    pub priority: u8,
+    /// Whether it gets only the requests whose sticky cookie names it, while others are available.
+    pub leaving: bool,
 }
 
 /// Scheme and authority of a target: its identity across rules and nodes.

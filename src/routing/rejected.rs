@@ -173,6 +173,7 @@ mod tests {
             filters: Vec::new(),
             action: Action::Respond(respond),
             balance: Balance::default(),
+            balance_options: None,
             timeouts: Timeouts::default(),
             retry: Retry::default(),
             health: Health::default(),

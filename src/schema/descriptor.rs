@@ -124,6 +124,12 @@ impl MessageType {
         self.declared().find(|field| field.name == name)
     }
 
+    /// Its only field, if documents have that field's list in place of the message. Protobuf needs
+    /// such a message for a list of lists.
+    pub(crate) fn plain_list(&self) -> Option<&Field> {
+        if self.name == "RegionStep" { self.declared().next() } else { None }
+    }
+
     /// Its fields in the order of their declaration.
     pub(crate) fn in_order(&self) -> Vec<&Field> {
         let mut fields: Vec<&Field> = self.declared().collect();

@@ -87,6 +87,9 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
         };
         entries.push((field.name.clone(), tree));
     }
+    if message.plain_list().is_some() {
+        return Ok(entries.pop().map_or(Tree::List(Vec::new()), |(_, list)| list));
+    }
     if message.name == "Header" && !entries.iter().any(|(key, _)| key != "name") {
         // Protobuf leaves out what is empty, and a header may have an empty value.
         entries.push((String::from("value"), Tree::text("")));
@@ -113,6 +116,9 @@ pub(crate) fn has_text(
 /// document has reported it.
 pub(crate) fn encode(message: &MessageType, document: &Tree) -> Vec<u8> {
     let mut bytes = Vec::new();
+    if let (Tree::List(items), Some(field)) = (document, message.plain_list()) {
+        items.iter().for_each(|item| put(field, item, true, &mut bytes));
+    }
     let Tree::Map(entries) = document else { return bytes };
     for field in message.declared() {
         let Some((_, tree)) = entries.iter().find(|(key, _)| *key == field.name) else { continue };
@@ -149,7 +155,7 @@ fn put(field: &Field, value: &Tree, keep_empty: bool, out: &mut Vec<u8>) {
             }
             return;
         }
-        (Kind::Message(inner), Tree::Map(_)) => {
+        (Kind::Message(inner), Tree::Map(_) | Tree::List(_)) => {
             let inner = encode(MESSAGES.at(*inner), value);
             if keep_empty || !inner.is_empty() {
                 put_bytes(field.number, &inner, out);

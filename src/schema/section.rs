@@ -226,21 +226,7 @@ impl<'a> Section<'a> {
             return Vec::new();
         }
         let at = self.place(key);
-        match self.tree_mut(key) {
-            None => Vec::new(),
-            Some(Tree::List(items)) => {
-                if items.len() > most {
-                    findings.add(&at, too_many(items.len(), most));
-                    return Vec::new();
-                }
-                let pointer = |index| format!("{at}/{index}");
-                items.iter_mut().enumerate().map(|(index, item)| (pointer(index), item)).collect()
-            }
-            Some(other) => {
-                findings.add(&at, wrong_type("a list", other));
-                Vec::new()
-            }
-        }
+        self.tree_mut(key).map_or_else(Vec::new, |tree| items_of(tree, &at, most, findings))
     }
 
     /// The mappings in the list under the key, to be opened one after another.
@@ -272,20 +258,7 @@ impl<'a> Section<'a> {
         parse: impl Fn(&str) -> Result<T, Flaw>,
         findings: &mut Findings,
     ) -> Vec<T> {
-        let mut values = Vec::new();
-        for (at, item) in self.list(key, most, findings) {
-            let Some(value) = parsed(item, &|| at.clone(), &parse, findings) else { continue };
-            if let Tree::Text(written) = item
-                && values.contains(&value)
-            {
-                let detail = format!("{} appears here twice", quoted(written));
-                findings.note(&at, ProblemCode::Duplicate, detail);
-            } else {
-                normalise(item, &value);
-                values.push(value);
-            }
-        }
-        values
+        read_items(self.list(key, most, findings), &parse, findings)
     }
 
     /// The same where a whole number stands for the text that it is written as.
@@ -306,6 +279,49 @@ impl<'a> Section<'a> {
             }
         }
         self.read_list(key, most, parse, findings)
+    }
+
+    /// The list of lists of texts under the key, of which none is empty. An inner list may also be
+    /// written as the message that protobuf has for it.
+    pub(crate) fn read_lists<T: PartialEq + Normal>(
+        &mut self,
+        key: &str,
+        most_lists: usize,
+        most_items: usize,
+        parse: impl Fn(&str) -> Result<T, Flaw>,
+        findings: &mut Findings,
+    ) -> Vec<Vec<T>> {
+        let Some(message) = self.message_of(key) else { return Vec::new() };
+        let Some(field) = message.plain_list() else { return Vec::new() };
+        if let Some(Tree::List(items)) = self.tree(key)
+            && let Some(scalar) = items.iter().find(|item| item.is_scalar())
+        {
+            let wrapped = |item: &Tree| match item {
+                Tree::Text(_) => Tree::List(vec![item.clone()]),
+                other => other.clone(),
+            };
+            let meant = Tree::List(items.iter().take(most_lists).map(wrapped).collect());
+            let flaw = wrong_type("lists in the list", scalar);
+            findings.add(&self.place(key), flaw.hint(format!("write {key}: {}", meant.inline())));
+            return Vec::new();
+        }
+        let mut lists = Vec::new();
+        for (mut at, mut tree) in self.list(key, most_lists, findings) {
+            if matches!(tree, Tree::Map(_)) {
+                let Some(section) = Section::open(tree, at, message, findings) else { continue };
+                section.require(&field.name, findings);
+                at = section.place(&field.name);
+                let Section { entries, .. } = section;
+                let entry = entries.iter_mut().find(|(name, _)| *name == field.name);
+                let Some((_, inner)) = entry else { continue };
+                tree = inner;
+            }
+            if matches!(tree, Tree::List(items) if items.is_empty()) {
+                findings.add(&at, Flaw::new("this list is empty").hint("leave it out"));
+            }
+            lists.push(read_items(items_of(tree, &at, most_items, findings), &parse, findings));
+        }
+        lists
     }
 
     /// The mapping of names to texts under the key, both read; `what` is what one of them is called.
@@ -382,6 +398,46 @@ pub(crate) fn place(at: &str, key: &str) -> String {
     } else {
         [at, "/", key].concat()
     }
+}
+
+/// The items of a list, each with its pointer.
+fn items_of<'t>(
+    tree: &'t mut Tree,
+    at: &str,
+    most: usize,
+    findings: &mut Findings,
+) -> Vec<(String, &'t mut Tree)> {
+    let Tree::List(items) = tree else {
+        findings.add(at, wrong_type("a list", tree));
+        return Vec::new();
+    };
+    if items.len() > most {
+        findings.add(at, too_many(items.len(), most));
+        return Vec::new();
+    }
+    items.iter_mut().enumerate().map(|(index, item)| (format!("{at}/{index}"), item)).collect()
+}
+
+/// Texts, each read as something; repetitions are faults.
+fn read_items<T: PartialEq + Normal>(
+    items: Vec<(String, &mut Tree)>,
+    parse: &impl Fn(&str) -> Result<T, Flaw>,
+    findings: &mut Findings,
+) -> Vec<T> {
+    let mut values = Vec::new();
+    for (at, item) in items {
+        let Some(value) = parsed(item, &|| at.clone(), parse, findings) else { continue };
+        if let Tree::Text(written) = item
+            && values.contains(&value)
+        {
+            let detail = format!("{} appears here twice", quoted(written));
+            findings.note(&at, ProblemCode::Duplicate, detail);
+        } else {
+            normalise(item, &value);
+            values.push(value);
+        }
+    }
+    values
 }
 
 /// The entries of a mapping, if it is one; notes keys that there are not, and repeated ones.

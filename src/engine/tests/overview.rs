@@ -27,6 +27,8 @@ fn shop(weights: &[u32]) -> Rules {
         group: None,
         http1_only: false,
         idle_timeout: None,
+        priority: 0,
+        leaving: false,
     });
     let rule = Rule {
         hosts: Vec::new(),
@@ -34,6 +36,7 @@ fn shop(weights: &[u32]) -> Rules {
         filters: Vec::new(),
         action: Action::Forward(targets.collect()),
         balance: Default::default(),
+        balance_options: None,
         timeouts: Default::default(),
         retry: Default::default(),
         health: Default::default(),

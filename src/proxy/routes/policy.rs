@@ -207,6 +207,7 @@ mod tests {
             filters: Vec::new(),
             action: Action::Respond(respond),
             balance: Balance::default(),
+            balance_options: None,
             timeouts: Timeouts::default(),
             retry: Retry { attempts, ..Retry::default() },
             health: Health::default(),

@@ -238,6 +238,8 @@ pub(super) fn forward_by(scheme: Scheme, origins: &[SocketAddr]) -> Rule {
         group: None,
         http1_only: false,
         idle_timeout: None,
+        priority: 0,
+        leaving: false,
     };
     Rule {
         hosts: Vec::new(),
@@ -245,6 +247,7 @@ pub(super) fn forward_by(scheme: Scheme, origins: &[SocketAddr]) -> Rule {
         filters: Vec::new(),
         action: Action::Forward(origins.iter().map(target).collect()),
         balance: Balance::default(),
+        balance_options: None,
         timeouts: Timeouts::default(),
         retry: Retry::default(),
         health: Health::default(),

@@ -21,6 +21,7 @@ fn rule(hosts: Vec<HostPattern>, alternatives: Vec<Alternative>) -> Rule {
         filters: Vec::new(),
         action: Action::Respond(Respond { status: 200, headers: Vec::new(), body: String::new() }),
         balance: Balance::default(),
+        balance_options: None,
         timeouts: Timeouts::default(),
         retry: Retry::default(),
         health: Health::default(),

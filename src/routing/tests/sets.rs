@@ -32,6 +32,8 @@ fn target(at: usize, weight: u32, group: Option<&str>) -> Target {
         group: group.map(Arc::from),
         http1_only: false,
         idle_timeout: None,
+        priority: 0,
+        leaving: false,
     }
 }
 

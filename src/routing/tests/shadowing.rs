@@ -37,6 +37,7 @@ fn rule(hosts: &[&str], alternatives: Vec<Alternative>) -> Rule {
         filters: Vec::new(),
         action: Action::Forward(Vec::new()),
         balance: Balance::default(),
+        balance_options: None,
         timeouts: Timeouts::default(),
         retry: Retry::default(),
         health: Health::default(),

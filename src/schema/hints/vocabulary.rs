@@ -264,7 +264,7 @@ const ADVICE: &[(&str, &str, &str)] = &[
         "host and port are parts of the url, \
       for example url: \"http://10.1.0.10:8080\"",
     ),
-    ("Target", "backup", "list the reserve last, and give the rule the balance policy `first`"),
+    ("Target", "backup", "write priority: 1 for a target that is a standby"),
 ];
 
 /// A message, a field, and what to do where its value has the wrong type and no guess holds.

@@ -15,6 +15,7 @@ use crate::wire::any_rule::{any_rule, places};
 
 /// The fields of a message and of those inside it, as far as the document has them.
 fn given_fields(message: &MessageType, tree: &Tree, found: &mut BTreeSet<String>) {
+    found.extend(message.plain_list().map(|field| format!("{}.{}", message.name, field.name)));
     let Tree::Map(entries) = tree else { return };
     for (key, value) in entries {
         let Some(field) = message.declared().find(|field| field.name == *key) else { continue };

@@ -7,7 +7,8 @@
 use serde_json::{Map, Value, json};
 
 use crate::filters;
-use crate::model::limits::{RETRY_ATTEMPTS, TARGET_WEIGHT};
+use crate::model::balance::SameSite;
+use crate::model::limits::{MAX_PRIORITY, RETRY_ATTEMPTS, TARGET_WEIGHT};
 use crate::schema::descriptor::{Field, MessageType};
 use crate::wire::rules::schema::{ACTIONS, Policy, RETRY_WORDS};
 
@@ -50,6 +51,8 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
         "RateLimit" => json!({ "required": ["rate"] }),
         "Cors" => json!({ "required": ["origins"] }),
         "Errors" => json!({ "required": ["pages"] }),
+        "RegionPreference" => json!({ "required": ["use"] }),
+        "Sticky" => json!({ "required": ["cookie"] }),
         "Drain" => json!({ "required": ["region"] }),
         "Target" => one_of(&["url", "pool"]),
         _ => return None,
@@ -65,15 +68,17 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         | ("ActiveHealth", "interval" | "timeout")
         | ("Outlier", "ejectFor")
         | ("RetryBudget", "window")
-        | ("Cors", "maxAge")
+        | ("Cors" | "Sticky", "maxAge")
         | ("ForwardAuth", "remember") => pattern(DURATION),
         ("Buffering", _) | ("Limits", "maxRequestBody") | ("Compression", "minSize") => {
             pattern(SIZE)
         }
-        ("RetryBudget", "percent") | ("Outlier", "maxEjected") => pattern(PERCENTAGE),
+        ("RetryBudget", "percent") | ("Outlier", "maxEjected") | ("Balance", "spillBelow") => {
+            pattern(PERCENTAGE)
+        }
         ("PathMatch", "prefix" | "exact")
         | ("Rewrite" | "Redirect", "path" | "prefix")
-        | ("ForwardAuth" | "ActiveHealth", "path") => pattern("^/"),
+        | ("ForwardAuth" | "ActiveHealth" | "Sticky", "path") => pattern("^/"),
         ("RateLimit", "rate") => pattern(RATE),
         ("Pool", "name") | ("Target", "pool") => pattern(POOL_NAME),
         ("Target", "url") => pattern(TARGET_URL),
@@ -83,6 +88,8 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         ("RateLimit", "scope") => json!({ "enum": ["node", "fleet"] }),
         ("Compression", "codings") => json!({ "enum": ["zstd", "br", "gzip"] }),
         ("Balance", "policy") => json!({ "enum": Policy::ALL.map(Policy::as_str) }),
+        ("Sticky", "sameSite") => words_in_any_case(&SameSite::ALL.map(SameSite::as_str)),
+        ("Target", "priority") => range(0, u32::from(MAX_PRIORITY)),
         ("Retry", "on") => error_status_or(&RETRY_WORDS),
         ("ErrorPage", "statuses") => error_status_or(&["4xx", "5xx"]),
         ("HashKey", "clientIp") | ("ActiveHealth", "tcp") => json!({ "const": true }),
@@ -112,6 +119,8 @@ pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
             | ("Errors", "pages")
             | ("ErrorPage", "statuses")
             | ("Retry", "on")
+            | ("RegionPreference", "use")
+            | ("RegionStep", "regions")
     )
 }
 

@@ -70,12 +70,18 @@ fn define(message: &MessageType, definitions: &mut Map<String, Value>) {
     }
     let properties: Map<String, Value> =
         message.declared().map(|field| (field.name.clone(), property(message, field))).collect();
-    let definition = json!({
+    let mut definition = json!({
         "type": "object",
         "description": comments::description(message, None),
         "properties": properties,
         "additionalProperties": false,
     });
+    if let Some(field) = message.plain_list() {
+        // The list itself, or the mapping that the JSON form of protobuf has for it.
+        definition = extended(definition, Some(property(message, field)));
+        definition["type"] = json!(["array", "object"]);
+        definition["required"] = json!([field.name]);
+    }
     definitions
         .insert(message.name.clone(), extended(definition, constraints::of_message(message)));
     for inner in message.declared().filter_map(Field::message) {

@@ -19,6 +19,7 @@ use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
 use crate::schema::tree::Tree;
+use crate::wire::rules::schema::balance;
 use crate::wire::rules::schema::policies::{self, label_value};
 use crate::wire::rules::schema::target_url::target_address;
 use crate::wire::rules::schema::{pools, readiness};
@@ -114,6 +115,7 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
     let group = section.read("group", text::label, findings);
     let protocol = section.read("protocol", protocol, findings);
     let idle_timeout = section.read("idleTimeout", policies::deadline, findings);
+    let (priority, leaving) = balance::rank(section, findings);
     let has_region = section.tree("region").is_some_and(|region| *region != Tree::text(""));
     let is_relayed = section.read("via", |text| via(text, has_region), findings).is_some();
     if is_relayed && !has_region {
@@ -142,6 +144,8 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
         group: group.map(Arc::from),
         http1_only: protocol.is_some(),
         idle_timeout,
+        priority,
+        leaving,
     })
 }
 

@@ -8,13 +8,15 @@
 pub(crate) mod target_url;
 
 mod action;
+mod balance;
 mod matching;
 mod policies;
 mod pools;
 mod readiness;
 
 pub(super) use action::ACTIONS;
-pub(super) use policies::{Policy, RETRY_WORDS};
+pub(super) use balance::Policy;
+pub(super) use policies::RETRY_WORDS;
 pub(super) use readiness::check_drain_id;
 
 use crate::filters::{self, Reading};
@@ -42,6 +44,7 @@ pub(crate) fn read_data(
 ) -> Option<Rule> {
     let mut data = Section::open(tree, at, rule_data(), findings)?;
     state.begin_rule();
+    let known_problems = findings.count();
     let matching = matching::read(&mut data, state, findings);
     let mut reading = Reading { matching: &matching.for_filters, state };
     let filters = filters::read(&mut data, &mut reading, findings);
@@ -53,7 +56,7 @@ pub(crate) fn read_data(
     if let Some(Action::Ready(_)) = &action {
         readiness::check_ready(&data, &matching.alternatives, findings);
     }
-    let balance = policies::balance(&mut data, findings);
+    let (balance, balance_options) = balance::read(&mut data, findings);
     let given = Given {
         timeouts: policies::timeouts(&mut data, findings),
         retry: policies::retry(&mut data, findings),
@@ -65,6 +68,12 @@ pub(crate) fn read_data(
     let home = pools::home(&mut data, findings);
     if let Some(Action::Forward(targets)) = &action {
         refuse_grpc_over_http1(&data, &health, targets, findings);
+        // After another problem, it is not known which regions and targets are meant.
+        if let Some(options) = &balance_options
+            && findings.count() == known_problems
+        {
+            balance::check_regions(&data, &options.regions, targets, findings);
+        }
     }
     Some(Rule {
         hosts: matching.hosts,
@@ -72,6 +81,7 @@ pub(crate) fn read_data(
         filters,
         action: action?,
         balance,
+        balance_options,
         timeouts: given.timeouts.complete(),
         retry: given.retry.complete(),
         health,

@@ -1,4 +1,4 @@
-//! `balance`, `timeouts`, `retry`, `health`, `limits` and `nodes`: how a rule is carried out.
+//! `timeouts`, `retry`, `health`, `limits` and `nodes`: how a rule is carried out.
 //!
 //! Reads only; what is not given keeps the default of its model type.
 
@@ -10,38 +10,12 @@ use crate::model::limits::{
     BUFFER_BYTES, CONDITIONS, LABEL_BYTES, RETRY_ATTEMPTS, SELECTORS, TIMEOUT_SECONDS,
 };
 use crate::model::rule::{
-    ActiveHealth, Balance, Buffering, HashKey, Health, Limits, NodeSelector, Outlier, Probe,
-    RetryOn,
+    ActiveHealth, Buffering, Health, Limits, NodeSelector, Outlier, Probe, RetryOn,
 };
-use crate::model::words::words;
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::{Percent, Size, parse_duration_for, show_duration};
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
-
-/// Reads `balance`.
-pub(super) fn balance(data: &mut Section<'_>, findings: &mut Findings) -> Balance {
-    let Some(mut section) = data.section("balance", findings) else {
-        return Balance::default();
-    };
-    let policy = section.read("policy", Policy::read, findings);
-    let hash = hash_key(&mut section, findings);
-    if policy == Some(Policy::Hash) {
-        section.require("hash", findings);
-    } else if section.has("hash") && (policy.is_some() || !section.has("policy")) {
-        let flaw = Flaw::new("needs policy: hash").code(ProblemCode::Conflict);
-        findings.add(&section.place("hash"), flaw);
-    }
-    match policy {
-        None => Balance::default(),
-        Some(Policy::Latency) => Balance::Latency,
-        Some(Policy::LeastRequests) => Balance::LeastRequests,
-        Some(Policy::RoundRobin) => Balance::RoundRobin,
-        Some(Policy::First) => Balance::First,
-        // Without a key there is a finding, and the rule is refused.
-        Some(Policy::Hash) => hash.map_or_else(Balance::default, Balance::Hash),
-    }
-}
 
 /// Reads `timeouts`.
 pub(super) fn timeouts(data: &mut Section<'_>, findings: &mut Findings) -> GivenTimeouts {
@@ -117,53 +91,6 @@ pub(super) fn nodes(data: &mut Section<'_>, findings: &mut Findings) -> NodeSele
     NodeSelector {
         regions: section.read_list("regions", SELECTORS, text::label, findings),
         labels: section.read_pairs("labels", SELECTORS, "label", label, findings),
-    }
-}
-
-words! {
-    /// A value of `balance.policy`.
-    pub(in crate::wire) enum Policy {
-        Latency = "latency",
-        LeastRequests = "least_requests",
-        RoundRobin = "round_robin",
-        First = "first",
-        Hash = "hash",
-    }
-}
-
-impl Policy {
-    fn read(text: &str) -> Result<Policy, Flaw> {
-        Policy::parse(text).ok_or_else(|| {
-            let names = Policy::ALL.map(Policy::as_str);
-            let detail = format!("{} is not one of {}", quoted(text), names.join(", "));
-            let flaw = Flaw::new(detail);
-            if ["ip_hash", "source"].contains(&text) {
-                return flaw.hint("write policy: hash, hash: { clientIp: true }");
-            }
-            let others = [
-                ("least_conn", "least_requests"),
-                ("p2c", "least_requests"),
-                ("least_time", "latency"),
-                ("wrr", "round_robin"),
-                ("failover", "first"),
-            ];
-            flaw.suggest(text, &names, &others)
-        })
-    }
-}
-
-impl Normal for Policy {
-    fn normal(&self) -> Cow<'_, str> {
-        Cow::Borrowed(self.as_str())
-    }
-}
-
-fn hash_key(balance: &mut Section<'_>, findings: &mut Findings) -> Option<HashKey> {
-    let mut section = balance.section("hash", findings)?;
-    match section.only_field(findings)? {
-        "header" => section.read("header", text::header_name, findings).map(HashKey::Header),
-        "cookie" => section.read("cookie", text::cookie_name, findings).map(HashKey::Cookie),
-        key => section.only_true(key, findings).map(|()| HashKey::ClientIp),
     }
 }
 
