@@ -7,10 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use super::cache_figures::{CacheFigures, CacheSums};
 use super::refusals::figures::{RefusalFigures, RefusalStep, RefusalSums};
 use super::refusals::history::RefusalHistory;
 use super::rollout::figures::RolloutTraffic;
 use super::times::TIMES;
+use crate::model::cache_traffic::CacheSize;
 use crate::model::expiry::{Expiry, FileCertificates};
 use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::latencies::Latencies;
@@ -36,6 +38,7 @@ pub struct FleetTraffic {
     medians: BTreeMap<(String, TargetPlace), Median>,
     refusals: RefusalFigures,
     refusal_history: RefusalHistory,
+    cache: CacheFigures,
     /// Of rules that are being rolled out.
     pub rollouts: RolloutTraffic,
 }
@@ -98,6 +101,8 @@ pub struct NodeTraffic {
     pub not_ready: Option<NotReady>,
     /// The names in its certificate files, if it reports them.
     pub file_certificates: Option<FileCertificates>,
+    /// What its response cache holds.
+    pub cache_size: CacheSize,
 }
 
 /// One target of one version of a rule.
@@ -163,6 +168,9 @@ impl FleetTraffic {
         }
         self.refusals.add(region, summary, second, number);
         self.refusal_history.add(summary, second);
+        if let Some(cache) = &summary.cache {
+            self.cache.add(cache, second);
+        }
         self.note_failures(summary, now);
         self.note_evidence(summary, now);
         let before = self.nodes.get(node);
@@ -189,6 +197,7 @@ impl FleetTraffic {
             relay_problems: summary.relay_problems.clone(),
             not_ready: summary.not_ready.clone(),
             file_certificates: summary.file_certificates.clone(),
+            cache_size: summary.cache.as_ref().map(|cache| cache.size).unwrap_or_default(),
         };
         self.nodes.insert(node.clone(), traffic);
     }
@@ -275,6 +284,7 @@ impl FleetTraffic {
             self.hour.pop_front();
         }
         self.refusals.forget_before(second.saturating_sub(WINDOW.as_secs()), first);
+        self.cache.forget_before(second.saturating_sub(WINDOW.as_secs()));
         if self.nodes.len() >= crate::model::limits::FOLLOWERS {
             self.nodes.retain(|_, node| now.since(node.heard) < WINDOW);
         }
@@ -338,6 +348,12 @@ impl FleetTraffic {
     pub fn recent_refusals(&self, now: Moment) -> RefusalSums {
         let second = seconds(now);
         self.refusals.sums(second.saturating_sub(WINDOW.as_secs())..second)
+    }
+
+    /// What the caches did in the time that `recent` covers.
+    pub fn recent_cache(&self, now: Moment) -> CacheSums {
+        let second = seconds(now);
+        self.cache.sums(second.saturating_sub(WINDOW.as_secs())..second)
     }
 
     /// The refusals and status classes in each step of `hour`.

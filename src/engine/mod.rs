@@ -3,6 +3,7 @@
 //! No IO, no clock, no tasks; randomness is seeded. The shells (`node`, `orchestrator`, the
 //! simulator) feed inputs and carry out effects.
 
+pub mod cache_figures;
 pub mod config;
 pub mod port;
 pub mod times;

@@ -74,6 +74,7 @@ pub fn traffic_problems(
     targets.sort_by_key(|problem| problem.severity);
     targets.truncate(NAMED);
     problems.append(&mut targets);
+    problems.extend(traffic.recent_cache(now).problems());
     problems
 }
 

@@ -3,6 +3,7 @@
 //! No IO, no clock, no randomness, no serialisation framework: values in, values out.
 
 pub mod balance;
+pub mod cache_traffic;
 pub mod certificate;
 pub mod commit_note;
 pub mod condition;

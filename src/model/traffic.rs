@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::cache_traffic::CacheSummary;
 use super::expiry::FileCertificates;
 use super::ids::{RuleId, Version};
 use super::latencies::{BUCKETS, Latencies};
@@ -49,6 +50,8 @@ pub struct TrafficSummary {
     pub not_ready: Option<NotReady>,
     /// The names in the node's certificate files; none from earlier releases.
     pub file_certificates: Option<FileCertificates>,
+    /// What the response cache did; none if it is empty and had no requests.
+    pub cache: Option<CacheSummary>,
 }
 
 /// A client that has reached a rate limit.

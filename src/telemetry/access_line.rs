@@ -173,6 +173,14 @@ pub(super) fn write(
         line.extend_from_slice(b",\"auth_failure\":");
         string(Some(reason.as_str().as_bytes()), line);
     }
+    if let Some(cache) = record.cache {
+        line.extend_from_slice(b",\"cache\":");
+        string(Some(cache.result.as_str().as_bytes()), line);
+        if let Some(reason) = cache.unstored {
+            line.extend_from_slice(b",\"cache_detail\":");
+            string(Some(reason.as_bytes()), line);
+        }
+    }
     line.extend_from_slice(b",\"bytes\":");
     number(record.sent, line);
     line.extend_from_slice(b",\"duration_ms\":");

@@ -4,6 +4,7 @@ pub(crate) mod access_line;
 pub(crate) mod access_log;
 mod access_writer;
 pub(crate) mod auth_failure;
+pub(crate) mod cache_counters;
 #[cfg(test)]
 pub(crate) mod chance;
 pub(crate) mod clock;

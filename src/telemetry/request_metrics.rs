@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::model::ids::RuleId;
 use crate::model::refusal::{Refusals, StatusClasses};
+use crate::telemetry::cache_counters::{self, ReasonCounts};
 use crate::telemetry::exchanges::Exchanges;
 use crate::telemetry::histogram::{self, Count, FROM_50_MICROSECONDS, Histogram};
 use crate::telemetry::metric_text::{self, declare};
@@ -41,6 +42,8 @@ pub(crate) struct RequestMetrics {
     pub(crate) relayed: AtomicU64,
     /// Responses for which there was no memory for the best encoder.
     pub(crate) compression_shortages: AtomicU64,
+    /// Responses that the cache did not store.
+    pub(crate) unstored: ReasonCounts,
     tallies: Mutex<Vec<Arc<Tally>>>,
     /// Requests that no rule matched, and those refused before routing.
     pub(crate) unrouted: RuleCounters,
@@ -228,6 +231,13 @@ impl RequestMetrics {
         }
         write_attempts(name, "_other", "_other", other.attempts, out);
         write_exchanges(&own, out);
+        let name = "tradewind_cache_requests_total";
+        declare(name, "counter", "Requests of rules with a cache, by what the cache did.", out);
+        for (id, rule) in &own {
+            cache_counters::write_results(name, id.as_str(), &rule.counters().sums().cache, out);
+        }
+        cache_counters::write_results(name, "_other", &other.cache, out);
+        self.unstored.write(out);
         self.collected_refusals().write(out);
         let Tally { duration, overhead, .. } = self.together();
         let help = "From the request's head to the response's last byte.";

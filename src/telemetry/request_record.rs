@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::Version;
 
 use super::auth_failure::AuthFailure;
+use super::cache_counters::CacheUse;
 use super::refusals::Refusal;
 use crate::model::ids;
 use crate::model::moment::Moment;
@@ -39,6 +40,8 @@ pub(crate) struct RequestRecord {
     pub(crate) auth_failure: Option<AuthFailure>,
     /// Present if this node has refused the request.
     pub(crate) refusal: Option<Refusal>,
+    /// Present if the request came to the cache of its rule.
+    pub(crate) cache: Option<CacheUse>,
 }
 
 /// How a request ended.
@@ -75,6 +78,7 @@ impl RequestRecord {
             outcome: Outcome::Cancelled,
             auth_failure: None,
             refusal: None,
+            cache: None,
         }
     }
 

@@ -9,12 +9,14 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use http::Version;
 
+use crate::model::cache_traffic::CacheResult;
 use crate::model::clients::ClientSample;
 use crate::model::latencies::Latencies;
 use crate::model::refusal::SiteRequests;
 use crate::model::responses::Responses;
 use crate::model::rule::TargetAddress;
 use crate::model::traffic::{Attempts, Requests};
+use crate::telemetry::cache_counters::CacheCounters;
 use crate::telemetry::exchanges::Exchanges;
 use crate::telemetry::protection_counters::{LimitedClients, SiteCounters};
 
@@ -51,6 +53,7 @@ struct Others {
     attempts: [AtomicU64; OUTCOMES.len()],
     site: SiteCounters,
     limited: OnceLock<Box<LimitedClients>>,
+    cache: OnceLock<Box<CacheCounters>>,
 }
 
 /// Requests by the first digit of their status, from 1 on.
@@ -100,6 +103,7 @@ pub(crate) enum AttemptEnd {
 pub(super) struct Sums {
     requests: [[[u64; CLASSES]; METHODS.len()]; PROTOCOLS.len()],
     pub(super) attempts: [u64; OUTCOMES.len()],
+    pub(super) cache: [u64; CacheResult::ALL.len()],
 }
 
 const CLASSES: usize = 5;
@@ -203,6 +207,16 @@ impl RuleCounters {
         limited.map(|clients| clients.take()).unwrap_or_default()
     }
 
+    /// Where a rule with a cache counts its results.
+    pub(crate) fn cache(&self) -> &CacheCounters {
+        self.others().cache.get_or_init(Box::default)
+    }
+
+    /// The same, if a request of the rule has used the cache.
+    pub(crate) fn used_cache(&self) -> Option<&CacheCounters> {
+        self.others.get()?.cache.get().map(Box::as_ref)
+    }
+
     /// The status of the last response from 500 on; 0 where there was none.
     pub(crate) fn failed_with(&self) -> u16 {
         self.failed_with.load(Relaxed)
@@ -286,6 +300,9 @@ impl RuleCounters {
             sums.requests = [http1, http2, http3.unwrap_or_default()];
             sums.attempts = others.attempts.each_ref().map(|count| count.load(Relaxed));
         }
+        if let Some(cache) = self.used_cache() {
+            sums.cache = cache.requests().by_result;
+        }
         sums.requests[0][0] = self.usual.each_ref().map(|count| count.load(Relaxed));
         sums.requests[0][0][SERVED] = self.served.load(Relaxed);
         for (_, at) in &targets.list {
@@ -308,8 +325,9 @@ impl Sums {
     pub(super) fn change(&mut self, by: &Sums, how: fn(u64, u64) -> u64) {
         let requests = self.requests.as_flattened_mut().as_flattened_mut();
         let theirs = by.requests.as_flattened().as_flattened();
-        let all = requests.iter_mut().chain(&mut self.attempts);
-        all.zip(theirs.iter().chain(&by.attempts)).for_each(|(mine, by)| *mine = how(*mine, *by));
+        let all = requests.iter_mut().chain(&mut self.attempts).chain(&mut self.cache);
+        let theirs = theirs.iter().chain(&by.attempts).chain(&by.cache);
+        all.zip(theirs).for_each(|(mine, by)| *mine = how(*mine, *by));
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
+use super::fleet_cache;
 use super::fleet_figures::{rate, rounded};
 use super::fleet_refusals;
 use crate::engine::fleet_traffic::{FleetTraffic, STEP};
@@ -106,6 +107,9 @@ pub(crate) fn fleet_document(facts: FleetFacts<'_>) -> Value {
     document["history"] = history(&facts);
     fleet_refusals::add_history(&mut document["history"], &traffic.refusal_hour(now));
     document["refusals"] = fleet_refusals::reasons(&overview.refusals, seconds).into();
+    if let Some(cache) = fleet_cache::cache(traffic, now, seconds) {
+        document["cache"] = cache;
+    }
     document["nodes"] = nodes(facts).into();
     document
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
 
+use super::cache_summary;
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;
 use super::recent_figures::RecentFigures;
@@ -152,6 +153,7 @@ impl Summarizer {
             }
         }
         let refusals = self.refusals.summarize(&self.requests, &busy, sites, now);
+        let cache = cache_summary::summarize(&busy, Default::default());
         busy.sort_by_key(|(new, _)| std::cmp::Reverse((new.failed, new.answered)));
         if !is_small {
             busy.truncate(SHOWN);
@@ -194,6 +196,7 @@ impl Summarizer {
             relay_problems,
             not_ready: routes.readiness.answers(&routes).find_map(|(_, answer)| answer),
             file_certificates: Some(self.certificates.files()),
+            cache,
         }
     }
 

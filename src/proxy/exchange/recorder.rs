@@ -14,6 +14,7 @@ use http::header::{HOST, HeaderValue, REFERER, USER_AGENT};
 use http::{Method, StatusCode, Version, request};
 use tokio::time::Instant;
 
+use crate::model::cache_traffic::CacheResult;
 use crate::model::clients::ClientSet;
 use crate::model::ids::RuleId;
 use crate::model::moment::Moment;
@@ -28,6 +29,7 @@ use crate::proxy::transport::headers::REQUEST_ID;
 use crate::proxy::upstream::relays::Relay;
 use crate::telemetry::access_line::{LineTexts, Texts};
 use crate::telemetry::auth_failure::AuthFailure;
+use crate::telemetry::cache_counters::CacheUse;
 use crate::telemetry::refusals::Refusal;
 use crate::telemetry::request_metrics::{CountedAt, RuleCounters};
 use crate::telemetry::request_record::{Outcome, RequestRecord};
@@ -228,6 +230,12 @@ impl RequestRecorder {
         counters.request(record.protocol, self.method.as_str(), record.status);
         self.worker.tally.answered(record.status);
         let Some(rule) = self.route.get().map(|route| &route.payload) else { return };
+        if let Some(cache) = record.cache {
+            counters.cache().count(cache, record.status);
+            if let Some(reason) = cache.unstored {
+                self.worker.metrics.unstored.count(reason);
+            }
+        }
         for site in rule.policy.levels.iter().filter(|level| level.is_site) {
             // A rule without targets responds with its status on purpose.
             let has_failed = status.is_server_error() && !rule.upstreams.is_empty();
@@ -259,6 +267,19 @@ impl RequestRecorder {
     pub(crate) fn refused(&self, refusal: Refusal, by: Option<RuleId>) {
         self.record.borrow_mut().refusal = Some(refusal);
         self.refused_by.set(by);
+    }
+
+    /// What the cache did with the request, and why it did not store the response.
+    pub(crate) fn cache(&self, result: CacheResult, unstored: Option<&'static str>) {
+        let cache = &mut self.record.borrow_mut().cache;
+        let hides_failure = cache.is_some_and(|cache| cache.hides_failure);
+        *cache = Some(CacheUse { result, unstored, hides_failure });
+    }
+
+    /// The client gets a stale response because the targets have failed.
+    pub(crate) fn cache_hid_failure(&self) {
+        let cache = CacheUse { result: CacheResult::Stale, unstored: None, hides_failure: true };
+        self.record.borrow_mut().cache = Some(cache);
     }
 
     /// Whether a refusal was recorded.

@@ -118,6 +118,9 @@ impl ActiveRule {
             // The rule itself responds so.
             figures.requests.failed = 0;
         }
+        if let Some(cache) = counters.used_cache() {
+            figures.requests = cache.at_targets(figures.requests);
+        }
         for upstream in self.upstreams.iter() {
             figures.latencies += &counters.readings(&upstream.counted_at).1;
             figures.responses += &counters.responses(&upstream.counted_at);

@@ -1,5 +1,6 @@
 //! The messages of the stream between a node and an orchestrator.
 
+mod cache_traffic_proto;
 pub(crate) mod follow_proto;
 pub(crate) mod follow_words;
 pub(crate) mod orchestrator_url;

@@ -2,12 +2,14 @@
 //!
 //! What does not fit is left out from the end: the rules are in the order of their importance. Rules
 //! that are being rolled out come before them, up to three quarters of the room, and problems of
-//! authentication and of relays before those, up to half of it. Refusals follow the rollouts.
+//! authentication and of relays before those, up to half of it. Refusals and the cache follow
+//! the rollouts.
 
 use std::time::Duration;
 
 use prost::Message;
 
+use super::cache_traffic_proto;
 use super::file_certificates_proto;
 use super::refusal_proto;
 use crate::filters::client_name;
@@ -49,6 +51,7 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         relay_problems: Vec::new(),
         not_ready: summary.not_ready.as_ref().map(not_ready_message),
         file_certificates: None,
+        cache: None,
     };
     let mut left = SUMMARY_BYTES.saturating_sub(message.encoded_len());
     let problems = summary.auth_problems.iter().map(auth_problem_message);
@@ -68,6 +71,9 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         message.file_certificates = file_certificates_proto::message(files, &mut left);
     }
     message.refusals = fitting_refusals(summary, &mut left);
+    if let Some(cache) = &summary.cache {
+        message.cache = cache_traffic_proto::message(cache, &mut left);
+    }
     for rule in &summary.rules {
         let rule = proto::RuleTraffic::from(rule);
         let Some(rest) = left.checked_sub(rule.encoded_len() + ENTRY_BYTES) else { break };
@@ -141,6 +147,7 @@ pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, Wi
         relay_problems: message.relay_problems.iter().filter_map(read_relay_problem).collect(),
         not_ready: message.not_ready.as_ref().and_then(read_not_ready),
         file_certificates: message.file_certificates.as_ref().map(file_certificates_proto::read),
+        cache: message.cache.as_ref().map(cache_traffic_proto::read).transpose()?,
     })
 }
 
