@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::RngExt;
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind::engine::fleet_traffic::FleetTraffic;
 use tradewind::engine::node_state::Severity;
@@ -23,8 +23,9 @@ use tradewind::model::refusal::RefusalCause::{
 use tradewind::model::refusal::{RefusalReason, RefusalSummary, Refusals, RuleRefusals};
 use tradewind::model::traffic::TrafficSummary;
 
-use crate::rate_limits::seeded;
-
+/// The judgement is statistical: about one simulated hour in 400 has a false alarm. The seeds are
+/// therefore fixed. With these two, traffic falls for half an hour between two scanners.
+const SEEDS: [u64; 2] = [5_878_530_468_208_875_585, 83];
 const NODES: usize = 3;
 /// The second in which the simulation begins. All rules are older than an hour then.
 const START: u64 = 4_000;
@@ -302,19 +303,29 @@ impl World {
     }
 }
 
+/// A generator with this seed, unless `TRADEWIND_SEED` gives another.
+fn seeded(seed: u64) -> ChaCha8Rng {
+    let asked = std::env::var("TRADEWIND_SEED").ok().and_then(|text| text.parse().ok());
+    let seed = asked.unwrap_or(seed);
+    println!("seed {seed}");
+    ChaCha8Rng::seed_from_u64(seed)
+}
+
 #[test]
 fn an_hour_with_five_percent_refusals_raises_no_problem() {
-    let mut world = World::new(seeded());
-    world.run_without_problems(3_600);
-    let share = world.refused as f64 / world.requests as f64;
-    println!("{} requests, {:.1} % refused", world.requests, share * 100.0);
-    assert!((0.03..0.1).contains(&share), "{share}");
-    assert!(world.revision > 15, "there were commits");
+    for seed in SEEDS {
+        let mut world = World::new(seeded(seed));
+        world.run_without_problems(3_600);
+        let share = world.refused as f64 / world.requests as f64;
+        println!("{} requests, {:.1} % refused", world.requests, share * 100.0);
+        assert!((0.03..0.1).contains(&share), "{share}");
+        assert!(world.revision > 15, "there were commits");
+    }
 }
 
 #[test]
 fn a_commit_that_locks_clients_out_is_named_until_it_is_undone() {
-    let mut rng = seeded();
+    let mut rng = seeded(1);
     for (rule, cause, percent, seconds_max) in [
         ("shop", Access, 100, 10),
         ("shop", Access, 60, 60),

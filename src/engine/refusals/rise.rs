@@ -6,6 +6,7 @@
 //! with, nearly all requests must be refused, and their clients must not look like a scanner.
 //! A change after which the rule went on serving its clients is never blamed.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::changes::Change;
@@ -63,6 +64,9 @@ struct Comparison<'o> {
     before: Period,
     /// Since they began.
     during: Period,
+    /// The start of `during`, no longer than `before`. Traffic drifts, so a loss that appears only
+    /// much later says nothing about the onset.
+    at_first: Period,
     /// Since the change reached the summaries.
     since_change: Period,
 }
@@ -93,11 +97,13 @@ pub(crate) fn find_rise<'v>(
         }
         // In a quick series of changes, only the first one has a baseline.
         let previous = changes.get(place + 1).map_or(0, |it| effective_from(history, it, now));
+        let before = baseline(history, previous, onset);
         let comparison = Comparison {
             cause,
             ongoing,
-            before: baseline(history, previous, onset),
+            before,
             during: history.period(onset..end),
+            at_first: first_part(history, onset..end, &before),
             since_change: history.period(effective..end),
         };
         let rise = Rise { change: *change, onset, share_before: None };
@@ -146,7 +152,8 @@ pub(crate) fn find_lockout(
     let onset = history.onset(0..end, NEARLY_ALL);
     let (before, during) = (baseline(history, 0, onset), history.period(onset..end));
     let is_nearly_all = ongoing.recent.served_rate() <= before.served_rate() * (1.0 - NEARLY_ALL);
-    let comparison = Comparison { cause, ongoing, before, during, since_change: during };
+    let at_first = first_part(history, onset..end, &before);
+    let comparison = Comparison { cause, ongoing, before, during, at_first, since_change: during };
     let has_baseline = before.requests >= BASELINE_REQUESTS_MIN;
     (has_baseline && is_nearly_all && comparison.has_lost_clients()).then_some(onset)
 }
@@ -161,6 +168,11 @@ fn baseline(history: &RuleHistory, earliest: u64, onset: u64) -> Period {
         }
     }
     period
+}
+
+/// The requests at the start of these seconds, for as long as the baseline lasted.
+fn first_part(history: &RuleHistory, seconds: Range<u64>, baseline: &Period) -> Period {
+    history.period(seconds.start..seconds.end.min(seconds.start + baseline.seconds as u64))
 }
 
 /// The first second whose summaries have only requests from after a change.
@@ -183,7 +195,7 @@ pub(crate) fn second(moment: Moment) -> u64 {
 impl Comparison<'_> {
     /// Whether served requests have turned into refused ones, and still do.
     fn has_lost_clients(&self) -> bool {
-        let Comparison { ongoing, before, during, .. } = self;
+        let Comparison { ongoing, before, during, at_first, .. } = self;
         let has_risen = ongoing.recent.refused_share() >= before.refused_share() + RISE_MIN
             || ongoing.share() >= NEARLY_ALL;
         let usual = before.served_rate();
@@ -204,6 +216,7 @@ impl Comparison<'_> {
         let is_significant = expected - during.served() > DEVIATIONS * variance.sqrt();
         let has_baseline_served = before.refused_share() < NEARLY_ALL;
         has_risen
+            && is_lost(at_first)
             && is_lost(during)
             && is_lost(&ongoing.recent)
             && (is_limit || is_significant)
