@@ -59,6 +59,13 @@ struct Member {
 
 /// The site with compression, a password and a rate limit, which the containers have, too.
 const SITE: &str = include_str!("../../../docs/examples/demo-site.yaml");
+/// A rule with a cache, without its targets. They are all in the last region, far from most nodes.
+const NEWS_RULE: &str = "- id: news
+  data:
+    match: { any: [{ path: { prefix: /news } }] }
+    filters: [{ cache: {} }]
+    targets:
+";
 /// Regions, and the round trips between them.
 const REGIONS: [&str; 3] = ["fra", "iad", "sin"];
 const RTT: [(&str, &str, u64); 3] = [("fra", "iad", 88), ("fra", "sin", 160), ("iad", "sin", 220)];
@@ -118,6 +125,11 @@ impl Places {
         let mut text = String::from("- id: demo\n  data:\n    targets:\n");
         for (index, at) in self.targets.iter().enumerate() {
             let region = REGIONS[index / TARGETS_PER_REGION];
+            text.push_str(&format!("      - {{ url: \"http://{at}\", region: {region} }}\n"));
+        }
+        text.push_str(NEWS_RULE);
+        for at in &self.targets[TARGETS - TARGETS_PER_REGION..] {
+            let region = REGIONS[REGIONS.len() - 1];
             text.push_str(&format!("      - {{ url: \"http://{at}\", region: {region} }}\n"));
         }
         let matching = format!("{{ any: [{{ path: {{ exact: {READY_PATH} }} }}] }}");

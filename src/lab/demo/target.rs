@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use http::header::CONTENT_TYPE;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Request, Response};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -117,6 +117,9 @@ async fn answer(
     if request.uri().path() == "/catalog" {
         return Ok(json_response(&target, &catalog()));
     }
+    if request.uri().path().starts_with("/news") {
+        return Ok(news(&target));
+    }
     let header = |name: &str| {
         let value = request.headers().get(name).and_then(|value| value.to_str().ok());
         value.unwrap_or("-").to_string()
@@ -128,6 +131,17 @@ async fn answer(
         "path": request.uri().path(),
     });
     Ok(json_response(&target, &body))
+}
+
+/// A response that caches may store. Each one that a target makes has a new edition.
+fn news(target: &Target) -> Response<Full<Bytes>> {
+    static EDITIONS: AtomicU64 = AtomicU64::new(1);
+    let edition = EDITIONS.fetch_add(1, Relaxed);
+    let body = serde_json::json!({ "edition": edition, "region": target.region });
+    let mut response = json_response(target, &body);
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("max-age=600"));
+    response.headers_mut().insert("cache-tag", HeaderValue::from_static("news"));
+    response
 }
 
 /// A document that is large enough to be compressed.
