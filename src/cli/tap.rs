@@ -112,7 +112,9 @@ fn line(request: &Value) -> String {
     let (status, ms) = (&request["status"], request["duration_ms"].as_f64().unwrap_or_default());
     // Before the URL, because a terminal cuts the line at its end.
     let refusal = refusal(request).unwrap_or_default();
-    let text = format!("{time} {node} {status} {ms:.0} ms {rule} {refusal}{method} {host}{path}");
+    let cache = request["cache"].as_str().map(|it| format!("[cache {it}] ")).unwrap_or_default();
+    let text =
+        format!("{time} {node} {status} {ms:.0} ms {rule} {refusal}{cache}{method} {host}{path}");
     one_line(&text).into_owned()
 }
 

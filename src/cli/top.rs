@@ -96,6 +96,8 @@ fn text(document: &Value) -> String {
     });
     append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99"], rows.collect());
     append(&mut text, &["REFUSED FOR", "BY", "REQ/S"], refusal_rows(document));
+    let heading = ["CACHE OF", "REQ/S", "FROM CACHE", "STALE", "NOT STORED"];
+    append(&mut text, &heading, cache_rows(document));
     text
 }
 
@@ -104,6 +106,24 @@ fn refusal_rows(document: &Value) -> Vec<Vec<String>> {
     let rows = list(&document["refusals"]).iter().take(ROWS).map(|refusal| {
         let by = refusal["rule"].as_str().unwrap_or("-").to_owned();
         vec![word(&refusal["cause"]).to_owned(), by, number(&refusal["requestsPerSecond"])]
+    });
+    rows.collect()
+}
+
+/// The rules with a cache, each with the most frequent reason why its responses are not stored.
+fn cache_rows(document: &Value) -> Vec<Vec<String>> {
+    let rows = list(&document["cache"]["rules"]).iter().take(ROWS).map(|rule| {
+        let unstored = match rule["unstored"]["reason"].as_str() {
+            Some(reason) => format!("{} {}", percent(&rule["unstored"]["share"]), one_line(reason)),
+            None => "-".to_owned(),
+        };
+        vec![
+            word(&rule["id"]).to_owned(),
+            number(&rule["requestsPerSecond"]),
+            percent(&rule["hitShare"]),
+            percent(&rule["results"]["stale"]),
+            unstored,
+        ]
     });
     rows.collect()
 }
@@ -133,7 +153,7 @@ fn millis(value: &Value) -> String {
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const PROBLEMS: usize = 5;
-/// Rows of the tables of targets, rules and refusals.
+/// Rows of each table except that of the regions.
 const ROWS: usize = 10;
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ fn metrics_are_documented_and_exist() {
         "{}  health: {{ active: {{ tcp: true, interval: 1s, timeout: 1s }} }}\n---\n\
          id: ready\ndata: {{ match: {{ any: [{{ path: {{ exact: /ready }} }}] }}, ready: {{}} }}\n---\n\
          id: dead\ndata:\n  match: {{ any: [{{ path: {{ exact: /dead }} }}] }}\n  \
-         filters: [{{ rateLimit: {{ rate: 1/h, dryRun: true }} }}]\n  \
+         filters: [{{ rateLimit: {{ rate: 1/h, dryRun: true }} }}, {{ cache: {{}} }}]\n  \
          targets: [{{ url: \"http://{dead}\" }}]\n",
         fleet.demo_rule()
     );

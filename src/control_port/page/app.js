@@ -1,6 +1,7 @@
 // Follows the fleet's document and shows it; one listener for each kind of event.
 
 import * as actions from "./actions.js";
+import { cache } from "./cache.js";
 import { certificates } from "./certificates.js";
 import { lastHour } from "./changes.js";
 import { momentAfter, momentAt } from "./chart.js";
@@ -57,6 +58,7 @@ function draw() {
   show(at("hour"), isEmpty ? [] : lastHour(fleet, ui));
   show(at("nodes"), nodes(fleet, ui));
   show(at("rules"), rules(fleet, ui));
+  show(at("cache"), cache(fleet, ui));
   show(at("certificates"), certificates(fleet, ui));
   show(at("relays"), relays(fleet, ui));
   show(at("sources"), sources(fleet, ui));

@@ -16,11 +16,12 @@ pub(super) const LOGIN: &str = include_str!("login.html");
 const JS: &str = "text/javascript; charset=utf-8";
 
 /// Name, content type and content.
-const FILES: [(&str, &str, &str); 31] = [
+const FILES: [(&str, &str, &str); 32] = [
     ("style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
     ("actions.js", JS, include_str!("actions.js")),
     ("app.js", JS, include_str!("app.js")),
+    ("cache.js", JS, include_str!("cache.js")),
     ("certificates.js", JS, include_str!("certificates.js")),
     ("changes.js", JS, include_str!("changes.js")),
     ("chart.js", JS, include_str!("chart.js")),

@@ -30,6 +30,7 @@ pub(super) fn tables(document: &Value) -> String {
     nodes(&mut out, document);
     groups(&mut out, document);
     rules(&mut out, document);
+    cache(&mut out, document);
     certificates(&mut out, document);
     relays(&mut out, document);
     sources(&mut out, document);
@@ -272,6 +273,14 @@ fn rules(out: &mut Markup, document: &Value) {
 
 fn protection(filter: &Value) -> String {
     format!("{} ({})", text(&filter["text"]), text(&filter["from"]))
+}
+
+fn cache(out: &mut Markup, document: &Value) {
+    let rows = list(&document["cache"]["rules"]).iter().map(|rule| {
+        let reason = text(&rule["unstored"]["reason"]).replace('_', " ");
+        vec![cell(&rule["id"]), rate(rule), percent(&rule["hitShare"]), reason]
+    });
+    out.table("Cache", &["rule", "requests/s", "from cache", "not stored"], rows);
 }
 
 fn certificates(out: &mut Markup, document: &Value) {

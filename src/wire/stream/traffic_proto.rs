@@ -434,6 +434,7 @@ mod tests {
                 cause: NotReadyCause::NoTarget,
                 failed_rule: Some(samples::id("shop")),
             }),
+            cache: None,
             file_certificates: None,
         }
     }
