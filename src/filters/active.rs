@@ -20,6 +20,7 @@ use super::source::FilterSource;
 use super::vary::{headers_in, vary_by};
 use crate::model::ids::RuleId;
 use crate::model::rule::{Alternative, Filter, Redirect, Rewrite};
+use crate::routing::cache::settings::CacheSettings;
 use crate::routing::captures::Captured;
 use crate::routing::condition::Conditions;
 use crate::routing::matcher::MatchInput;
@@ -41,6 +42,8 @@ pub(crate) struct ActiveFilters {
     pub(crate) rewrite: Stage<Rewrite>,
     /// Edit the head that a target receives, once it is complete.
     pub(crate) request: Stage<dyn EditHead>,
+    /// Store responses and answer from the store: the first that applies.
+    pub(crate) cache: Stage<CacheSettings>,
     /// Edit the head of a response for the client: of a target, or of the rule itself.
     pub(crate) response: Stage<dyn EditHead>,
     /// Edit the head of the proxy's own errors: filters of sites.
@@ -186,6 +189,12 @@ impl ActiveFilters {
         input
     }
 
+    /// The `cache` filter of a request: the most specific one that applies, unless that is `off`.
+    pub(crate) fn cache_for(&self, input: &FilterInput) -> Option<&Arc<CacheSettings>> {
+        let step = self.cache.0.iter().find(|step| input.includes(step.when))?;
+        (!step.does.off).then_some(&step.does)
+    }
+
     /// The `cors` filter that responds to this preflight, if there is one.
     pub(crate) fn cors_for(&self, preflight: &MatchInput<'_>) -> Option<&dyn CrossOrigin> {
         let applies =
@@ -274,6 +283,12 @@ impl Activation<'_> {
         self.filters.cors_depends_on_origin |= self.conditions.iter().any(reads_origin);
         let step = self.step::<dyn CrossOrigin>(does);
         self.filters.cors.0.push(step);
+    }
+
+    /// It turns the cache on or off.
+    pub(super) fn cache(&mut self, does: Arc<CacheSettings>) {
+        let step = self.step(does);
+        self.filters.cache.0.push(step);
     }
 
     /// It compresses responses.

@@ -44,6 +44,7 @@ impl ActiveFilters {
             limits: most_specific_first(answering, |filters| &filters.limits),
             rewrite: most_specific_first(&levels, |filters| &filters.rewrite),
             request: edits(&levels, |filters| &filters.request),
+            cache: most_specific_first(&levels, |filters| &filters.cache),
             response: edits(&levels, |filters| &filters.response),
             cors: most_specific_first(&levels, |filters| &filters.cors),
             cors_depends_on_origin: levels.iter().any(|it| it.filters.cors_depends_on_origin),

@@ -53,12 +53,12 @@ pub(crate) use vary::{vary_by, vary_by_templates};
 
 use kind::Kind;
 use kinds::{
-    access, basic_auth, compression, cors, errors, forward_auth, jwt, rate_limit, redirect,
+    access, basic_auth, cache, compression, cors, errors, forward_auth, jwt, rate_limit, redirect,
     request_headers, response_headers, rewrite,
 };
 
 /// Every kind of filter, in the order in which requests pass them.
-const KINDS: [Kind; 12] = [
+const KINDS: [Kind; 13] = [
     access::KIND,
     redirect::KIND,
     cors::KIND,
@@ -68,6 +68,7 @@ const KINDS: [Kind; 12] = [
     jwt::KIND,
     rewrite::KIND,
     request_headers::KIND,
+    cache::KIND,
     response_headers::KIND,
     errors::KIND,
     compression::KIND,

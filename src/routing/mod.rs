@@ -8,6 +8,8 @@ pub(crate) mod preflight;
 pub(crate) mod protection;
 pub mod table;
 
+pub mod cache;
+
 pub mod budget;
 mod by_latency;
 mod candidate;

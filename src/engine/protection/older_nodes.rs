@@ -19,10 +19,11 @@ use crate::model::rule::HostPattern;
 /// protection of all sites of a host.
 const FAILS_CLOSED: u32 = 2;
 
-/// A protecting rule that the release of some nodes does not understand. Nothing was written.
+/// A rule with protection or a cache that the release of some nodes does not understand. Nothing was
+/// written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{noun} {rule} protects its hosts, and cannot be put in force at {}, whose release is too old \
+    "{noun} {rule} {feature}, and cannot be put in force at {}, whose release is too old \
      for it{}; update these nodes, or `tradewind forget` those that are gone; --force writes it all \
      the same",
     named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes"),
@@ -33,6 +34,8 @@ pub struct NodesTooOld {
     pub rule: RuleId,
     /// `site` or `rule`.
     pub noun: &'static str,
+    /// Why every node has to understand it, such as `protects its hosts`.
+    pub feature: &'static str,
     /// The known nodes that it is for and that do not understand it. Invariant: never empty.
     pub nodes: Vec<NodeId>,
     /// The site that these nodes would apply in its place.
@@ -61,14 +64,21 @@ enum Cause<'a> {
 /// A host pattern, the position of the rule that should protect it, and why it does not.
 type Gap<'a> = (Option<&'a HostPattern>, usize, Cause<'a>);
 
-/// Checks that all known nodes understand a change, if it protects. The limits of a site count as
-/// protection here: without the site its rules would be served without them.
+/// Checks that all known nodes understand a change, if it protects or has a cache. The limits of a
+/// site count as protection here: without the site its rules would be served without them. A node
+/// that does not know `cache` would reject the whole rule or site.
 ///
 /// # Errors
 /// Names the nodes that do not.
 pub fn check_formats(change: &RuleChange, followers: &Followers) -> Result<(), NodesTooOld> {
-    let protects = |after: &&Outline| after.protects() || after.is_site && after.has_limits;
-    let Some(after) = change.after.as_ref().filter(protects) else { return Ok(()) };
+    let Some(after) = &change.after else { return Ok(()) };
+    let feature = if after.protects() || after.is_site && after.has_limits {
+        PROTECTS
+    } else if after.has_cache {
+        "has a cache filter"
+    } else {
+        return Ok(());
+    };
     // A node that rejects the new version keeps the previous one, whichever nodes the new one is for.
     let is_affected = |node: &&Hello| {
         node.rule_format < after.format
@@ -79,7 +89,13 @@ pub fn check_formats(change: &RuleChange, followers: &Followers) -> Result<(), N
     if nodes.is_empty() {
         return Ok(());
     }
-    Err(NodesTooOld { rule: change.id.clone(), noun: after.noun(), nodes, older_site: None })
+    Err(NodesTooOld {
+        rule: change.id.clone(),
+        noun: after.noun(),
+        feature,
+        nodes,
+        older_site: None,
+    })
 }
 
 /// Whether a known node applies only the oldest of several sites.
@@ -106,7 +122,13 @@ pub fn check_sites(
             {
                 let nodes = nodes.iter().map(|node| node.hello.node.clone()).collect();
                 let (rule, older_site) = (after[at].id.clone(), Some(older.clone()));
-                return Err(NodesTooOld { rule, noun: "site", nodes, older_site });
+                return Err(NodesTooOld {
+                    rule,
+                    noun: "site",
+                    feature: PROTECTS,
+                    nodes,
+                    older_site,
+                });
             }
         }
     }
@@ -217,6 +239,7 @@ fn rejected(follower: &Follower) -> BTreeSet<&RuleId> {
     follower.report.iter().flat_map(|report| &report.rejected).map(|one| &one.id).collect()
 }
 
+const PROTECTS: &str = "protects its hosts";
 const KIND: &str = "host_open";
 /// Open hosts that become problems of their own; the list of all problems holds 100.
 const DESCRIBED: usize = 50;

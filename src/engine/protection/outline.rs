@@ -24,6 +24,8 @@ pub struct Outline {
     pub is_site: bool,
     /// Whether it has `limits`.
     pub has_limits: bool,
+    /// Whether it has a `cache` filter.
+    pub has_cache: bool,
     /// Its filters that refuse requests.
     pub protections: Vec<Protection>,
     /// The rules whose targets are its auth services.

@@ -155,6 +155,18 @@ fn only_protection_that_an_affected_node_does_not_understand_is_refused() {
 }
 
 #[test]
+fn a_cache_is_refused_while_an_affected_node_does_not_know_it() {
+    let cached = Outline { has_cache: true, format: 6, ..rule("a") };
+    let check = |after: &Outline, format: u32| {
+        check_formats(&change("a", None, Some(after.clone())), &fleet(&[("n1", format, &[])]))
+    };
+    let refusal = check(&cached, 5).unwrap_err().to_string();
+    assert!(refusal.starts_with("rule a has a cache filter, and cannot be put in force at n1"));
+    assert_eq!(check(&cached, 6), Ok(()));
+    assert_eq!(check(&only_in("iad", cached), 5), Ok(()));
+}
+
+#[test]
 fn each_host_that_is_open_at_an_older_node_is_an_error() {
     let held = [
         ("headers", Outline { is_site: true, format: 1, ..rule("shop") }),

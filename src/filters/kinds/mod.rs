@@ -2,6 +2,7 @@
 
 pub(super) mod access;
 pub(super) mod basic_auth;
+pub(super) mod cache;
 pub(super) mod compression;
 pub(super) mod cors;
 pub(super) mod errors;

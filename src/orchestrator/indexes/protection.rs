@@ -28,7 +28,7 @@ use crate::model::ledger::Ledger;
 use crate::model::moment::WallTime;
 use crate::model::record::Record;
 use crate::model::record_kind::RecordKind;
-use crate::wire::rules::protection::{StoredRules, is_site, newest};
+use crate::wire::rules::protection::{StoredRules, has_cache, is_site, newest};
 use crate::wire::rules::rollout_proto::{self, StagedData};
 use crate::wire::rules::scope;
 
@@ -49,7 +49,7 @@ struct Entry {
     is_tightened: bool,
 }
 
-/// The changes of a write that involve protection.
+/// The changes of a write that involve protection, sites or the cache.
 pub(crate) struct ProtectionChanges(Vec<RuleChange>);
 
 impl ProtectionIndex {
@@ -163,7 +163,9 @@ impl ProtectionChanges {
                 return None;
             }
             let [before, after] = [before, after].map(|data| data.map(newest));
-            before.iter().chain(&after).any(|data| is_indexed(data)).then(|| RuleChange {
+            let is_checked = before.iter().chain(&after).any(|data| is_indexed(data))
+                || after.as_ref().is_some_and(|data| has_cache(data));
+            is_checked.then(|| RuleChange {
                 id: intent.id.clone(),
                 before: outline(before.as_ref()),
                 after: outline(after.as_ref()),

@@ -53,6 +53,7 @@ impl OutlineReader for StoredRules {
             },
             is_site: decoded.site.is_some(),
             has_limits: decoded.limits.is_some(),
+            has_cache: decoded.filters.iter().any(|one| one.cache.is_some()),
             protections: rule.all("filters").filter_map(protection).collect(),
             auth_rules: decoded.filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
@@ -65,6 +66,11 @@ impl OutlineReader for StoredRules {
 /// Whether one version of a rule is a site.
 pub(crate) fn is_site(data: &[u8]) -> bool {
     Encoded::rule(&shown(data)).has("site")
+}
+
+/// Whether one version of a rule has a `cache` filter.
+pub(crate) fn has_cache(data: &[u8]) -> bool {
+    Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("cache"))
 }
 
 /// The newest version of a rule: in a rollout the one that takes over.

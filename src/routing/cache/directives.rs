@@ -1,0 +1,98 @@
+//! Parses the `Cache-Control` and `CDN-Cache-Control` of a response.
+//!
+//! Where a field is malformed or contradicts itself, the reading that shares less is used.
+
+use std::time::Duration;
+
+use http::header::CACHE_CONTROL;
+use http::{HeaderMap, HeaderName};
+
+use super::fields::{members, seconds};
+
+const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-cache-control");
+
+/// The directives of a response that apply to this cache.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the directives are independent of each other")]
+pub(super) struct Directives {
+    /// Whether they come from `CDN-Cache-Control`, so that `Expires` is ignored too (RFC 9213).
+    pub(super) is_targeted: bool,
+    pub(super) public: bool,
+    /// Also with a list of fields.
+    pub(super) private: bool,
+    pub(super) no_store: bool,
+    /// Also with a list of fields.
+    pub(super) no_cache: bool,
+    /// `must-revalidate` or `proxy-revalidate`.
+    pub(super) must_revalidate: bool,
+    pub(super) must_understand: bool,
+    pub(super) max_age: Option<Duration>,
+    pub(super) s_maxage: Option<Duration>,
+    pub(super) stale_while_revalidate: Option<Duration>,
+    pub(super) stale_if_error: Option<Duration>,
+}
+
+impl Directives {
+    /// The directives of `CDN-Cache-Control` if that is valid, and otherwise of `Cache-Control`.
+    pub(super) fn of(response: &HeaderMap) -> Directives {
+        let (targeted, is_valid) = Directives::parse(response, &CDN_CACHE_CONTROL);
+        if is_valid {
+            return Directives { is_targeted: true, ..targeted };
+        }
+        // A malformed `CDN-Cache-Control` allows nothing, but what it forbids stays forbidden.
+        let (mut general, _) = Directives::parse(response, &CACHE_CONTROL);
+        general.private |= targeted.private;
+        general.no_store |= targeted.no_store;
+        general.no_cache |= targeted.no_cache;
+        general
+    }
+
+    /// Also returns whether the field is a dictionary of RFC 9651 with values of the right types.
+    fn parse(response: &HeaderMap, field: &HeaderName) -> (Directives, bool) {
+        let mut directives = Directives::default();
+        let mut is_valid = members(response, field).next().is_some();
+        for member in members(response, field) {
+            let length = member.iter().take_while(|byte| is_name_byte(**byte)).count();
+            let (name, rest) = member.split_at(length);
+            is_valid &= name.first().is_some_and(|it| it.is_ascii_alphabetic() || *it == b'*');
+            is_valid &= matches!(rest.first(), None | Some(b'=' | b';'));
+            is_valid &= directives.add(&name.to_ascii_lowercase(), rest);
+        }
+        // An unclosed quote, or a semicolon in place of a comma, must not hide these two.
+        for line in response.get_all(field) {
+            for word in line.as_bytes().split(|byte| !is_name_byte(*byte)) {
+                directives.private |= word.eq_ignore_ascii_case(b"private");
+                directives.no_store |= word.eq_ignore_ascii_case(b"no-store");
+            }
+        }
+        (directives, is_valid)
+    }
+
+    /// Adds a directive, where `rest` follows its name. Returns false if it needs a number of
+    /// seconds and has no plain one.
+    fn add(&mut self, name: &[u8], rest: &[u8]) -> bool {
+        let time = match name {
+            b"max-age" => &mut self.max_age,
+            b"s-maxage" => &mut self.s_maxage,
+            b"stale-while-revalidate" => &mut self.stale_while_revalidate,
+            b"stale-if-error" => &mut self.stale_if_error,
+            _ => {
+                self.public |= name == b"public" && rest.is_empty();
+                self.no_cache |= name == b"no-cache";
+                self.must_revalidate |= name == b"must-revalidate" || name == b"proxy-revalidate";
+                self.must_understand |= name == b"must-understand";
+                return true;
+            }
+        };
+        let value = rest.strip_prefix(b"=").unwrap_or_default();
+        let unquoted = value.strip_prefix(b"\"").and_then(|it| it.strip_suffix(b"\""));
+        // A malformed time makes the response stale (RFC 9111, section 4.2.1).
+        let stated = seconds(unquoted.unwrap_or(value)).unwrap_or_default();
+        *time = Some(time.map_or(stated, |earlier| earlier.min(stated)));
+        seconds(value).is_some()
+    }
+}
+
+fn is_name_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte)
+}

@@ -1,0 +1,175 @@
+//! The age of a stored response, how long it is fresh, and when it may be used although it is stale.
+//!
+//! Ages are measured on the monotonic clock. `Date` is compared only with `Expires`, so a target with
+//! a wrong clock neither shortens nor extends a lifetime.
+
+use std::time::Duration;
+
+use http::header::{AGE, DATE, EXPIRES};
+use http::{HeaderMap, StatusCode};
+
+use super::directives::Directives;
+use super::fields::{date, members, seconds};
+use crate::model::moment::{Moment, WallTime};
+
+/// How long a stale response hides failures if neither it nor its rule states a time.
+pub const DEFAULT_STALE_IF_ERROR: Duration = Duration::from_secs(3_600);
+/// No response is used for longer without a confirmation by its target, because purge logs are kept
+/// only for so long.
+pub const MAX_UNCONFIRMED: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// A node that may be missing purges revalidates responses that it has had for longer than this.
+pub const MAX_UNCONFIRMED_ALONE: Duration = Duration::from_secs(60);
+
+/// When a response was requested and received.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// When the request was sent.
+    pub requested: Moment,
+    /// When the head of the response arrived.
+    pub received: Moment,
+    /// The same on the wall clock, for a response with `Expires` and without `Date`.
+    pub wall: WallTime,
+}
+
+/// The age and the lifetime of a response (RFC 9111, section 4.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Freshness {
+    received: Moment,
+    initial_age: Duration,
+    lifetime: Duration,
+    /// Whether `lifetime` is the `ttl` of the rule.
+    is_from_rule: bool,
+    stale_while_revalidate: Duration,
+    on_error: OnError,
+    /// Whether the node may be missing a purge of the response.
+    is_in_doubt: bool,
+}
+
+/// How long a stale response may hide failures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OnError {
+    /// The response states the time, or forbids it with a time of zero.
+    For(Duration),
+    /// `s-maxage` forbids it, unless the rule states a time.
+    IfRuleAllows,
+    /// For the time of the rule, or for the default.
+    Usual,
+}
+
+impl Freshness {
+    pub(super) fn new(
+        directives: &Directives,
+        lifetime: Duration,
+        response: &HeaderMap,
+        timing: Timing,
+    ) -> Freshness {
+        let forbids_stale = directives.must_revalidate || directives.no_cache;
+        let on_error = match directives.stale_if_error {
+            _ if forbids_stale => OnError::For(Duration::ZERO),
+            Some(time) => OnError::For(time),
+            None if directives.s_maxage.is_some() => OnError::IfRuleAllows,
+            None => OnError::Usual,
+        };
+        let stale_while_revalidate = match directives.stale_while_revalidate {
+            Some(time) if !forbids_stale => time,
+            _ => Duration::ZERO,
+        };
+        // Only a response from another cache has aged on its way. The time that a target takes to
+        // make one is no age: a page of two seconds could never be stored for one second.
+        let stated_age = members(response, &AGE).next().and_then(seconds);
+        let delay = timing.received.since(timing.requested);
+        Freshness {
+            received: timing.received,
+            initial_age: stated_age.map_or(Duration::ZERO, |age| age + delay),
+            lifetime: if directives.no_cache { Duration::ZERO } else { lifetime },
+            is_from_rule: false,
+            stale_while_revalidate,
+            on_error,
+            is_in_doubt: false,
+        }
+    }
+
+    /// Marks the lifetime as the `ttl` of the rule.
+    pub(super) fn into_rule_lifetime(self) -> Freshness {
+        Freshness { is_from_rule: true, ..self }
+    }
+
+    /// The freshness under the rule's current `ttl`; none if the lifetime was a `ttl` that is gone.
+    pub fn with_ttl(self, ttl: Option<Duration>) -> Option<Freshness> {
+        if self.is_from_rule { Some(Freshness { lifetime: ttl?, ..self }) } else { Some(self) }
+    }
+
+    /// The freshness of a response whose lifetime ends at `since` at the latest, as by a soft purge.
+    #[must_use]
+    pub fn into_stale(self, since: Moment) -> Freshness {
+        Freshness { lifetime: self.lifetime.min(self.age(since)), is_from_rule: false, ..self }
+    }
+
+    /// The freshness at a node that may be missing purges. An older response has to be revalidated,
+    /// but still hides failures for as long as it would otherwise.
+    #[must_use]
+    pub fn while_alone(self, now: Moment) -> Freshness {
+        Freshness { is_in_doubt: now.since(self.received) > MAX_UNCONFIRMED_ALONE, ..self }
+    }
+
+    /// The value for `Age`.
+    pub fn age(&self, now: Moment) -> Duration {
+        self.initial_age + now.since(self.received)
+    }
+
+    /// Whether the response may be used without asking a target.
+    pub fn is_fresh(&self, now: Moment) -> bool {
+        !self.is_in_doubt && self.is_within(Duration::ZERO, now)
+    }
+
+    /// The remaining lifetime for `Cache-Status`, which is negative for a stale response.
+    pub fn ttl_seconds(&self, now: Moment) -> i64 {
+        let whole = |time: Duration| i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
+        let remaining = whole(self.lifetime) - whole(self.age(now));
+        if self.is_fresh(now) { remaining } else { remaining.min(-1) }
+    }
+
+    /// Whether the response may be used while it is revalidated in the background (RFC 5861).
+    pub fn may_serve_while_revalidating(&self, now: Moment) -> bool {
+        !self.is_in_doubt && self.is_within(self.stale_while_revalidate, now)
+    }
+
+    /// Whether the response may be used in place of a failure; `rule` is the rule's `staleIfError`.
+    pub fn may_serve_on_error(&self, now: Moment, rule: Option<Duration>) -> bool {
+        let extension = match self.on_error {
+            OnError::For(time) => time,
+            OnError::IfRuleAllows => rule.unwrap_or_default(),
+            OnError::Usual => rule.unwrap_or(DEFAULT_STALE_IF_ERROR),
+        };
+        self.is_within(extension, now)
+    }
+
+    /// Whether the response has been unconfirmed for so long that it must not be used at all.
+    pub fn is_too_old(&self, now: Moment) -> bool {
+        now.since(self.received) >= MAX_UNCONFIRMED
+    }
+
+    fn is_within(&self, extension: Duration, now: Moment) -> bool {
+        self.age(now) < self.lifetime + extension && !self.is_too_old(now)
+    }
+}
+
+/// Whether a stale response may replace a response with this status (RFC 5861, section 4).
+pub fn is_error(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 500 | 502..=504)
+}
+
+/// The lifetime that a response states (RFC 9111, section 4.2.1).
+pub(super) fn stated_lifetime(
+    directives: &Directives,
+    response: &HeaderMap,
+    wall: WallTime,
+) -> Option<Duration> {
+    let stated = directives.s_maxage.or(directives.max_age);
+    if stated.is_some() || directives.is_targeted || !response.contains_key(EXPIRES) {
+        return stated;
+    }
+    // A malformed `Expires`, such as 0, is in the past.
+    let expires = date(response, &EXPIRES).unwrap_or_default();
+    Some(expires.saturating_sub(date(response, &DATE).unwrap_or(Duration::from_millis(wall.0))))
+}

@@ -1,0 +1,78 @@
+//! The settings of the filter `cache`. `filters/kinds/cache.rs` reads them from rules.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::model::rule::{FilterSettings, same};
+
+/// What a `cache` filter says. The default is that of `cache: {}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CacheSettings {
+    /// The lifetime of responses with the status 200, 301 or 308 that state none.
+    pub ttl: Option<Duration>,
+    /// How long a stale response is used while targets fail; none where the rule does not say.
+    pub stale_if_error: Option<Duration>,
+    /// The names of query parameters that are removed. A `*` at the end stands for any text.
+    pub ignore_query: Vec<String>,
+    /// Where a miss goes.
+    pub parent: ParentChoice,
+    /// Whether the filter turns off the cache of a less specific filter.
+    pub off: bool,
+}
+
+/// Where a node sends a request that its cache cannot answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum ParentChoice {
+    /// To a node near the target, if that is no long detour.
+    #[default]
+    Auto,
+    /// To the target.
+    None,
+    /// To a node of this region.
+    Region(Arc<str>),
+}
+
+impl CacheSettings {
+    /// The query without the parameters of `ignoreQuery`. The others keep their order and spelling.
+    pub fn kept_query<'q>(&self, query: &'q str) -> Cow<'q, str> {
+        let is_ignored = |pair: &str| self.ignores(pair.split_once('=').map_or(pair, |it| it.0));
+        if self.ignore_query.is_empty() || !query.split('&').any(is_ignored) {
+            return Cow::Borrowed(query);
+        }
+        let kept: Vec<&str> = query.split('&').filter(|pair| !is_ignored(pair)).collect();
+        Cow::Owned(kept.join("&"))
+    }
+
+    /// Whether `ignoreQuery` covers the parameter with this name.
+    pub fn ignores(&self, name: &str) -> bool {
+        self.ignore_query.iter().any(|ignored| match ignored.strip_suffix('*') {
+            Some(beginning) => name.starts_with(beginning),
+            None => name == ignored,
+        })
+    }
+}
+
+impl FilterSettings for CacheSettings {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ignored_parameters_leave_the_query() {
+        let ignore_query = vec!["utm_*".to_owned(), "fbclid".to_owned()];
+        let settings = CacheSettings { ignore_query, ..CacheSettings::default() };
+        for (query, kept) in [
+            ("b=2&utm_source=x&a=%31&fbclid", "b=2&a=%31"),
+            ("utm_=1&fbclid=2", ""),
+            ("fbclid2=1&xutm_a=1&a=utm_b&&", "fbclid2=1&xutm_a=1&a=utm_b&&"),
+        ] {
+            assert_eq!(settings.kept_query(query), kept);
+        }
+    }
+}

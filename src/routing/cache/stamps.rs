@@ -1,0 +1,268 @@
+//! The table by which a node decides whether a purge has covered a stored response.
+//!
+//! The node counts the batches of purges that it applies, and notes the count under each URL, prefix,
+//! tag and host that they name. A response has the count from when its fetch began, and is covered by
+//! every row with a higher count. So a purge costs one row for each host, whatever is stored.
+//!
+//! Invariant: a response that is older than a forgotten row is treated as purged. Forgetting too early
+//! therefore costs misses, and never serves a purged response.
+
+use std::collections::BTreeMap;
+
+use super::resource::Resource;
+use super::tags::Tags;
+use crate::model::ids::NodeId;
+use crate::model::moment::Moment;
+use crate::model::purge::{Purge, PurgeScope};
+use crate::model::rule::HostPattern;
+use crate::model::writer::may_write;
+
+/// An estimate of the memory of a row besides its texts, in bytes.
+const ROW_OVERHEAD: usize = 256;
+/// The same for the table of a host, whose first row allocates a node of a tree.
+const HOST_OVERHEAD: usize = 768;
+
+/// The number of batches that a node had applied at some time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stamp(pub u64);
+
+/// What purges compare of a response.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'s> {
+    /// Its rule and its URL.
+    pub resource: &'s Resource,
+    /// Its tags.
+    pub tags: &'s Tags,
+    /// The parents that have delivered or revalidated it.
+    pub parents: &'s [NodeId],
+}
+
+/// What the purges since a stamp mean for a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// None of them covers it.
+    Current,
+    /// A soft purge has made it stale at this moment.
+    Stale(Moment),
+    /// It must not be used.
+    Gone,
+}
+
+/// The purges that stored responses and running fetches may not have been compared with yet.
+#[derive(Clone, Debug, Default)]
+pub struct Stamps {
+    current: Stamp,
+    /// Responses with a lower stamp are gone. Invariant: at most `current`.
+    floor: Stamp,
+    /// The rows of each host. A pattern is under its suffix with the dot, and all hosts are under "".
+    hosts: BTreeMap<Box<str>, HostRows>,
+    rows: usize,
+    size: usize,
+}
+
+/// The rows of one host by the key of their scope. Purges with different limits to rules have a row each.
+type HostRows = BTreeMap<Box<str>, Vec<Row>>;
+
+/// The latest purges of one scope.
+#[derive(Clone, Debug, Default)]
+struct Row {
+    rule_prefixes: Vec<String>,
+    hard: Stamp,
+    soft: Stamp,
+    soft_at: Moment,
+}
+
+impl Stamps {
+    /// The stamp for a fetch that begins now.
+    pub fn current(&self) -> Stamp {
+        self.current
+    }
+
+    /// The number of rows.
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    /// An estimate of the memory of the table, in bytes.
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
+    /// Applies one batch of purges.
+    pub fn apply(&mut self, purges: &[Purge], now: Moment) {
+        self.current.0 += 1;
+        for purge in purges {
+            let key = scope_key(&purge.scope);
+            let current = self.current;
+            for host in host_keys(&purge.hosts) {
+                let row = self.row(&host, &key, &purge.rule_prefixes);
+                if purge.soft {
+                    row.soft = current;
+                    row.soft_at = now;
+                } else {
+                    row.hard = current;
+                }
+            }
+        }
+    }
+
+    /// Purges what this node has delivered as a parent, or is delivering.
+    pub fn revoke(&mut self, parent: &NodeId) {
+        self.current.0 += 1;
+        let mut key = String::new();
+        write_key(&mut key, PARENT, parent.as_str(), None);
+        self.row("", &key, &[]).hard = self.current;
+    }
+
+    /// Purges everything that is stored or being fetched.
+    pub fn empty(&mut self) {
+        let current = Stamp(self.current.0 + 1);
+        *self = Stamps { current, floor: current, ..Stamps::default() };
+    }
+
+    /// Forgets the purges up to a stamp with which all responses have been compared.
+    pub fn forget_through(&mut self, stamp: Stamp) {
+        let floor = self.floor.max(stamp.min(self.current));
+        self.floor = floor;
+        self.rows = 0;
+        self.size = 0;
+        self.hosts.retain(|host, scopes| {
+            scopes.retain(|scope, rows| {
+                rows.retain(|row| row.hard.max(row.soft) > floor);
+                self.rows += rows.len();
+                self.size += rows.iter().map(|row| row.size(scope)).sum::<usize>();
+                !rows.is_empty()
+            });
+            if !scopes.is_empty() {
+                self.size += HOST_OVERHEAD + host.len();
+            }
+            !scopes.is_empty()
+        });
+    }
+
+    /// What the purges after `since` mean for a response.
+    pub fn verdict(&self, subject: &Subject<'_>, since: Stamp) -> Verdict {
+        if since < self.floor {
+            return Verdict::Gone;
+        }
+        let mut verdict = Verdict::Current;
+        if since >= self.current {
+            return verdict;
+        }
+        let host = &*subject.resource.host;
+        let suffixes = host.match_indices('.').map(|(at, _)| &host[at..]);
+        let tables = [host, ""].into_iter().chain(suffixes).filter_map(|it| self.hosts.get(it));
+        let mut key = String::new();
+        for scopes in tables {
+            for (kind, name, query) in scopes_of(subject) {
+                write_key(&mut key, kind, name, query);
+                for row in scopes.get(key.as_str()).into_iter().flatten() {
+                    if may_write(&row.rule_prefixes, subject.resource.rule.as_str()) {
+                        verdict = verdict.and(row.verdict(since));
+                    }
+                }
+            }
+        }
+        verdict
+    }
+
+    /// The row of a scope, which is added if there is none.
+    fn row(&mut self, host: &str, key: &str, rule_prefixes: &[String]) -> &mut Row {
+        let scopes = self.hosts.entry(host.into()).or_default();
+        if scopes.is_empty() {
+            self.size += HOST_OVERHEAD + host.len();
+        }
+        let rows = scopes.entry(key.into()).or_default();
+        if let Some(known) = rows.iter().position(|row| row.rule_prefixes == rule_prefixes) {
+            return &mut rows[known];
+        }
+        let row = Row { rule_prefixes: rule_prefixes.to_vec(), ..Row::default() };
+        self.rows += 1;
+        self.size += row.size(key);
+        let added = rows.len();
+        rows.reserve_exact(1);
+        rows.push(row);
+        &mut rows[added]
+    }
+}
+
+impl Verdict {
+    /// The stricter one of two verdicts.
+    #[must_use]
+    pub fn and(self, other: Verdict) -> Verdict {
+        match (self, other) {
+            (Verdict::Gone, _) | (_, Verdict::Gone) => Verdict::Gone,
+            (Verdict::Stale(one), Verdict::Stale(other)) => Verdict::Stale(one.min(other)),
+            (Verdict::Current, verdict) | (verdict, Verdict::Current) => verdict,
+        }
+    }
+}
+
+impl Row {
+    fn verdict(&self, since: Stamp) -> Verdict {
+        if self.hard > since {
+            Verdict::Gone
+        } else if self.soft > since {
+            Verdict::Stale(self.soft_at)
+        } else {
+            Verdict::Current
+        }
+    }
+
+    fn size(&self, key: &str) -> usize {
+        let prefixes = self.rule_prefixes.iter().map(|prefix| size_of::<String>() + prefix.len());
+        ROW_OVERHEAD + key.len() + prefixes.sum::<usize>()
+    }
+}
+
+/// The first letter of a key, for each kind of scope.
+const URL: char = 'u';
+const PREFIX: char = 'p';
+const TAG: char = 't';
+const PARENT: char = 'n';
+
+/// The key of a scope. `All` is the empty prefix.
+fn scope_key(scope: &PurgeScope) -> String {
+    let mut key = String::new();
+    match scope {
+        PurgeScope::Url { path, query } => {
+            // A resource has no empty query, so `/a?` stands for `/a`.
+            write_key(&mut key, URL, path, query.as_deref().filter(|query| !query.is_empty()));
+        }
+        PurgeScope::Prefix(prefix) => write_key(&mut key, PREFIX, prefix, None),
+        PurgeScope::Tag(tag) => write_key(&mut key, TAG, tag, None),
+        PurgeScope::All => write_key(&mut key, PREFIX, "", None),
+    }
+    key
+}
+
+/// The keys in `Stamps::hosts` of the hosts of a purge.
+fn host_keys(hosts: &[HostPattern]) -> impl Iterator<Item = String> {
+    let named = hosts.iter().map(|host| match host {
+        HostPattern::Exact(name) => name.clone(),
+        HostPattern::Suffix(suffix) => format!(".{suffix}"),
+    });
+    named.chain(hosts.is_empty().then(String::new))
+}
+
+/// The parts of the key of each scope that covers a response.
+fn scopes_of<'s>(subject: &Subject<'s>) -> impl Iterator<Item = (char, &'s str, Option<&'s str>)> {
+    let Subject { resource, tags, parents } = *subject;
+    let path = &*resource.path;
+    let with_query = resource.query.as_deref().map(|query| (URL, path, Some(query)));
+    let folders = path.match_indices('/').filter(|(at, _)| *at > 0).map(|(at, _)| &path[..at]);
+    let prefixes = ["", path].into_iter().chain(folders).map(|prefix| (PREFIX, prefix, None));
+    let tags = tags.iter().map(|tag| (TAG, tag, None));
+    let parents = parents.iter().map(|parent| (PARENT, parent.as_str(), None));
+    [(URL, path, None)].into_iter().chain(with_query).chain(prefixes).chain(tags).chain(parents)
+}
+
+fn write_key(key: &mut String, kind: char, name: &str, query: Option<&str>) {
+    key.clear();
+    key.push(kind);
+    key.push_str(name);
+    if let Some(query) = query {
+        key.push('?');
+        key.push_str(query);
+    }
+}

@@ -1,0 +1,1 @@
+//! Tables and property tests of the cache's decisions.

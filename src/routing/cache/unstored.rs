@@ -1,0 +1,100 @@
+//! The reasons why a response is not stored, as `Cache-Status`, metrics and `explain` name them.
+
+use crate::model::words::words;
+
+words! {
+    /// Why a response is not stored.
+    pub enum Unstored {
+        /// The status answers the conditions or the range of one request.
+        Status = "status",
+        /// The response has `no-store`.
+        NoStore = "no_store",
+        /// The response has `private`.
+        Private = "private",
+        /// The response has `Set-Cookie`.
+        SetCookie = "set_cookie",
+        /// The response has `Vary: *`, or a `Vary` that cannot be used.
+        VaryStar = "vary_star",
+        /// The response has `Vary: Cookie`, and the request has a cookie.
+        VaryCookie = "vary_cookie",
+        /// The response is an event stream.
+        EventStream = "event_stream",
+        /// The response has trailers.
+        Trailers = "trailers",
+        /// The response states no lifetime, and the rule has none for it.
+        NoLifetime = "no_lifetime",
+        /// The response has `no-cache`, and no validator.
+        NoValidator = "no_validator",
+        /// The response is stale already, and has no validator.
+        Expired = "expired",
+        /// The request has credentials, and the response is not marked as shared.
+        Credentials = "credentials",
+        /// The request has `no-store`.
+        RequestNoStore = "request_no_store",
+        /// The response has too many tags.
+        TooManyTags = "too_many_tags",
+        /// The body is larger than an entry may be.
+        TooLarge = "too_large",
+        /// Running fetches and slow readers hold the memory of the cache.
+        NoMemory = "no_memory",
+        /// The body did not arrive completely.
+        Incomplete = "incomplete",
+        /// A purge covered the response while it was fetched.
+        Purged = "purged",
+    }
+}
+
+impl Unstored {
+    /// Its name in `Cache-Status`, in metrics and in the access log.
+    pub fn name(self) -> &'static str {
+        self.as_str()
+    }
+
+    /// The cause for an operator, with the remedy if there is one.
+    pub fn explanation(self) -> &'static str {
+        match self {
+            Unstored::Status => {
+                "the status answers only the conditions or the range of one request"
+            }
+            Unstored::NoStore => "the response has no-store",
+            Unstored::Private => "the response has private",
+            Unstored::SetCookie => "the response sets a cookie; let the target omit Set-Cookie",
+            Unstored::VaryStar => {
+                "the Vary of the response has *, an invalid name or over 32 names"
+            }
+            Unstored::VaryCookie => "the response has Vary: Cookie, and the request has a cookie",
+            Unstored::EventStream => "the response is an event stream",
+            Unstored::Trailers => "the response has trailers",
+            Unstored::NoLifetime => {
+                "the response states no lifetime; let the target send max-age, or set cache.ttl"
+            }
+            Unstored::NoValidator => "the response has no-cache, but no ETag and no Last-Modified",
+            Unstored::Expired => "the response is stale, and has no ETag and no Last-Modified",
+            Unstored::Credentials => {
+                "the request has a cookie or is authenticated; let the target send public or \
+                 s-maxage if the response is the same for all users"
+            }
+            Unstored::RequestNoStore => "the request has no-store",
+            Unstored::TooManyTags => "the response has more than 1,024 tags",
+            Unstored::TooLarge => "the body is larger than 8 MiB or an eighth of --cache-memory",
+            Unstored::NoMemory => {
+                "running fetches and slow clients hold the cache's memory; raise --cache-memory"
+            }
+            Unstored::Incomplete => "the body did not arrive completely",
+            Unstored::Purged => "the response was purged while it was fetched",
+        }
+    }
+
+    /// Whether the next response for the key will probably not be stored either, so that requests
+    /// should not wait for each other. A reason that one client can cause for others is not such.
+    pub fn marks_key(self) -> bool {
+        !matches!(
+            self,
+            Unstored::Status
+                | Unstored::RequestNoStore
+                | Unstored::NoMemory
+                | Unstored::Incomplete
+                | Unstored::Purged
+        )
+    }
+}
