@@ -70,8 +70,6 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         | ("RetryBudget", "window")
         | ("Cache", "ttl" | "staleIfError")
         | ("Cors" | "Sticky", "maxAge")
-||||||| parent of da2f1019 (cache: add the filter, and decide what is stored and purged)
-        | ("Cors", "maxAge")
         | ("ForwardAuth", "remember") => pattern(DURATION),
         ("Buffering", _) | ("Limits", "maxRequestBody") | ("Compression", "minSize") => {
             pattern(SIZE)
