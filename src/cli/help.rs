@@ -77,7 +77,10 @@ const FLAGS: [(&str, &str); 12] = [
         "join advertise orchestrator grpc-listen http-listen peer-listen peer-advertise token-file \
          peer-auth trust",
     ),
-    ("Neighbours and relays", "seed neighbours near far relay relay-listen simulate"),
+    (
+        "Neighbours and relays",
+        "seed neighbours near far relay relay-listen relay-advertise simulate",
+    ),
     ("Store in etcd", "store etcd-ca etcd-certificate etcd-user etcd-password-file"),
     ("Capacity", "traffic-threads max-connections max-requests max-memory max-request-body"),
     ("Logs and traces", "access-log otlp otlp-ca trace-ratio"),

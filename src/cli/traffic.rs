@@ -51,6 +51,15 @@ pub(crate) struct TrafficArguments {
         value_parser = listener
     )]
     listen_relay: Vec<SocketAddr>,
+    /// The IP address and port at which other regions reach --relay-listen, such as those of a TCP load
+    /// balancer; several nodes of a region may have the same [default: that of --relay-listen]
+    #[arg(
+        long,
+        env = "TRADEWIND_RELAY_ADVERTISE",
+        value_name = "ADDRESS",
+        value_parser = relay_address
+    )]
+    relay_advertise: Option<SocketAddr>,
     /// A PEM file with a certificate chain and its key, or a directory of such files, of certbot or
     /// of a Kubernetes secret. The key can also be in a file of the same name that ends in .key.
     /// The client's server name (SNI) selects the certificate, and the first one is the default.
@@ -192,12 +201,21 @@ impl TrafficArguments {
             http3: self.http3,
             redirect_https: self.redirect_https.unwrap_or_default(),
             listen_relay: self.listen_relay.clone(),
+            relay_advertise: self.relay_advertise,
             certificates,
             target_authorities: paths(&self.target_ca),
             target_identity: self.target_certificate.clone(),
             traces: self.traces.options(note),
         }
     }
+}
+
+fn relay_address(text: &str) -> Result<SocketAddr, &'static str> {
+    let address = text.trim().parse::<SocketAddr>().ok();
+    address.filter(|address| !address.ip().is_unspecified() && address.port() != 0).ok_or(
+        "write the IP address and port that other regions connect to, such as 203.0.113.7:7600; \
+         host names are not supported",
+    )
 }
 
 fn https_redirect(text: &str) -> Result<HttpsRedirect, &'static str> {

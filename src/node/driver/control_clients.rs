@@ -53,8 +53,11 @@ impl ControlClients {
         let certificate = options.joined.as_ref().map(|joined| joined.tls.clone());
         let certificate = certificate.map(|tls| (tls, options.port_token(view, clock)));
         let listen = options.traffic.relay_addresses(&proxy.sockets.addresses);
+        let own_relay = options.traffic.relay_advertise.or(listen.first().copied());
+        if let Some(address) = own_relay {
+            relays.update(|directory, _| directory.set_own_address(address));
+        }
         proxy.relaying = relays.for_traffic(&options.region, certificate, listen);
-        let own_relay = proxy.relaying.listen.first();
         ControlClients {
             peers: PeerClient::new(
                 connector.clone().until_revoked(options.port_token(view, clock)),
@@ -71,7 +74,7 @@ impl ControlClients {
                 proxy.limiter.clone(),
                 view.clone(),
             ),
-            relay_address: own_relay.map_or("none".to_owned(), ToString::to_string),
+            relay_address: own_relay.map_or("none".to_owned(), |address| address.to_string()),
             relays,
             peer_auth: options.token.as_ref().map_or("none", |_| options.peer_auth.as_str()),
         }

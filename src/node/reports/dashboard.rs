@@ -88,7 +88,8 @@ impl FleetPage {
         clock: Clock,
     ) -> Arc<FleetPage> {
         let (node, region) = (options.id.clone(), options.region.clone());
-        let relay_address = options.traffic.listen_relay.first().copied();
+        let listens = options.traffic.listen_relay.first().copied();
+        let relay_address = options.traffic.relay_advertise.or(listens);
         Arc::new(FleetPage {
             node,
             region,

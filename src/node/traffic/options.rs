@@ -29,6 +29,8 @@ pub(crate) struct TrafficOptions {
     /// Addresses for other nodes, which send requests for targets of this region. Some of those for TLS
     /// may be among them.
     pub(crate) listen_relay: Vec<SocketAddr>,
+    /// Where other regions reach those addresses, if that is somewhere else.
+    pub(crate) relay_advertise: Option<SocketAddr>,
     /// The certificates for those addresses.
     pub(crate) certificates: Option<Arc<Certificates>>,
     /// Whether HTTP/3 is served at the addresses for TLS.
@@ -71,6 +73,9 @@ impl TrafficOptions {
         }
         if self.listen_tls.is_empty() && self.redirect_https != HttpsRedirect::Off {
             wrong.push("--redirect-https needs --listen-tls, a port for HTTPS".to_string());
+        }
+        if self.listen_relay.is_empty() && self.relay_advertise.is_some() {
+            wrong.push("--relay-advertise needs --relay-listen, the port that it leads to".into());
         }
         if !self.listen_relay.is_empty() && !has_joined {
             wrong.push(format!("--relay-listen {NEEDS_CERTIFICATE}"));

@@ -158,9 +158,6 @@ impl FleetRelays {
     ) -> Relaying {
         let identity = certificate
             .map(|(tls, token)| Arc::new(Certificates { tls, token }) as Arc<dyn NodeIdentity>);
-        if let Some(address) = listen.first() {
-            self.update(|directory, _| directory.set_own_address(*address));
-        }
         let (relays, is_draining) = (self.table.clone(), Arc::default());
         Relaying { region: region.into(), relays, identity, listen, is_draining }
     }

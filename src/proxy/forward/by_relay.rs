@@ -3,6 +3,9 @@
 //! A relay that fails is neither a failure of the target nor an attempt of the rule: the next relay of the
 //! region is tried, as far as the request may be sent again. What the target does is reported by the relay and
 //! counts as if it had been reached directly. `relayed` is the other side.
+//!
+//! An address may be a load balancer for several relays (`--relay-advertise`). So the last reachable address
+//! of a region is tried again after a failure, because a new connection may lead to another node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,6 +78,7 @@ impl TargetAttempt<'_> {
         let order = worker.relaying.relays.load().in_order(region, worker.turn);
         let mut untried = self.passing_first(region, order);
         let (mut refusing, mut pauses) = (Vec::new(), pauses(worker));
+        let mut reconnects = 0;
         loop {
             // A relay may have become unreachable while this request waited for another one.
             let reachable = untried.iter().position(|relay| relay.is_reachable());
@@ -113,10 +117,7 @@ impl TargetAttempt<'_> {
                     }
                 },
                 Err(failed) if is_of_relay(failed.failure) => {
-                    // A request that had little time left says nothing about the relay.
-                    if !(failed.failure == Failure::ConnectTimeout && self.cut_short) {
-                        relay.note_failure();
-                    }
+                    self.relay_failed(relay, failed.failure, &mut untried, &mut reconnects);
                     failed
                 }
                 Err(failed) => return Err(failed),
@@ -134,6 +135,30 @@ impl TargetAttempt<'_> {
         }
         // From here the target cannot be reached, so that others of the rule are better.
         Err(FailedAttempt { failure: Failure::NoRelay, body: Some(body), refused: false })
+    }
+
+    /// Puts a relay whose connection has failed back among the `untried`, or makes all threads avoid it.
+    fn relay_failed(
+        &self,
+        relay: Arc<Relay>,
+        failure: Failure,
+        untried: &mut Vec<Arc<Relay>>,
+        reconnects: &mut u32,
+    ) {
+        let is_timeout = failure == Failure::ConnectTimeout;
+        // A request that had little time left says nothing about the relay.
+        if is_timeout && self.cut_short {
+            return;
+        }
+        // Timeouts delay the request, so only the first is repeated, and not at a relay known to be down.
+        let is_worth_it = !is_timeout || *reconnects == 0 && relay.is_reachable();
+        let is_last = !untried.iter().any(|other| other.is_reachable());
+        if is_last && is_worth_it && *reconnects < MAX_RECONNECTS {
+            *reconnects += 1;
+            untried.insert(0, relay);
+        } else {
+            relay.note_failure();
+        }
     }
 
     /// Sends the request to one relay. Gives up on a request that may be repeated as soon as the relay
@@ -224,6 +249,8 @@ fn pauses(worker: &Worker) -> impl Iterator<Item = Duration> {
     PAUSES.into_iter().chain(PAUSES_AFTER_CHANGE.into_iter().take_while(is_recent))
 }
 
+/// How often one attempt tries an address again over a new connection.
+const MAX_RECONNECTS: u32 = 3;
 /// How often a request that waits for a response looks at the result of its relay's probes.
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Most changes reach all nodes within these times.
