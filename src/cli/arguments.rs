@@ -76,7 +76,7 @@ pub(crate) enum Command {
     /// Answer all requests for a host with a maintenance response, whatever its rules
     #[command(subcommand)]
     Maintenance(MaintenanceCommand),
-    /// Manage the certificates that the orchestrator orders by ACME
+    /// Manage the certificates of the fleet: order them by ACME, or upload your own
     #[command(subcommand)]
     Certificate(CertificateCommand),
     /// Show one rule (short for `rule get`)

@@ -1,4 +1,4 @@
-//! `certificate add | list | renew | remove`: certificates that orchestrators order for the fleet.
+//! `certificate add | put | list | renew | remove`: the certificates of the fleet.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::connection::FleetArguments;
-use crate::console::client::{CertificateRow, Client};
+use super::uploads::{self, PutArguments, RemoveArguments};
+use crate::console::client::{CertificateList, CertificateRow, Client};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::model::certificate::Challenge;
@@ -16,17 +17,14 @@ use crate::schema::quantity::parse_duration;
 pub(crate) enum CertificateCommand {
     /// Order certificates for names, and keep renewing them
     Add(AddArguments),
+    /// Upload a certificate with its private key, for all nodes; you have to renew it yourself
+    Put(PutArguments),
     /// List the names, their certificates, and what went wrong
     List(FleetArguments),
     /// Order the next certificate of a name now
     Renew(NameArguments),
     /// Stop serving and renewing the certificate of a name
-    Remove {
-        /// The name, as `certificate list` shows it
-        name: String,
-        #[command(flatten)]
-        client: FleetArguments,
-    },
+    Remove(RemoveArguments),
 }
 
 #[derive(Debug, Args)]
@@ -80,16 +78,12 @@ pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
             let patience = waiting.patience()?;
             let client = waiting.client.connect_to_write().await?;
             let name = name.trim_end_matches('.').to_ascii_lowercase();
+            uploads::check_renewable(&client.certificates().await?, &name)?;
             client.renew_certificate(&name).await?;
             wait(&client, vec![name], None, patience, waiting.client.output).await
         }
-        CertificateCommand::Remove { name, client } => {
-            client.connect_to_write().await?.remove_certificate(&name).await?;
-            let value = json!({ "name": name, "removed": true });
-            output::print(client.output, &value, || {
-                format!("nodes do not serve the certificate for {name} any more")
-            })
-        }
+        CertificateCommand::Put(arguments) => uploads::put(&arguments).await,
+        CertificateCommand::Remove(arguments) => uploads::remove(&arguments).await,
     }
 }
 
@@ -116,7 +110,7 @@ async fn wait(
 ) -> Result<(), Failure> {
     let (begun, mut ready) = (Instant::now(), Vec::new());
     while begun.elapsed() < patience && !names.is_empty() {
-        let rows = client.certificates().await?;
+        let rows = client.certificates().await?.ordered;
         let state = |name: &String| rows.iter().find(|row| row.name == *name);
         for row in names.iter().filter_map(state) {
             check_order(row, chosen)?;
@@ -167,11 +161,16 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Fa
 }
 
 async fn list(client: &FleetArguments) -> Result<(), Failure> {
-    let rows = client.connect().await?.certificates().await?;
-    let value = json!({ "certificates": rows.iter().map(row_json).collect::<Vec<_>>() });
+    let listed = client.connect().await?.certificates().await?;
+    let CertificateList { ordered: rows, uploads } = &listed;
+    let value = json!({
+        "certificates": rows.iter().map(row_json).collect::<Vec<_>>(),
+        "uploads": uploads.iter().map(uploads::row_json).collect::<Vec<_>>(),
+    });
     output::print(client.output, &value, || {
-        if rows.is_empty() {
-            return "no names; tradewind certificate add NAME".to_owned();
+        if rows.is_empty() && uploads.is_empty() {
+            return "no names; tradewind certificate add NAME, or tradewind certificate put FILE"
+                .to_owned();
         }
         let time = |at: u64| if at == 0 { "-".to_owned() } else { output::time(at) };
         let cells = rows.iter().map(|row| {
@@ -192,7 +191,7 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
         });
         output::table(
             &["NAME", "FROM", "EXPIRES", "NEXT RENEWAL", "CHALLENGE", "STATE"],
-            cells.collect(),
+            cells.chain(uploads::table_rows(&listed)).collect(),
         )
     })
 }

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::connection::FleetArguments;
+use super::uploads::exposure_warning;
 use crate::console::client::{Client, ForgottenGroup, GroupRow, RevokedGroup};
 use crate::console::failure::Failure;
 use crate::console::output;
@@ -85,9 +86,11 @@ pub(super) async fn revoke(
     if !force {
         check_known(group, &connected.nodes().await?.groups)?;
     }
-    let RevokedGroup { nodes, certificates } = connected.revoke_group(group, tokens_only).await?;
+    let RevokedGroup { nodes, certificates, uploads } =
+        connected.revoke_group(group, tokens_only).await?;
     let value = json!({
         "group": group, "tokensOnly": tokens_only, "nodes": nodes, "certificates": certificates,
+        "uploads": uploads,
     });
     output::print(client.output, &value, || {
         let running = plural(nodes, "running node");
@@ -112,6 +115,7 @@ pub(super) async fn revoke(
                 plural(certificates, "certificate")
             ));
         }
+        lines.extend(exposure_warning(&uploads));
         if nodes > 0 && !tokens_only {
             let revoked =
                 if certificates > 0 { ", and serve certificates that the CA revokes" } else { "" };

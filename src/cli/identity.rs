@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::connection::FleetArguments;
 use super::groups;
+use super::uploads::exposure_warning;
 use crate::console::client::{GroupTokenRequest, TokenRequest};
 use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::Failure;
@@ -210,18 +211,21 @@ pub(crate) async fn revoke(arguments: RevokeArguments) -> Result<(), Failure> {
         return groups::revoke(&group, tokens_only, force, &client).await;
     }
     let name = name.unwrap_or_default();
-    let (is_node, certificates) = client.connect_to_write().await?.revoke(&name).await?;
-    if is_node {
+    let revoked = client.connect_to_write().await?.revoke(&name).await?;
+    if revoked.is_node {
         say!("revoked the certificate of node {name}");
     } else {
         say!("revoked the tokens of {name}; there is no node of this name");
     }
-    if certificates > 0 {
+    if revoked.certificates > 0 {
         say!(
             "replacing {} of the fleet, because the node had the keys; see `tradewind \
              certificate list`",
-            plural(certificates, "certificate")
+            plural(revoked.certificates, "certificate")
         );
+    }
+    for line in exposure_warning(&revoked.uploads) {
+        say!("{line}");
     }
     if let Some(group) = NodeId::parse(&name).as_ref().and_then(GroupName::suggested_by) {
         say!(

@@ -54,7 +54,9 @@ mod site_effects;
 mod sites;
 mod staging;
 mod sync;
+mod sync_ingress;
 mod tap;
+mod uploads;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -1,13 +1,13 @@
 //! The state of each certificate of a fleet, and of the certificates for the hosts of a rule.
 //!
-//! Certificates are ordered by orchestrators, or are files at nodes. Cost: O(n log n) for n names,
-//! and four lookups for each host.
+//! Certificates are ordered by orchestrators, are uploaded, or are files at nodes. Cost: O(n log n) for
+//! n names, and four lookups for each host.
 
 use std::collections::BTreeMap;
 
 use super::fleet_traffic::FleetTraffic;
-use crate::model::certificate::{FleetCertificate, ManagedName};
-use crate::model::expiry::FileCertificate;
+use crate::model::certificate::{FleetCertificate, ManagedName, Upload};
+use crate::model::expiry::{FileCertificate, is_ending};
 use crate::model::ids::NodeId;
 use crate::model::moment::{Moment, WallTime};
 use crate::model::rule::HostPattern;
@@ -44,12 +44,15 @@ pub struct CertificateStatus {
     pub failure: Option<(String, WallTime)>,
     /// For a file: the node at which it expires first.
     pub node: Option<NodeId>,
+    /// For an uploaded certificate: where it comes from.
+    pub source: Option<String>,
 }
 
 /// The certificates of a fleet.
 #[derive(Clone, Debug, Default)]
 pub struct CertificateStates {
-    ordered: BTreeMap<String, CertificateStatus>,
+    /// The ordered and uploaded ones of each name.
+    of_fleet: BTreeMap<String, Vec<CertificateStatus>>,
     files: BTreeMap<String, CertificateStatus>,
     /// Whether all nodes have reported all names in their files.
     knows_all_files: bool,
@@ -71,7 +74,22 @@ impl CertificateStatus {
             None => CertificateState::Ordering,
         };
         let expires = certificate.map(|certificate| certificate.ends);
-        CertificateStatus { name: name.name.clone(), state, expires, failure, node: None }
+        let name = name.name.clone();
+        CertificateStatus { name, state, expires, failure, node: None, source: None }
+    }
+
+    /// The status of an uploaded certificate.
+    pub fn of_upload(upload: &Upload, now: WallTime) -> CertificateStatus {
+        let FleetCertificate { name, begins, ends, .. } = &upload.certificate;
+        let state = if *ends <= now {
+            CertificateState::Expired
+        } else if is_ending(*begins, *ends, now) {
+            CertificateState::Expiring
+        } else {
+            CertificateState::Valid
+        };
+        let (name, source) = (name.clone(), Some(upload.source.clone()));
+        CertificateStatus { name, state, expires: Some(*ends), failure: None, node: None, source }
     }
 
     fn of_file(file: &FileCertificate, node: &NodeId, now: WallTime) -> CertificateStatus {
@@ -83,7 +101,14 @@ impl CertificateStatus {
             CertificateState::Valid
         };
         let (name, node) = (file.name.clone(), Some(node.clone()));
-        CertificateStatus { name, state, expires: Some(file.ends), failure: None, node }
+        CertificateStatus {
+            name,
+            state,
+            expires: Some(file.ends),
+            failure: None,
+            node,
+            source: None,
+        }
     }
 
     fn is_usable(&self) -> bool {
@@ -92,9 +117,9 @@ impl CertificateStatus {
 }
 
 impl CertificateStates {
-    /// The `ordered` certificates, together with the files that nodes have reported lately.
+    /// The ordered and uploaded certificates, together with the files that nodes have reported lately.
     pub fn new(
-        ordered: Vec<CertificateStatus>,
+        in_ledger: Vec<CertificateStatus>,
         traffic: &FleetTraffic,
         now: Moment,
         wall: WallTime,
@@ -110,14 +135,17 @@ impl CertificateStates {
                 }
             }
         }
-        let ordered = ordered.into_iter().map(|status| (status.name.clone(), status)).collect();
-        CertificateStates { ordered, files, knows_all_files }
+        let mut of_fleet: BTreeMap<String, Vec<CertificateStatus>> = BTreeMap::new();
+        for status in in_ledger {
+            of_fleet.entry(status.name.clone()).or_default().push(status);
+        }
+        CertificateStates { of_fleet, files, knows_all_files }
     }
 
     /// All certificates: the worst first, and then those that expire first.
     pub fn worst_first(&self) -> Vec<&CertificateStatus> {
         let mut all: Vec<&CertificateStatus> =
-            self.ordered.values().chain(self.files.values()).collect();
+            self.of_fleet.values().flatten().chain(self.files.values()).collect();
         all.sort_by_key(|status| (std::cmp::Reverse(status.state), status.expires));
         all
     }
@@ -142,12 +170,11 @@ impl CertificateStates {
             HostPattern::Suffix(suffix) => (None, Some(suffix.as_str())),
         };
         let wildcard = parent.map(|parent| format!("*.{parent}"));
-        let mut candidates = Vec::new();
-        for by_name in [&self.files, &self.ordered] {
-            let first = candidates.len();
-            candidates.extend(exact.into_iter().chain(&wildcard).filter_map(|it| by_name.get(it)));
-            candidates[first..].sort_by_key(|status| std::cmp::Reverse(status.expires));
-        }
+        let names = || exact.into_iter().chain(&wildcard);
+        let files = names().filter_map(|name| self.files.get(name));
+        let of_fleet = names().filter_map(|name| self.of_fleet.get(name)).flatten();
+        let mut candidates: Vec<&CertificateStatus> = files.chain(of_fleet).collect();
+        candidates.sort_by_key(|status| (status.node.is_none(), std::cmp::Reverse(status.expires)));
         candidates.iter().find(|status| status.is_usable()).or(candidates.first()).copied()
     }
 }

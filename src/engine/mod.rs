@@ -47,6 +47,7 @@ pub mod relays;
 pub mod rollout;
 pub mod sync_sources;
 pub mod traffic_problems;
+pub mod uploads;
 pub mod usage;
 pub mod usage_delay;
 pub mod write;

@@ -35,6 +35,13 @@ impl SealingKey {
         SealingKey::derive("tradewind acme account v1", cluster, 0)
     }
 
+    /// The key for private keys of uploaded certificates, if this is the key of `for_account`. The key
+    /// file keeps that one for each former cluster key, so uploads stay readable after a rotation.
+    pub(crate) fn for_uploads(&self, generation: u64) -> SealingKey {
+        let material = [&self.0[..], &generation.to_le_bytes()].concat();
+        SealingKey(blake3::derive_key("tradewind uploaded keys v1", &material))
+    }
+
     fn derive(purpose: &str, cluster: &PrivateKey, generation: u64) -> SealingKey {
         let material = [&cluster.seed()[..], &generation.to_le_bytes()].concat();
         SealingKey(blake3::derive_key(purpose, &material))

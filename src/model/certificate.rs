@@ -1,8 +1,9 @@
-//! Certificates that orchestrators order for the whole fleet, as records of the ledger.
+//! The certificates of the whole fleet, as records of the ledger.
 //!
-//! There are three kinds: the account at the certificate authority, the state of each name, and the
-//! certificate of each name. State and certificate are apart, so that an attempt to renew does not send
-//! the certificate to all nodes again. Private keys are here only in sealed form.
+//! Uploaded certificates have a record for each source and name. For ordered ones there are three
+//! kinds: the account at the certificate authority, the state of each name, and the certificate of each
+//! name. State and certificate are apart, so that an attempt to renew does not send the certificate to
+//! all nodes again. Private keys are here only in sealed form.
 
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ use super::words::words;
 /// How `ManagedName::failure` begins if the cause is the CA or the way to it, and not the name.
 pub const CA_UNAVAILABLE: &str = "the certificate authority cannot be used";
 
+/// The source of the certificates that operators upload with `certificate put`.
+pub const MANUAL_SOURCE: &str = "upload";
+
 /// A record about certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateRecord {
@@ -25,6 +29,21 @@ pub enum CertificateRecord {
     Name(ManagedName),
     /// The newest certificate of a name.
     Certificate(FleetCertificate),
+    /// A certificate that was issued elsewhere.
+    Upload(Upload),
+    /// The generation of the key that seals the next uploads; there is one such record.
+    UploadKey(u64),
+}
+
+/// A certificate that was issued elsewhere, for one of its names. The fleet cannot renew it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Upload {
+    /// Nodes select it only for its `name`, whatever other names it has.
+    pub certificate: FleetCertificate,
+    /// Who keeps it up to date: `MANUAL_SOURCE`, or the prefix of a `sync` and one of its Secrets.
+    pub source: String,
+    /// The generation of the key that seals its private key.
+    pub generation: u64,
 }
 
 /// An account at a certificate authority (RFC 8555).
@@ -119,11 +138,11 @@ words! {
 /// A certificate with its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FleetCertificate {
-    /// The name it was ordered for.
+    /// The name it was ordered or uploaded for.
     pub name: String,
     /// The certificate and its issuers, in DER.
     pub chain: Vec<Bytes>,
-    /// Its private key, PKCS #8.
+    /// Its private key, in DER.
     pub key: Sealed,
     /// From when on it is valid.
     pub begins: WallTime,
@@ -138,7 +157,21 @@ impl CertificateRecord {
             CertificateRecord::Account(_) => account_id(),
             CertificateRecord::Name(name) => name_id(&name.name),
             CertificateRecord::Certificate(certificate) => certificate_id(&certificate.name),
+            CertificateRecord::Upload(upload) => upload_id(&upload.source, upload.name()),
+            CertificateRecord::UploadKey(_) => id("upload-key", ""),
         }
+    }
+}
+
+impl Upload {
+    /// The host name or wildcard for which nodes select it.
+    pub fn name(&self) -> &str {
+        &self.certificate.name
+    }
+
+    /// Whether an operator has uploaded it, and no `sync`.
+    pub fn is_manual(&self) -> bool {
+        self.source == MANUAL_SOURCE
     }
 }
 
@@ -214,6 +247,27 @@ pub fn certificate_id(name: &str) -> RuleId {
     id("certificate", name)
 }
 
+/// The id of the record with the certificate that a source has uploaded for a name.
+pub fn upload_id(source: &str, name: &str) -> RuleId {
+    id("upload", &format!("{name} {source}"))
+}
+
+/// Whether a name in a certificate covers a host or a wildcard. A wildcard covers one label (RFC 9525,
+/// section 6.3).
+pub fn covers(certified: &str, name: &str) -> bool {
+    let parent = name.split_once('.').map(|(_, parent)| parent);
+    certified == name || parent.is_some_and(|parent| certified.strip_prefix("*.") == Some(parent))
+}
+
+/// Identifies a certificate together with its issuers.
+pub fn chain_digest(chain: &[Bytes]) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new();
+    for der in chain {
+        hasher.update(der);
+    }
+    *hasher.finalize().as_bytes()
+}
+
 /// Names may be longer than ids, and have other characters.
 fn id(kind: &str, name: &str) -> RuleId {
     let hash = blake3::hash(format!("{kind}/{name}").as_bytes()).to_hex();
@@ -245,6 +299,14 @@ mod tests {
             assert!(!certificate.is_late(WallTime((1 + late) * DAY)));
             assert!(certificate.is_late(WallTime((2 + late) * DAY)));
         }
+    }
+
+    #[test]
+    fn a_wildcard_covers_exactly_one_label() {
+        assert!(covers("a.example", "a.example") && covers("*.example", "a.example"));
+        assert!(covers("*.example", "*.example"));
+        assert!(!covers("*.example", "a.b.example") && !covers("*.example", "example"));
+        assert!(!covers("a.example", "*.example") && !covers("*.example", "*.b.example"));
     }
 
     #[test]

@@ -60,6 +60,14 @@ pub const KEPT_MARKS: usize = 5_000;
 
 /// Names that the fleet has certificates for.
 pub const MANAGED_NAMES: usize = 10_000;
+/// Uploaded certificates; one with several names counts once for each.
+pub const UPLOADS: usize = 10_000;
+/// Bytes of an uploaded certificate with its issuers and its key.
+pub const UPLOAD_BYTES: usize = 32 << 10;
+/// Names of one upload; public CAs allow at most so many in a certificate.
+pub const UPLOAD_NAMES: usize = 256;
+/// Bytes of the source of an upload: a prefix of rule ids, a namespace and the name of a Secret.
+pub const UPLOAD_SOURCE_BYTES: usize = 512;
 
 /// Writes whose first answer is remembered.
 pub const WRITE_IDS: usize = 10_000;

@@ -18,12 +18,14 @@ use crate::wire::fleet_inventory::Inventory;
 pub(super) fn add_to_document(shared: &Shared, rules: &Rules, document: &mut Value) {
     let view = shared.records.view();
     let sources = shared.fleet.heartbeats.statuses(&view.ledger);
-    let ordered = ordered_certificates(shared, &view.ledger);
     let (now, wall) = (shared.clock.now(), shared.clock.wall());
+    let mut in_ledger = ordered_certificates(shared, &view.ledger);
+    let uploads = shared.records.certificate_records.uploads(&view.ledger).all;
+    in_ledger.extend(uploads.iter().map(|held| CertificateStatus::of_upload(&held.value, wall)));
     let (certificates, relays) = {
         let traffic = shared.fleet.traffic();
         let relays = relay_overviews(&shared.fleet.followers(), &traffic, now);
-        (CertificateStates::new(ordered, &traffic, now, wall), relays)
+        (CertificateStates::new(in_ledger, &traffic, now, wall), relays)
     };
     let (sources, certificates, relays, ledger) = (&sources, &certificates, &relays, &view.ledger);
     Inventory { sources, certificates, relays, ledger, rules, now, wall }.add_to(document);

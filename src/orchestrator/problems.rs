@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use super::certificates::uploads::UploadKeys;
 use super::dependencies::Dependencies;
 use super::fleet::state::relay_regions;
 use super::indexes::certificate_records::HeldCertificates;
@@ -29,6 +30,7 @@ use crate::engine::refused_clients::refused_clients;
 use crate::engine::relay_problems::relay_problems;
 use crate::engine::sync_sources::source_problems;
 use crate::engine::traffic_problems::traffic_problems;
+use crate::engine::uploads;
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::moment::Moment;
 use crate::wire::rules::readiness::required_rule;
@@ -94,6 +96,7 @@ pub(crate) fn problems_with(
     }
     problems.extend(refusal_problems::problems(&shared.records, &shared.fleet, now));
     problems.extend(fleet_certificates(shared));
+    problems.extend(uploaded_certificates(shared));
     problems.extend(source_problems(&shared.fleet.heartbeats.statuses(&view.ledger), now));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
@@ -150,6 +153,25 @@ fn fleet_certificates(shared: &Shared) -> Vec<Problem> {
     };
     let older: Vec<&NodeId> = older.iter().filter(connected).collect();
     problems.extend(fleet_certificates::older_nodes(&older));
+    problems
+}
+
+/// What is wrong with the certificates that were uploaded.
+fn uploaded_certificates(shared: &Shared) -> Vec<Problem> {
+    let held = shared.records.uploads();
+    if held.all.is_empty() {
+        return Vec::new();
+    }
+    let all: Vec<_> = held.all.iter().map(|held| &held.value).collect();
+    let names = shared.records.certificates().names;
+    let ordered = names.values().filter_map(|held| held.certificate.as_ref());
+    let ordered: Vec<_> = ordered.map(|held| &held.value).collect();
+    let mut problems = uploads::expiry_problems(&all, &ordered, shared.clock.wall());
+    let keys = UploadKeys::of(&held, &shared.cluster.keys);
+    let exposed = all.iter().filter(|upload| keys.is_exposed(upload));
+    let exposed: Vec<&str> = exposed.map(|upload| upload.name()).collect();
+    problems.extend(uploads::exposed_problem(&exposed));
+    problems.extend(uploads::older_nodes_problem(&shared.fleet.followers()));
     problems
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
 use super::command::{Command, DriverError};
-use super::indexes::certificate_records::{CertificateRecords, HeldCertificates};
+use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, HeldUploads};
 use super::indexes::maintenance::Maintenance;
 use super::indexes::never_matching::NeverMatching;
 use super::indexes::protection::ProtectionIndex;
@@ -87,6 +87,11 @@ impl Records {
     /// The fleet's certificates, as the newest commit has them.
     pub(crate) fn certificates(&self) -> HeldCertificates {
         self.certificate_records.of(&self.view().ledger)
+    }
+
+    /// The uploaded certificates of the newest commit.
+    pub(crate) fn uploads(&self) -> HeldUploads {
+        self.certificate_records.uploads(&self.view().ledger)
     }
 
     /// The rollouts of the newest commit.

@@ -9,6 +9,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use webpki::EndEntityCert;
 use x509_parser::error::X509Error;
 
+use crate::model::limits;
 use crate::tls::files::{chain_file, key_file};
 use crate::tls::pem::{Pem, PemError};
 use crate::tls::x509::unsupported_key_curve;
@@ -39,6 +40,10 @@ pub(crate) enum CertificateError {
     Version,
     /// The certificate authority cannot verify anything: its key is on this curve.
     UnsupportedAuthority(&'static str),
+    /// The certificate has no DNS name, so clients accept it for no host.
+    NoNames,
+    /// The certificate, its issuers and its key exceed `limits::UPLOAD_BYTES`.
+    TooLarge,
     /// A certificate is malformed.
     X509(X509Error),
     Tls(rustls::Error),
@@ -71,6 +76,21 @@ impl CertificateFiles {
         Ok(CertificateFiles { contents: paths.map(read).collect::<Result<_, _>>()? })
     }
 
+    /// Reads a certificate file, with the key in a file of any name.
+    pub(crate) fn read_with_key(path: &Path, key: &Path) -> Result<CertificateFiles, UnusableFile> {
+        let paths = [path.to_path_buf(), key.to_path_buf()].into_iter().chain(chain_file(path));
+        let read = |path: PathBuf| match std::fs::read(&path) {
+            Ok(content) => Ok((path, content)),
+            Err(why) => Err(CertificateError::Read(why).at(&path)),
+        };
+        Ok(CertificateFiles { contents: paths.map(read).collect::<Result<_, _>>()? })
+    }
+
+    /// The two entries of a Kubernetes Secret.
+    pub(crate) fn of_secret(chain: Vec<u8>, key: Vec<u8>) -> CertificateFiles {
+        CertificateFiles { contents: vec![("tls.crt".into(), chain), ("tls.key".into(), key)] }
+    }
+
     /// A digest that shows whether the files have changed.
     pub(crate) fn digest(&self) -> blake3::Hash {
         digest(self.contents.iter().map(|(_, content)| &content[..]))
@@ -78,6 +98,13 @@ impl CertificateFiles {
 
     /// The certificate that the key belongs to, and the others as its chain.
     pub(crate) fn certified_key(&self) -> Result<CertifiedKey, CertificateError> {
+        self.with_private_key().map(|(certified, _)| certified)
+    }
+
+    /// The same, together with the private key as the files have it.
+    pub(super) fn with_private_key(
+        &self,
+    ) -> Result<(CertifiedKey, PrivateKeyDer<'static>), CertificateError> {
         let (mut certificates, mut keys, mut others) = (Vec::new(), Vec::new(), Vec::new());
         let mut encrypted = None;
         for (index, (path, content)) in self.contents.iter().enumerate() {
@@ -104,8 +131,8 @@ impl CertificateFiles {
         keys.sort_by_key(|(index, ..)| *index == 0);
         let mut failure = None;
         for (_, path, key) in keys {
-            match load(path, key).and_then(|key| matched(&certificates, key, path)) {
-                Ok(certified) => return Ok(certified),
+            match load(path, key.clone_key()).and_then(|key| matched(&certificates, key, path)) {
+                Ok(certified) => return Ok((certified, key)),
                 Err(why) => _ = failure.get_or_insert(why),
             }
         }
@@ -226,6 +253,15 @@ impl std::fmt::Display for CertificateError {
                 f,
                 "has only CAs with keys on the curve {curve}, which TLS here cannot \
                  verify: use a CA with RSA, P-256, P-384 or Ed25519"
+            ),
+            CertificateError::NoNames => f.write_str(
+                "has no DNS name among its subject alternative names, and clients ignore the common \
+                 name: request a certificate that lists the hosts there",
+            ),
+            CertificateError::TooLarge => write!(
+                f,
+                "is larger than {} KiB: keep only the certificate, its issuers and its key",
+                limits::UPLOAD_BYTES >> 10
             ),
             CertificateError::X509(why) => write!(
                 f,

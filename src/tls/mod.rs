@@ -3,7 +3,8 @@
 //! `pem` and `x509` read the formats, `files` finds certificate files, `file_watch` detects their
 //! changes, and `certified_key` pairs a chain with its key. `client` and `server` build the
 //! configurations, and `verifier` and `pinned` check servers against what the operator has configured.
-//! `store` and `on_demand` hold the certificates of traffic ports.
+//! `store` and `on_demand` hold the certificates of traffic ports, and `upload` checks those that
+//! are sent to an orchestrator.
 
 pub(crate) mod certified_key;
 pub(crate) mod client;
@@ -14,5 +15,6 @@ pub(crate) mod pem;
 mod pinned;
 pub(crate) mod server;
 pub(crate) mod store;
+pub(crate) mod upload;
 pub(crate) mod verifier;
 pub(crate) mod x509;

@@ -4,7 +4,7 @@
 //! used only where no other covers the name.
 //!
 //! They are read from PEM files, and again when these change. Where a file is not valid its last
-//! valid certificate stays in use, and other files are not affected. The fleet may have ordered further
+//! valid certificate stays in use, and other files are not affected. The fleet may have further
 //! ones: those of files come first. Open connections keep their certificate. Each certificate has a TLS
 //! configuration of its own, so that a session is never resumed with another certificate.
 
@@ -20,6 +20,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use crate::model::certificate::Upload;
 use crate::tls::certified_key::{self, CertificateError, CertificateFiles};
 use crate::tls::file_watch::FileWatch;
 use crate::tls::files::{certificate_files, certificate_inputs};
@@ -63,6 +64,10 @@ pub(crate) struct Certificate {
     content: blake3::Hash,
     /// DNS names in lower case; wildcards include their `*.`.
     names: Vec<String>,
+    /// The name for which an uploaded certificate is selected; others are selected for all their names.
+    only_for: Option<String>,
+    /// Whether clients that request no name, or an unknown one, may get it.
+    may_be_default: bool,
     /// From when on it is valid, in seconds since 1970.
     begins: u64,
     /// When it expires, in seconds since 1970.
@@ -184,7 +189,7 @@ impl Certificates {
         let name = name.map(str::to_ascii_lowercase);
         let now = seconds(SystemTime::now());
         let found = name.and_then(|name| set.find(name.trim_end_matches('.'), now));
-        let certificate = set.all.get(found.unwrap_or_else(|| set.default(now)))?.clone();
+        let certificate = set.all.get(found.or_else(|| set.default(now))?)?.clone();
         Some(Identity { set, certificate, matched: found.is_some() })
     }
 
@@ -257,7 +262,7 @@ impl CertificateSet {
         let mut longest_first: Vec<usize> = (0..all.len()).collect();
         longest_first.sort_by_key(|index| Reverse(all[*index].expires));
         for index in longest_first {
-            for name in &all[index].names {
+            for name in all[index].selected_for() {
                 let with_name: &mut Vec<usize> = match name.strip_prefix("*.") {
                     Some(suffix) => wildcard.entry(suffix.to_string()).or_default(),
                     None => exact.entry(name.clone()).or_default(),
@@ -284,15 +289,18 @@ impl CertificateSet {
     }
 
     /// The certificate for clients that request no name, or an unknown one.
-    fn default(&self, now: u64) -> usize {
-        let valid = self.all.iter().position(|certificate| certificate.is_valid(now)).unwrap_or(0);
-        let name = self.all.get(valid).and_then(|certificate| certificate.names.first());
-        name.and_then(|name| self.find(name, now)).unwrap_or(valid)
+    fn default(&self, now: u64) -> Option<usize> {
+        let mut allowed = (0..self.all.len()).filter(|index| self.all[*index].may_be_default);
+        let valid = allowed.clone().find(|index| self.all[*index].is_valid(now));
+        let first = valid.or_else(|| allowed.next())?;
+        let name = self.all[first].selected_for().first();
+        let preferred = name.and_then(|name| self.find(name, now));
+        Some(preferred.filter(|index| self.all[*index].may_be_default).unwrap_or(first))
     }
 
     fn is_used(&self, index: usize, now: u64) -> bool {
         let mut names = self.all[index].names.iter();
-        index == self.default(now) || names.any(|name| self.find(name, now) == Some(index))
+        Some(index) == self.default(now) || names.any(|name| self.find(name, now) == Some(index))
     }
 
     fn warnings(&self, now: u64) -> Vec<String> {
@@ -323,6 +331,10 @@ impl CertificateSet {
 }
 
 impl Certificate {
+    fn selected_for(&self) -> &[String] {
+        self.only_for.as_ref().map_or(self.names.as_slice(), std::slice::from_ref)
+    }
+
     fn is_valid(&self, now: u64) -> bool {
         (self.begins..=self.expires).contains(&now)
     }
@@ -341,18 +353,25 @@ impl Certificate {
         }
     }
 
-    /// One that the fleet has ordered for a name.
+    /// One that the fleet has for a name.
     pub(crate) fn of_fleet(
         name: &str,
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
-    ) -> Result<Arc<Certificate>, Unusable> {
+    ) -> Result<Certificate, Unusable> {
         let name = Path::new(name);
         // Files are compared by their content; these have versions.
         let content = blake3::Hash::from_bytes([0; 32]);
         let parsed = certified_key::from_der(chain, key).map_err(CertificateError::Tls);
         let parsed = parsed.and_then(|certified| parse(name, content, certified));
-        parsed.map(Arc::new).map_err(|why| Unusable(vec![why.at(name).to_string()]))
+        parsed.map_err(|why| Unusable(vec![why.at(name).to_string()]))
+    }
+
+    /// Limits it to the name for which it was uploaded. The certificate of a Secret never becomes the
+    /// default, because a team would then have its certificate served for the hosts of others.
+    pub(crate) fn limited_to(self, upload: &Upload) -> Certificate {
+        let only_for = Some(upload.name().to_owned());
+        Certificate { only_for, may_be_default: upload.is_manual(), ..self }
     }
 }
 
@@ -368,7 +387,16 @@ fn parse(
     let config = server::config(Port::Tcp, SingleCertAndKey::from(certified))
         .map_err(CertificateError::Tls)?;
     let (path, config) = (path.to_path_buf(), Arc::new(config));
-    Ok(Certificate { path, content, names, begins, expires, config })
+    Ok(Certificate {
+        path,
+        content,
+        names,
+        only_for: None,
+        may_be_default: true,
+        begins,
+        expires,
+        config,
+    })
 }
 
 /// Refuses every handshake, with an alert: there is no certificate yet.

@@ -35,6 +35,11 @@ impl<'a> X509<'a> {
         !matches!(self.0.subject_alternative_name(), Ok(None))
     }
 
+    /// Whether its issuer is its subject, as in a self-signed certificate.
+    pub(crate) fn is_self_issued(&self) -> bool {
+        self.0.issuer().as_raw() == self.0.subject().as_raw()
+    }
+
     /// The public key with its algorithm, in DER.
     pub(crate) fn public_key_info(&self) -> &[u8] {
         self.0.public_key().raw

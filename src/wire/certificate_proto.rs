@@ -12,7 +12,7 @@ use super::proto;
 use super::proto::certificate_record::Kind;
 use crate::model::certificate::{
     AcmeAccount, CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin,
-    OrderUnderWay, Sealed, SealingKeyId,
+    OrderUnderWay, Sealed, SealingKeyId, Upload,
 };
 use crate::model::limits;
 use crate::model::moment::WallTime;
@@ -24,6 +24,14 @@ pub(crate) fn encode(record: &CertificateRecord) -> Bytes {
         CertificateRecord::Name(name) => Kind::Name(name_message(name)),
         CertificateRecord::Certificate(certificate) => {
             Kind::Certificate(certificate_message(certificate))
+        }
+        CertificateRecord::Upload(upload) => Kind::Upload(proto::UploadedCertificate {
+            certificate: Some(certificate_message(&upload.certificate)),
+            source: upload.source.clone(),
+            generation: upload.generation,
+        }),
+        CertificateRecord::UploadKey(generation) => {
+            Kind::UploadKey(proto::UploadKey { generation: *generation })
         }
     };
     let message = proto::CertificateRecord { kind: Some(kind) };
@@ -44,6 +52,8 @@ pub(crate) fn decode(data: &[u8]) -> Result<Option<CertificateRecord>, WireError
         Some(Kind::Certificate(certificate)) => {
             Some(CertificateRecord::Certificate(read_certificate(certificate)?))
         }
+        Some(Kind::Upload(upload)) => Some(CertificateRecord::Upload(read_upload(upload)?)),
+        Some(Kind::UploadKey(key)) => Some(CertificateRecord::UploadKey(key.generation)),
     })
 }
 
@@ -147,6 +157,17 @@ fn read_certificate(message: proto::FleetCertificate) -> Result<FleetCertificate
     })
 }
 
+fn read_upload(message: proto::UploadedCertificate) -> Result<Upload, WireError> {
+    if message.source.len() > limits::UPLOAD_SOURCE_BYTES {
+        return Err(WireError::TooLarge("source"));
+    }
+    Ok(Upload {
+        certificate: read_certificate(required(message.certificate, "certificate")?)?,
+        source: message.source,
+        generation: message.generation,
+    })
+}
+
 fn sealed_message(sealed: &Sealed) -> proto::Sealed {
     let (key, content) = (Bytes::copy_from_slice(&sealed.key.0), sealed.content.clone());
     proto::Sealed { key, content }
@@ -170,13 +191,20 @@ mod tests {
     use super::*;
     use crate::wire::rules::document::{decode_rule_data, maintenance_hosts, rule_to_proto};
 
-    fn samples() -> [CertificateRecord; 3] {
+    fn samples() -> [CertificateRecord; 5] {
         let sealed =
             || Sealed { key: SealingKeyId([7; 8]), content: Bytes::from_static(b"nonce and more") };
         let order = OrderUnderWay {
             by: "orch.example.com:7400".to_owned(),
             until: WallTime(9),
             url: "https://ca.example/order/1".to_owned(),
+        };
+        let certificate = FleetCertificate {
+            name: "shop.example.com".to_owned(),
+            chain: vec![Bytes::from_static(b"leaf"), Bytes::from_static(b"issuer")],
+            key: sealed(),
+            begins: WallTime(1),
+            ends: WallTime(2),
         };
         [
             CertificateRecord::Account(AcmeAccount {
@@ -199,13 +227,13 @@ mod tests {
                 challenge: Challenge::Dns,
                 ..ManagedName::new("shop.example.com", NameOrigin::Rule)
             }),
-            CertificateRecord::Certificate(FleetCertificate {
-                name: "shop.example.com".to_owned(),
-                chain: vec![Bytes::from_static(b"leaf"), Bytes::from_static(b"issuer")],
-                key: sealed(),
-                begins: WallTime(1),
-                ends: WallTime(2),
+            CertificateRecord::Certificate(certificate.clone()),
+            CertificateRecord::Upload(Upload {
+                certificate,
+                source: "upload".into(),
+                generation: 4,
             }),
+            CertificateRecord::UploadKey(0),
         ]
     }
 

@@ -86,6 +86,9 @@ fn certificate(status: &CertificateStatus) -> Value {
     if let Some(node) = &status.node {
         row["node"] = node.as_str().into();
     }
+    if let Some(source) = &status.source {
+        row["source"] = source.as_str().into();
+    }
     row
 }
 

@@ -1,8 +1,13 @@
 //! Client of CertificateService.
 
+use bytes::Bytes;
+
 use super::Client;
 use crate::console::failure::Failure;
+use crate::identity::grant::Grant;
 use crate::model::certificate::Challenge;
+use crate::model::limits;
+use crate::tls::upload::CertificatePair;
 use crate::wire::proto;
 use crate::wire::proto::certificate_service_client::CertificateServiceClient;
 
@@ -25,6 +30,25 @@ pub(crate) struct CertificateRow {
     /// Why the last attempt failed.
     pub(crate) failure: String,
     pub(crate) retry: u64,
+}
+
+/// An uploaded certificate, for one of its names. Times are in milliseconds since 1970.
+#[derive(Clone, Debug)]
+pub(crate) struct UploadRow {
+    pub(crate) name: String,
+    pub(crate) source: String,
+    pub(crate) begins: u64,
+    pub(crate) expires: u64,
+    /// The `chain_digest`; empty if the orchestrator cannot decrypt the private key.
+    pub(crate) digest: Bytes,
+    /// Whether somebody else may know the private key.
+    pub(crate) is_exposed: bool,
+}
+
+/// The certificates in the ledger.
+pub(crate) struct CertificateList {
+    pub(crate) ordered: Vec<CertificateRow>,
+    pub(crate) uploads: Vec<UploadRow>,
 }
 
 impl Client {
@@ -59,11 +83,11 @@ impl Client {
         }
     }
 
-    pub(crate) async fn certificates(&self) -> Result<Vec<CertificateRow>, Failure> {
+    pub(crate) async fn certificates(&self) -> Result<CertificateList, Failure> {
         let request = self.request(proto::ListCertificatesRequest {});
         let mut client = self.certificate_service();
         let listed = client.list_certificates(request);
-        let listed = self.ask("the certificates cannot be listed", listed).await?.certificates;
+        let listed = self.ask("the certificates cannot be listed", listed).await?;
         let row = |one: proto::CertificateStatus| CertificateRow {
             challenge: Challenge::parse_or_default(&one.challenge, &one.name),
             name: one.name,
@@ -75,7 +99,68 @@ impl Client {
             failure: one.failure,
             retry: one.retry_ms,
         };
-        Ok(listed.into_iter().map(row).collect())
+        let upload = |one: proto::UploadStatus| UploadRow {
+            name: one.name,
+            source: one.source,
+            begins: one.begins_ms,
+            expires: one.expires_ms,
+            digest: one.digest,
+            is_exposed: one.exposed,
+        };
+        Ok(CertificateList {
+            ordered: listed.certificates.into_iter().map(row).collect(),
+            uploads: listed.uploads.into_iter().map(upload).collect(),
+        })
+    }
+
+    /// Fails unless the connection is encrypted, which it is only with a token that names the cluster.
+    pub(crate) fn check_encrypted(&self) -> Result<(), Failure> {
+        let bearer = self.token.as_ref().and_then(|token| token.to_str().ok());
+        if bearer.and_then(|bearer| bearer.strip_prefix("Bearer ")).and_then(Grant::parse).is_some()
+        {
+            return Ok(());
+        }
+        let cause = "no private key was sent, because the connection to the orchestrator is not \
+                     encrypted";
+        Err(Failure::usage(cause).next(
+            "start the orchestrator with --advertise HOST, and use a token of `tradewind token NAME`",
+        ))
+    }
+
+    /// Uploads a certificate for these of its names; returns the names whose certificate has changed.
+    pub(crate) async fn put_certificate(
+        &self,
+        pair: &CertificatePair,
+        names: &[String],
+        source: &str,
+    ) -> Result<Vec<String>, Failure> {
+        self.check_encrypted()?;
+        let request = self.request(proto::PutCertificateRequest {
+            chain: pair.chain.clone(),
+            key: pair.key.clone(),
+            names: names.to_vec(),
+            source: source.to_owned(),
+        });
+        let mut client = self.certificate_service();
+        let stored = client.put_certificate(request);
+        let stored = self.ask("the certificate was not stored", stored).await;
+        Ok(stored?.changed)
+    }
+
+    /// Removes what a source has uploaded for these names.
+    pub(crate) async fn remove_uploads(
+        &self,
+        source: &str,
+        names: &[String],
+    ) -> Result<(), Failure> {
+        let mut client = self.certificate_service();
+        for names in names.chunks(limits::UPLOAD_NAMES) {
+            let message =
+                proto::RemoveUploadsRequest { source: source.to_owned(), names: names.to_vec() };
+            let removed = client.remove_uploads(self.request(message));
+            self.ask("the certificate stays in use", removed).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn renew_certificate(&self, name: &str) -> Result<(), Failure> {

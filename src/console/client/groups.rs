@@ -40,6 +40,8 @@ pub(crate) struct RevokedGroup {
     pub(crate) nodes: u32,
     /// Certificates of the fleet that are replaced.
     pub(crate) certificates: u32,
+    /// Uploaded certificates, which the fleet cannot replace.
+    pub(crate) uploads: Vec<String>,
 }
 
 /// How many nodes of a group were forgotten, and how many stay.
@@ -81,7 +83,8 @@ impl Client {
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.revoke_group(self.request(request)).await;
         let answer = self.about_group(&format!("group {group} was not revoked"), answer)?;
-        Ok(RevokedGroup { nodes: answer.nodes, certificates: answer.certificates })
+        let proto::RevokeGroupResponse { nodes, certificates, uploads } = answer;
+        Ok(RevokedGroup { nodes, certificates, uploads })
     }
 
     /// Removes the nodes of a group that are not connected from the fleet table.

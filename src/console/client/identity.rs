@@ -45,13 +45,11 @@ impl Client {
         Ok(self.ask("the former keys were not retired", done).await?.retired)
     }
 
-    /// Refuses what was issued to a name until now; returns whether a node has it, and how many certificates
-    /// of the fleet are replaced for that.
-    pub(crate) async fn revoke(&self, name: &str) -> Result<(bool, u32), Failure> {
+    /// Refuses what was issued to a name until now.
+    pub(crate) async fn revoke(&self, name: &str) -> Result<proto::RevokeResponse, Failure> {
         let request = proto::RevokeRequest { name: name.to_owned() };
         let mut client = IdentityServiceClient::new(self.channel());
         let done = client.revoke(self.request(request));
-        let done = self.ask(&format!("{name} was not revoked"), done).await?;
-        Ok((done.is_node, done.certificates))
+        self.ask(&format!("{name} was not revoked"), done).await
     }
 }

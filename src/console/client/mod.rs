@@ -19,7 +19,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 
-pub(crate) use certificates::CertificateRow;
+pub(crate) use certificates::{CertificateList, CertificateRow, UploadRow};
 pub(crate) use control::{RecoverRequest, Recovery};
 #[cfg(test)]
 pub(crate) use fleet::Unreachable;

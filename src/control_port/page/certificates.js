@@ -26,7 +26,7 @@ export function certificates(fleet, ui) {
   // The document lists those in trouble first, so more can follow if all that it lists are.
   const atLeast = troubled === all.length && total > all.length ? "At least " : "";
   const found = filtered(all, "certificates", ui, (one) =>
-    [one.name, one.state, one.node, one.lastError]);
+    [one.name, one.state, one.node, one.source, one.lastError]);
   const sorted = [...found].sort((one, other) =>
     byTone(toneOf)(one, other) || expiryOf(one) - expiryOf(other));
   const { shown, more } = shortened(sorted, ROWS, "certificates", ui);
@@ -36,7 +36,8 @@ export function certificates(fleet, ui) {
         : atLeast + needAttention(troubled, total, "certificate")),
       all.length > ROWS || ui.filters.certificates
         ? filterField("certificates", "name, state, error") : null),
-    table("certificates", columns(fleet), shown, { key: (one) => `${one.name} ${one.node ?? ""}` }),
+    table("certificates", columns(fleet), shown,
+      { key: (one) => `${one.name} ${one.node ?? one.source ?? ""}` }),
     found.length === 0 ? h("p", { class: "note" }, "No listed certificate contains that.") : null,
     more,
     total > all.length ? h("p", { class: "note rest" },
@@ -47,7 +48,8 @@ export function certificates(fleet, ui) {
 
 const columns = (fleet) => [
   { title: "name", cell: (one) => [name(visible(one.name)),
-    one.node ? h("small", {}, " from a file at ", name(visible(one.node))) : null] },
+    one.node ? h("small", {}, " from a file at ", name(visible(one.node))) : null,
+    one.source ? h("small", {}, " from ", name(visible(one.source))) : null] },
   { title: "state", kind: "narrow", cell: (one) => state(toneOf(one), words(one.state)) },
   { title: "expiry", kind: "narrow", cell: ({ expiresAt }) => isKnown(expiresAt)
     && [date(expiresAt), h("span", { class: "off" }, `, ${relative(expiresAt, fleet.at)}`)] },

@@ -1,4 +1,4 @@
-//! The certificates that orchestrators order for the fleet, at this node: follows their records in the
+//! The ordered and uploaded certificates of the fleet, at this node: follows their records in the
 //! ledger, gets the keys that open them, and gives them to the traffic ports.
 //!
 //! Everything that is needed is on the disk, so that a node also serves them after a restart without an
@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
 use crate::identity::sealing::{KeyRing, SealingKey};
-use crate::model::certificate::{CertificateRecord, FleetCertificate, SealingKeyId};
+use crate::model::certificate::{CertificateRecord, FleetCertificate, SealingKeyId, Upload};
 use crate::model::head::Position;
 use crate::model::ids::{RuleId, Version};
 use crate::model::ledger::Ledger;
@@ -209,7 +209,9 @@ impl FleetCertificates {
                 CertificateRecord::Name(name) => {
                     challenges.names.insert(name.name.clone());
                 }
-                CertificateRecord::Certificate(_) => {}
+                CertificateRecord::Certificate(_)
+                | CertificateRecord::Upload(_)
+                | CertificateRecord::UploadKey(_) => {}
             }
         }
         challenges
@@ -221,13 +223,17 @@ impl FleetCertificates {
         let mut opened = BTreeMap::new();
         let keys = self.keys.lock();
         for (id, (version, record)) in &self.records {
-            let CertificateRecord::Certificate(certificate) = record else { continue };
+            let (certificate, upload) = match record {
+                CertificateRecord::Certificate(certificate) => (certificate, None),
+                CertificateRecord::Upload(upload) => (&upload.certificate, Some(upload)),
+                _ => continue,
+            };
             let held = self.opened.get(id).filter(|(held, _)| held == version);
             let ready = held.map(|(_, certificate)| certificate.clone());
             let is_unusable = self.unusable.contains(&(id.clone(), *version));
             let key = keys.key(certificate.key.key).filter(|_| ready.is_none() && !is_unusable);
             let ready = ready.or_else(|| {
-                open(certificate, key?)
+                open(certificate, upload, key?)
                     .inspect_err(|why| {
                         let name = &certificate.name;
                         tracing::error!(%name, %why, "a certificate of the fleet cannot be used");
@@ -255,19 +261,28 @@ impl FleetCertificates {
         let key = |(_, record): &(Version, CertificateRecord)| match record {
             CertificateRecord::Account(account) => Some(account.next_key),
             CertificateRecord::Certificate(certificate) => Some(certificate.key.key),
-            CertificateRecord::Name(_) => None,
+            CertificateRecord::Upload(upload) => Some(upload.certificate.key.key),
+            CertificateRecord::Name(_) | CertificateRecord::UploadKey(_) => None,
         };
         self.records.values().filter_map(key).collect()
     }
 }
 
 /// A certificate for the traffic ports.
-fn open(certificate: &FleetCertificate, key: &SealingKey) -> Result<Arc<Certificate>, String> {
+fn open(
+    certificate: &FleetCertificate,
+    upload: Option<&Upload>,
+    key: &SealingKey,
+) -> Result<Arc<Certificate>, String> {
     let FleetCertificate { name, chain, key: sealed, .. } = certificate;
     let secret = key.open(sealed, name).map_err(|error| error.to_string())?;
     let chain = chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
-    let secret = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(secret));
-    Certificate::of_fleet(name, chain, secret).map_err(|error| error.to_string())
+    let secret = PrivateKeyDer::try_from(secret).map_err(str::to_owned)?;
+    let opened = Certificate::of_fleet(name, chain, secret).map_err(|error| error.to_string())?;
+    Ok(Arc::new(match upload {
+        Some(upload) => opened.limited_to(upload),
+        None => opened,
+    }))
 }
 
 impl KeySources {

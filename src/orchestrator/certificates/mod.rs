@@ -3,11 +3,13 @@
 //! `keeper` decides which name is due, and `attempt` leads one name to its certificate. All orchestrators
 //! of a cluster read and write the same records (`certificate_records.rs`), so that only one of them orders
 //! a certificate at a time. Nodes answer the HTTP challenges: they need nothing for a single order.
+//! `uploads` stores the certificates that were issued elsewhere.
 
 pub(super) mod keeper;
 pub(super) mod names;
 pub(super) mod permission;
 pub(super) mod replacement;
+pub(super) mod uploads;
 pub(super) mod writing;
 
 mod account;

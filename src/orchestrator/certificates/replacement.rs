@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::names::NameError;
+use super::uploads::expose_all;
 use super::writing::{put, write};
 use crate::engine::write::Intent;
 use crate::identity::sealing::SealingKey;
@@ -19,16 +20,26 @@ const ORDER_INTERVAL: Duration = Duration::from_secs(40);
 /// Attempts to write while others change the same.
 const ATTEMPTS: usize = 10;
 
-/// Replaces all certificates, because `who` has their private keys; returns how many there are. They are
-/// ordered one after another, within the limits of CAs.
+/// The certificates whose private keys somebody else has.
+#[derive(Debug, Default)]
+pub(crate) struct Exposed {
+    /// How many are ordered anew.
+    pub(crate) replaced: usize,
+    /// The uploaded ones, which only their owners can replace.
+    pub(crate) uploads: Vec<String>,
+}
+
+/// Replaces all ordered certificates and marks the uploaded ones, because `who` has their private keys.
+/// They are ordered one after another, within the limits of CAs.
 pub(crate) async fn replace_all(
     records: &Records,
     cluster: &ClusterIdentity,
     author: &str,
     who: &str,
-) -> Result<usize, NameError> {
+) -> Result<Exposed, NameError> {
     let note = CommitNote::new(author, &format!("replaces certificates whose keys {who} has"));
-    replace_if(records, cluster, note, |_| true).await
+    let replaced = replace_if(records, cluster, note, |_| true).await?;
+    Ok(Exposed { replaced, uploads: expose_all(records, author, who).await? })
 }
 
 /// Whether the cluster key was rotated since the certificates were last marked for replacement.

@@ -37,12 +37,26 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
                 });
                 Some(exact.collect::<Vec<String>>()).filter(|hosts| !hosts.is_empty())
             });
-            let hosts: BTreeSet<String> = index.rules.values().flatten().cloned().collect();
+            let mut hosts: BTreeSet<String> = index.rules.values().flatten().cloned().collect();
+            remove_uploaded(keeper, &mut hosts);
             add_new(keeper, &hosts).await;
             forget_unused(keeper, &hosts).await;
         }
         tokio::time::sleep(keeper.authority.settings.pace.look).await;
     }
+}
+
+/// Leaves out the hosts that have a valid uploaded certificate. An order would make the nodes answer
+/// the HTTP challenges with which another ACME client renews that certificate.
+fn remove_uploaded(keeper: &Keeper, hosts: &mut BTreeSet<String>) {
+    let now = keeper.records.clock.wall();
+    let uploads = keeper.records.uploads().all.into_iter().map(|held| held.value.certificate);
+    let valid = uploads.filter(|certificate| (certificate.begins..certificate.ends).contains(&now));
+    let names: BTreeSet<String> = valid.map(|certificate| certificate.name).collect();
+    hosts.retain(|host| {
+        let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
+        !names.contains(host) && wildcard.is_none_or(|wildcard| !names.contains(&wildcard))
+    });
 }
 
 async fn add_new(keeper: &Keeper, hosts: &BTreeSet<String>) {

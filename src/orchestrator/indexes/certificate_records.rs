@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::ledger_index::LedgerIndex;
-use crate::model::certificate::{AcmeAccount, CertificateRecord, FleetCertificate, ManagedName};
+use crate::model::certificate::{
+    AcmeAccount, CertificateRecord, FleetCertificate, ManagedName, Upload,
+};
 use crate::model::follow::Report;
 use crate::model::ids::NodeId;
 use crate::model::ledger::Ledger;
@@ -23,7 +25,16 @@ pub(crate) struct Versioned<T> {
     pub(crate) value: T,
 }
 
-/// All of them, put together.
+/// The records about uploaded certificates.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HeldUploads {
+    /// The generation of the key that seals the next ones.
+    pub(crate) generation: Versioned<u64>,
+    /// In the order of their names and sources.
+    pub(crate) all: Vec<Versioned<Upload>>,
+}
+
+/// The records about ordered certificates, put together.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeldCertificates {
     pub(crate) account: Option<Versioned<AcmeAccount>>,
@@ -79,7 +90,9 @@ impl CertificateRecords {
         let (mut names, mut certificates) = (Vec::new(), BTreeMap::new());
         for record in index.rules.values() {
             match &record.value {
-                CertificateRecord::Account(_) => {}
+                CertificateRecord::Account(_)
+                | CertificateRecord::Upload(_)
+                | CertificateRecord::UploadKey(_) => {}
                 CertificateRecord::Name(name) => names.push(name),
                 CertificateRecord::Certificate(issued) => {
                     certificates.insert(&issued.name, issued);
@@ -87,6 +100,26 @@ impl CertificateRecords {
             }
         }
         names.into_iter().map(|name| read(name, certificates.get(&name.name).copied())).collect()
+    }
+
+    pub(crate) fn uploads(&self, ledger: &Ledger) -> HeldUploads {
+        let mut held = HeldUploads::default();
+        for Versioned { version, value } in self.index(ledger).rules.values() {
+            let version = *version;
+            match value {
+                CertificateRecord::Upload(upload) => {
+                    held.all.push(Versioned { version, value: upload.clone() });
+                }
+                CertificateRecord::UploadKey(generation) => {
+                    held.generation = Versioned { version, value: *generation };
+                }
+                _ => {}
+            }
+        }
+        held.all.sort_by(|Versioned { value: one, .. }, Versioned { value: other, .. }| {
+            one.name().cmp(other.name()).then_with(|| one.source.cmp(&other.source))
+        });
+        held
     }
 
     fn index(&self, ledger: &Ledger) -> MutexGuard<'_, LedgerIndex<Versioned<CertificateRecord>>> {
@@ -121,6 +154,7 @@ impl CertificateRecords {
                 CertificateRecord::Certificate(value) => {
                     certificates.insert(value.name.clone(), Versioned { version, value });
                 }
+                CertificateRecord::Upload(_) | CertificateRecord::UploadKey(_) => {}
             }
         }
         let directory = held.account.as_ref().map_or("", |account| &account.value.directory);

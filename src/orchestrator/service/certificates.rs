@@ -8,7 +8,8 @@ use tonic::{Request, Response, Status};
 
 use super::grpc_connection::GrpcConnectInfo;
 use super::rights::Rights;
-use super::{Reply, status};
+use super::uploads::refused;
+use super::{Reply, status, uploads};
 use crate::control_port::caller::Caller;
 use crate::identity::sealing::SealingKey;
 use crate::model::certificate::{Challenge, NameOrigin};
@@ -17,6 +18,7 @@ use crate::orchestrator::acme_settings::AcmeSettings;
 use crate::orchestrator::acme_status::{AcmeStatus, SkippedHost};
 use crate::orchestrator::certificates::names::{self, NameError, read_name};
 use crate::orchestrator::certificates::permission::agrees;
+use crate::orchestrator::certificates::uploads::UploadKeys;
 use crate::orchestrator::identity::ClusterIdentity;
 use crate::orchestrator::indexes::certificate_records::HeldName;
 use crate::orchestrator::records::Records;
@@ -25,8 +27,10 @@ use crate::wire::proto::certificate_service_server::CertificateService;
 use crate::wire::proto::{
     AddCertificatesRequest, AddCertificatesResponse, CertificateStatus, GetSealingKeysRequest,
     GetSealingKeysResponse, ListCertificatesRequest, ListCertificatesResponse,
-    RemoveCertificateRequest, RemoveCertificateResponse, RenewCertificateRequest,
-    RenewCertificateResponse, RequestCertificateRequest, RequestCertificateResponse,
+    PutCertificateRequest, PutCertificateResponse, RemoveCertificateRequest,
+    RemoveCertificateResponse, RemoveUploadsRequest, RemoveUploadsResponse,
+    RenewCertificateRequest, RenewCertificateResponse, RequestCertificateRequest,
+    RequestCertificateResponse,
 };
 
 /// Shows and changes the fleet's certificates.
@@ -72,6 +76,21 @@ impl FleetCertificates {
             row
         });
         managed.chain(skipped).collect()
+    }
+
+    /// The keys that seal the ordered certificates and the next ones, the newest first.
+    fn keys_of_ordered(&self) -> Vec<SealingKey> {
+        let held = self.records.certificates();
+        let Some(account) = held.account else { return Vec::new() };
+        let sealed = held.names.values().filter_map(|held| held.certificate.as_ref());
+        let mut needed: Vec<_> = sealed.map(|held| held.value.key.key).collect();
+        needed.push(account.value.next_key);
+        let newest = account.value.generation;
+        let generations = (newest.saturating_sub(GENERATIONS)..=newest).rev();
+        generations
+            .map(|generation| SealingKey::for_certificates(&self.cluster.keys.key, generation))
+            .filter(|key| needed.contains(&key.id()))
+            .collect()
     }
 
     /// Refuses a name whose challenge cannot succeed.
@@ -131,7 +150,24 @@ impl CertificateService for FleetCertificates {
         &self,
         _: Request<ListCertificatesRequest>,
     ) -> Reply<ListCertificatesResponse> {
-        Ok(Response::new(ListCertificatesResponse { certificates: self.rows() }))
+        let uploads = uploads::rows(&self.records, &self.cluster);
+        Ok(Response::new(ListCertificatesResponse { certificates: self.rows(), uploads }))
+    }
+
+    async fn put_certificate(
+        &self,
+        request: Request<PutCertificateRequest>,
+    ) -> Reply<PutCertificateResponse> {
+        let changed = uploads::put(&self.records, &self.cluster, request).await?;
+        Ok(Response::new(PutCertificateResponse { changed }))
+    }
+
+    async fn remove_uploads(
+        &self,
+        request: Request<RemoveUploadsRequest>,
+    ) -> Reply<RemoveUploadsResponse> {
+        uploads::remove(&self.records, request).await?;
+        Ok(Response::new(RemoveUploadsResponse {}))
     }
 
     async fn renew_certificate(
@@ -186,19 +222,9 @@ impl CertificateService for FleetCertificates {
             let detail = "only nodes that show their certificate get these keys";
             return Err(Status::permission_denied(detail));
         }
-        let held = self.records.certificates();
-        let Some(account) = held.account else {
-            return Ok(Response::new(GetSealingKeysResponse::default()));
-        };
-        let sealed = held.names.values().filter_map(|held| held.certificate.as_ref());
-        let mut needed: Vec<_> = sealed.map(|held| held.value.key.key).collect();
-        needed.push(account.value.next_key);
-        let newest = account.value.generation;
-        let generations = (newest.saturating_sub(GENERATIONS)..=newest).rev();
-        let keys = generations
-            .map(|generation| SealingKey::for_certificates(&self.cluster.keys.key, generation))
-            .filter(|key| needed.contains(&key.id()))
-            .map(|key| Bytes::copy_from_slice(&key.bytes()));
+        let mut keys = self.keys_of_ordered();
+        keys.extend(UploadKeys::of(&self.records.uploads(), &self.cluster.keys).used().cloned());
+        let keys = keys.iter().map(|key| Bytes::copy_from_slice(&key.bytes()));
         Ok(Response::new(GetSealingKeysResponse { keys: keys.collect() }))
     }
 }
@@ -243,15 +269,6 @@ fn skipped_row(host: String, skipped: SkippedHost) -> CertificateStatus {
         retry_ms: skipped.retry.0,
         failures: skipped.failures,
         ..CertificateStatus::default()
-    }
-}
-
-fn refused(error: &NameError) -> Status {
-    match error {
-        NameError::Invalid(why) => Status::invalid_argument(why),
-        NameError::Unknown(_) => Status::not_found(error.to_string()),
-        NameError::Contested => Status::aborted(error.to_string()),
-        NameError::Driver(error) => status::failed(error),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::model::group::{GROUP_PREFIX, GroupMembership, GroupName, MAX_NAME_LEN
 use crate::model::limits;
 use crate::model::moment::WallTime;
 use crate::model::network::Network;
-use crate::orchestrator::certificates::replacement::replace_all;
+use crate::orchestrator::certificates::replacement::{Exposed, replace_all};
 use crate::wire::proto::{
     CreateGroupTokenRequest, CreateTokenResponse, RevokeGroupRequest, RevokeGroupResponse,
 };
@@ -137,18 +137,19 @@ impl Identities {
         if request.tokens_only {
             let record = group.revocation_of_tokens().into_iter().collect();
             self.mark(record, &format!("revoked the tokens of group {group}"), author).await?;
-            return Ok(RevokeGroupResponse { nodes, certificates: 0 });
+            return Ok(RevokeGroupResponse { nodes, ..RevokeGroupResponse::default() });
         }
         let record = group.revocation().into_iter().collect();
         self.mark(record, &format!("revoked group {group}"), author).await?;
         // Also when no node is known: a token that has leaked gives the keys without a trace.
         let replaced = replace_all(&self.records, &self.cluster, author, "a revoked group").await;
-        let replaced = replaced.map_err(|error| {
+        let Exposed { replaced, uploads } = replaced.map_err(|error| {
             Status::unavailable(format!(
                 "group {group} is revoked, but the certificates of the fleet stay in use: {error}"
             ))
         })?;
-        Ok(RevokeGroupResponse { nodes, certificates: u32::try_from(replaced).unwrap_or(u32::MAX) })
+        let certificates = u32::try_from(replaced).unwrap_or(u32::MAX);
+        Ok(RevokeGroupResponse { nodes, certificates, uploads })
     }
 }
 

@@ -30,7 +30,7 @@ use crate::model::limits;
 use crate::model::marks::retirement_of_key;
 use crate::model::moment::WallTime;
 use crate::model::rule::HostPattern;
-use crate::orchestrator::certificates::replacement::replace_all;
+use crate::orchestrator::certificates::replacement::{Exposed, replace_all};
 use crate::orchestrator::command::DriverError;
 use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::identity::{ClusterIdentity, LOCAL};
@@ -292,15 +292,15 @@ impl IdentityService for Identities {
         let replaced = if is_node {
             replace_all(&self.records, &self.cluster, &author, "a revoked node").await
         } else {
-            Ok(0)
+            Ok(Exposed::default())
         };
-        let replaced = replaced.map_err(|error| {
+        let Exposed { replaced, uploads } = replaced.map_err(|error| {
             // The node is revoked; what it knew is not replaced.
             let detail = format!("{name} is revoked, but its certificates stay in use: {error}");
             Status::unavailable(detail)
         })?;
         let certificates = u32::try_from(replaced).unwrap_or(u32::MAX);
-        Ok(Response::new(RevokeResponse { is_node, certificates }))
+        Ok(Response::new(RevokeResponse { is_node, certificates, uploads }))
     }
 }
 

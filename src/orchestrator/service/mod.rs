@@ -21,6 +21,7 @@ mod session;
 mod status;
 mod strict;
 mod sync;
+mod uploads;
 mod write_trace;
 
 /// What a method answers.

@@ -46,6 +46,7 @@ const COMMANDS: &[&str] = &[
     "maintenance list",
     "certificate add absent.example",
     "certificate list",
+    "certificate put absent.pem",
     "certificate renew absent.example",
     "certificate remove absent.example",
     "status",

@@ -77,6 +77,7 @@ fn question(method: &str, path: &str) -> Question {
             _,
             "AddCertificates" | "RemoveCertificate" | "RenewCertificate" | "RequestCertificate",
         )
+        | (_, "PutCertificate" | "RemoveUploads")
         | (_, "DiscardArchived" | "RestoreArchived" | "Recover" | "ForgetNode" | "SetDraining")
         | (_, "Follow" | "CreateToken" | "Join" | "Renew" | "RetireKeys" | "Revoke")
         | (_, "ControlRollout" | "StageRules" | "ApplyRules" | "DeleteRule" | "PutRule")

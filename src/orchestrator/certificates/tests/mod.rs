@@ -186,14 +186,20 @@ async fn what_a_revoked_node_knew_is_replaced() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let orchestrator = start(home.path(), &authority).await;
     let shared = orchestrator.shared();
-    assert_eq!(replace_all(&shared.records, &shared.cluster, "", "a node").await.unwrap(), 0);
+    assert_eq!(
+        replace_all(&shared.records, &shared.cluster, "", "a node").await.unwrap().replaced,
+        0
+    );
     add_name(shared).await;
     let certified = |state: &ManagedName, certificate: Option<&FleetCertificate>| {
         certificate.is_some() && state.renew > WallTime(0)
     };
     let before = until(shared, NAME, "the certificate", certified).await.certificate.unwrap();
     authority.state().fails_revocations = true;
-    assert_eq!(replace_all(&shared.records, &shared.cluster, "", "a node").await.unwrap(), 1);
+    assert_eq!(
+        replace_all(&shared.records, &shared.cluster, "", "a node").await.unwrap().replaced,
+        1
+    );
     let is_new = |state: &ManagedName, certificate: Option<&FleetCertificate>| {
         !state.revoke && certificate.is_some_and(|one| one.key.key != before.value.key.key)
     };

@@ -1,0 +1,123 @@
+//! What is wrong with uploaded certificates. The fleet cannot renew them, so people have to act.
+
+use std::collections::BTreeMap;
+
+use super::expiry::{expires, expiry_problem};
+use super::followers::Followers;
+use super::node_state::Severity;
+use super::problems::{Problem, named};
+use crate::model::certificate::{FleetCertificate, MANUAL_SOURCE, Upload};
+use crate::model::expiry::is_ending;
+use crate::model::moment::WallTime;
+
+/// Nodes that know this format of rules also serve uploaded certificates.
+const FIRST_FORMAT: u32 = 6;
+
+/// One problem for each uploaded certificate that expires soon or has expired. A name is left out if
+/// another certificate, which may be among the `ordered` ones, is valid and lasts longer.
+pub fn expiry_problems(
+    uploads: &[&Upload],
+    ordered: &[&FleetCertificate],
+    now: WallTime,
+) -> Vec<Problem> {
+    let mut latest: BTreeMap<&str, WallTime> = BTreeMap::new();
+    let all = uploads.iter().map(|upload| &upload.certificate).chain(ordered.iter().copied());
+    for valid in all.filter(|certificate| certificate.begins <= now) {
+        let ends = latest.entry(&valid.name).or_insert(valid.ends);
+        *ends = valid.ends.max(*ends);
+    }
+    let mut ending: BTreeMap<(WallTime, &str), Vec<&str>> = BTreeMap::new();
+    for upload in uploads {
+        let FleetCertificate { name, begins, ends, .. } = &upload.certificate;
+        let is_superseded = latest.get(name.as_str()).is_some_and(|latest| latest > ends);
+        if !is_superseded && is_ending(*begins, *ends, now) {
+            ending.entry((*ends, upload.source.as_str())).or_default().push(name);
+        }
+    }
+    let problem = |((ends, source), names): ((WallTime, &str), Vec<&str>)| {
+        let (names, when) = (named(&names, "names"), expires(ends, now));
+        let (from, next) = if source == MANUAL_SOURCE {
+            ("certificate put", "renew it, then: tradewind certificate put FILE".to_owned())
+        } else {
+            let next = format!(
+                "renew that Secret; if no `sync --secrets` follows it any more: tradewind \
+                 certificate remove --from {source}"
+            );
+            (source, next)
+        };
+        let text = format!("the certificate for {names}, from {from}, {when}");
+        expiry_problem("certificate_expires", text, next, ends <= now)
+    };
+    ending.into_iter().map(problem).collect()
+}
+
+/// The uploads for these names have private keys that somebody else may know.
+pub fn exposed_problem(names: &[&str]) -> Option<Problem> {
+    if names.is_empty() {
+        return None;
+    }
+    let text = format!(
+        "a revoked node, or anyone with a former cluster key, may know the private keys of the \
+         uploaded certificates for {}",
+        named(names, "names")
+    );
+    let next = "issue them again with new private keys, and revoke the old ones at their CA; \
+                they are marked in: tradewind certificate list";
+    Some(Problem::new(Severity::Warning, "certificates_exposed", text, next.to_owned()))
+}
+
+/// The connected nodes of earlier releases, which ignore uploaded certificates.
+pub fn older_nodes_problem(followers: &Followers) -> Option<Problem> {
+    let connected = followers.iter().filter(|node| node.stream.is_some());
+    let older = connected.filter(|node| node.hello.rule_format < FIRST_FORMAT);
+    let names: Vec<&str> = older.map(|node| node.hello.node.as_str()).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let at = named(&names, "nodes");
+    let text = format!("an earlier release runs at {at}: it does not serve uploaded certificates");
+    let next = "update the program there".to_owned();
+    Some(Problem::new(Severity::Warning, "certificates_not_served", text, next))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::model::certificate::{Sealed, SealingKeyId};
+
+    const DAY: u64 = 86_400_000;
+
+    fn upload(name: &str, source: &str, begins: u64, ends: u64) -> Upload {
+        let certificate = FleetCertificate {
+            name: name.to_owned(),
+            chain: Vec::new(),
+            key: Sealed { key: SealingKeyId([0; 8]), content: Bytes::new() },
+            begins: WallTime(begins * DAY),
+            ends: WallTime(ends * DAY),
+        };
+        Upload { certificate, source: source.to_owned(), generation: 0 }
+    }
+
+    #[test]
+    fn a_certificate_is_reported_once_in_its_last_two_weeks() {
+        let [one, two] = ["a.example", "b.example"].map(|name| upload(name, "upload", 0, 90));
+        let at = |day: u64| expiry_problems(&[&one, &two], &[], WallTime(day * DAY));
+        assert!(at(75).is_empty());
+        let [soon] = &at(80)[..] else { panic!() };
+        assert!(soon.text.contains("(a.example, b.example), from certificate put, expires in 10"));
+        assert_eq!((soon.severity, at(91)[0].severity), (Severity::Warning, Severity::Error));
+    }
+
+    #[test]
+    fn only_a_valid_successor_ends_the_warning() {
+        let old = upload("a.example", "k-secret/shop/tls", 0, 90);
+        let now = WallTime(80 * DAY);
+        let (valid, early) = (upload("a.example", "x", 70, 160), upload("a.example", "x", 85, 175));
+        assert!(expiry_problems(&[&old, &valid], &[], now).is_empty());
+        assert!(expiry_problems(&[&old], &[&valid.certificate], now).is_empty());
+        let problems = expiry_problems(&[&old, &early], &[], now);
+        assert!(problems[0].line().contains("remove --from k-secret/shop/tls"));
+    }
+}

@@ -1,0 +1,209 @@
+//! Stores certificates that were issued elsewhere, and knows whose private keys may be exposed.
+//!
+//! Invariant: an upload is exposed if and only if the current sealing key does not seal it. Revoking a
+//! node and rotating the cluster key both change that key, so neither has to rewrite the uploads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::names::NameError;
+use super::writing::{put, remove, write};
+use crate::engine::write::Intent;
+use crate::identity::sealing::SealingKey;
+use crate::model::certificate::{
+    CertificateRecord, FleetCertificate, SealingKeyId, Upload, upload_id,
+};
+use crate::model::commit_note::CommitNote;
+use crate::model::limits;
+use crate::model::moment::{WallTime, millis};
+use crate::orchestrator::indexes::certificate_records::{HeldUploads, Versioned};
+use crate::orchestrator::records::Records;
+use crate::orchestrator::store::key_file::ClusterKeys;
+use crate::tls::upload::CertificatePair;
+
+/// Attempts to write while others change the same records.
+const ATTEMPTS: usize = 10;
+/// How far the clock of an issuer may be ahead of ours.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
+
+/// The keys that seal the uploads of one moment.
+pub(crate) struct UploadKeys {
+    current: SealingKey,
+    /// Those that seal an upload. One is missing if the key file lacks the former cluster key's part.
+    used: BTreeMap<SealingKeyId, SealingKey>,
+}
+
+/// A certificate that a source wants to have served for some of its names.
+pub(crate) struct NewUpload {
+    pub(crate) pair: CertificatePair,
+    pub(crate) names: Vec<String>,
+    pub(crate) source: String,
+}
+
+impl UploadKeys {
+    pub(crate) fn of(held: &HeldUploads, keys: &ClusterKeys) -> UploadKeys {
+        let root = SealingKey::for_account(&keys.key);
+        let sealed = held.all.iter().map(|held| &held.value);
+        let needed: BTreeSet<(u64, SealingKeyId)> =
+            sealed.map(|upload| (upload.generation, upload.certificate.key.key)).collect();
+        let find = |(generation, id): (u64, SealingKeyId)| {
+            let roots = [&root].into_iter().chain(keys.former_account_keys.values());
+            let key = roots.map(|root| root.for_uploads(generation)).find(|key| key.id() == id)?;
+            Some((id, key))
+        };
+        let used = needed.into_iter().filter_map(find).collect();
+        UploadKeys { current: root.for_uploads(held.generation.value), used }
+    }
+
+    /// The keys that nodes need.
+    pub(crate) fn used(&self) -> impl Iterator<Item = &SealingKey> {
+        self.used.values()
+    }
+
+    /// The key that opens the private key of an upload.
+    pub(crate) fn key_of(&self, upload: &Upload) -> Option<&SealingKey> {
+        self.used.get(&upload.certificate.key.key)
+    }
+
+    /// Whether a revoked node, or anyone with a former cluster key, may know the private key.
+    pub(crate) fn is_exposed(&self, upload: &Upload) -> bool {
+        upload.certificate.key.key != self.current.id()
+    }
+}
+
+/// Stores a certificate in place of those of its source for the same names. Returns the names whose
+/// certificate has changed; without any, nothing is committed.
+pub(crate) async fn store(
+    records: &Records,
+    keys: &ClusterKeys,
+    new: &NewUpload,
+    author: &str,
+) -> Result<Vec<String>, NameError> {
+    for _ in 0..ATTEMPTS {
+        let held = records.uploads();
+        let planned = plan(&held, &UploadKeys::of(&held, keys), new, records.clock.wall())?;
+        if planned.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (changed, mut intents): (Vec<String>, Vec<Intent>) = planned.into_iter().unzip();
+        // This condition fails if a node was revoked meanwhile, and so the sealing key has changed.
+        let generation = CertificateRecord::UploadKey(held.generation.value);
+        intents.push(put(&generation, held.generation.version));
+        let message = format!("a certificate from {} for {}", new.source, changed.join(", "));
+        let note = CommitNote::new(author, &message);
+        if write(records, intents, note).await.map_err(NameError::Driver)? {
+            return Ok(changed);
+        }
+    }
+    Err(NameError::Contested)
+}
+
+/// Removes the certificates of a source for these names, as far as it has any.
+pub(crate) async fn forget(
+    records: &Records,
+    source: &str,
+    names: &[String],
+    author: &str,
+) -> Result<(), NameError> {
+    let message = format!("removes the certificate from {source} for {}", names.join(", "));
+    for _ in 0..ATTEMPTS {
+        let mut held = records.uploads().all;
+        held.retain(|it| it.value.source == source && names.contains(&it.value.certificate.name));
+        let removal =
+            |it: &Versioned<Upload>| remove(upload_id(source, it.value.name()), it.version);
+        let intents: Vec<Intent> = held.iter().map(removal).collect();
+        let note = CommitNote::new(author, &message);
+        if intents.is_empty() || write(records, intents, note).await.map_err(NameError::Driver)? {
+            return Ok(());
+        }
+    }
+    Err(NameError::Contested)
+}
+
+/// Changes the sealing key, because `who` has it. Returns the uploads that it opens, for people.
+pub(crate) async fn expose_all(
+    records: &Records,
+    author: &str,
+    who: &str,
+) -> Result<Vec<String>, NameError> {
+    let message = format!("seals further uploads with a key that {who} does not have");
+    for _ in 0..ATTEMPTS {
+        let HeldUploads { generation, all } = records.uploads();
+        // Nodes get no such key before the first upload.
+        if generation.version == 0 {
+            return Ok(Vec::new());
+        }
+        let next = put(&CertificateRecord::UploadKey(generation.value + 1), generation.version);
+        let note = CommitNote::new(author, &message);
+        if write(records, vec![next], note).await.map_err(NameError::Driver)? {
+            let line =
+                |it: &Versioned<Upload>| format!("{} ({})", it.value.name(), it.value.source);
+            return Ok(all.iter().map(line).collect());
+        }
+    }
+    Err(NameError::Contested)
+}
+
+/// The write for each name whose certificate changes.
+fn plan(
+    held: &HeldUploads,
+    keys: &UploadKeys,
+    new: &NewUpload,
+    now: WallTime,
+) -> Result<Vec<(String, Intent)>, NameError> {
+    let NewUpload { pair, names, source } = new;
+    let of_source = held.all.iter().filter(|held| held.value.source == *source);
+    let before: BTreeMap<&str, &Versioned<Upload>> =
+        of_source.map(|held| (held.value.name(), held)).collect();
+    let added = names.iter().filter(|name| !before.contains_key(name.as_str())).count();
+    if added > 0 && held.all.len() + added > limits::UPLOADS {
+        let why =
+            format!("a fleet has uploaded certificates for at most {} names", limits::UPLOADS);
+        return Err(NameError::Invalid(why));
+    }
+    // A private key that is exposed keeps its former sealing key, and so it stays marked.
+    let mut exposed = before.values().map(|held| &held.value).filter(|it| keys.is_exposed(it));
+    let same_key = exposed.find(|upload| pair.shares_key_with(&upload.certificate.chain));
+    let former = same_key.and_then(|upload| Some((keys.key_of(upload)?, upload.generation)));
+    let (key, generation) = former.unwrap_or((&keys.current, held.generation.value));
+    let mut planned = Vec::new();
+    for name in names {
+        let known = before.get(name.as_str());
+        if let Some(Versioned { value: known, .. }) = known {
+            if known.certificate.chain == pair.chain && keys.key_of(known).is_some() {
+                continue;
+            }
+            check_replacement(&known.certificate, pair, now)?;
+        }
+        let sealed = key.seal(&pair.key, name);
+        let certificate = FleetCertificate {
+            name: name.clone(),
+            chain: pair.chain.clone(),
+            key: sealed
+                .map_err(|_| NameError::Invalid("its key cannot be encrypted".to_owned()))?,
+            begins: pair.begins,
+            ends: pair.ends,
+        };
+        let upload = Upload { certificate, source: source.clone(), generation };
+        let version = known.map_or(0, |known| known.version);
+        planned.push((name.clone(), put(&CertificateRecord::Upload(upload), version)));
+    }
+    Ok(planned)
+}
+
+/// Refuses to replace a certificate that clients accept now by one that they do not accept yet.
+fn check_replacement(
+    known: &FleetCertificate,
+    pair: &CertificatePair,
+    now: WallTime,
+) -> Result<(), NameError> {
+    let is_early = pair.begins.0 > now.0 + millis(MAX_CLOCK_SKEW);
+    if is_early && (known.begins..known.ends).contains(&now) {
+        return Err(NameError::Invalid(format!(
+            "it is not valid yet, and would replace a valid certificate for {}: upload it once it \
+             is valid",
+            known.name
+        )));
+    }
+    Ok(())
+}

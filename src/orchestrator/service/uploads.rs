@@ -1,0 +1,143 @@
+//! The calls about uploaded certificates: validates them, and checks the rights of their callers.
+//!
+//! Invariant: no response and no error contains a private key.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tonic::{Request, Status};
+
+use super::rights::Rights;
+use super::status;
+use crate::control_port::caller::{Caller, Right};
+use crate::identity::name::Identity;
+use crate::model::certificate::{MANUAL_SOURCE, chain_digest};
+use crate::model::limits;
+use crate::model::rule::HostPattern;
+use crate::orchestrator::certificates::names::NameError;
+use crate::orchestrator::certificates::uploads::{self, NewUpload, UploadKeys};
+use crate::orchestrator::identity::ClusterIdentity;
+use crate::orchestrator::records::Records;
+use crate::schema::section::Normal;
+use crate::schema::text::host_pattern;
+use crate::tls::upload::CertificatePair;
+use crate::wire::proto::{PutCertificateRequest, RemoveUploadsRequest, UploadStatus};
+
+/// All uploads, by name.
+pub(super) fn rows(records: &Records, cluster: &ClusterIdentity) -> Vec<UploadStatus> {
+    let held = records.uploads();
+    let keys = UploadKeys::of(&held, &cluster.keys);
+    let rows = held.all.iter().map(|held| {
+        let upload = &held.value;
+        let digest = keys.key_of(upload).map(|_| chain_digest(&upload.certificate.chain));
+        UploadStatus {
+            name: upload.name().to_owned(),
+            source: upload.source.clone(),
+            begins_ms: upload.certificate.begins.0,
+            expires_ms: upload.certificate.ends.0,
+            digest: digest.map_or_else(Bytes::new, |digest| Bytes::copy_from_slice(&digest)),
+            exposed: keys.is_exposed(upload),
+        }
+    });
+    rows.collect()
+}
+
+/// `PutCertificate`; returns the names whose certificate has changed.
+pub(super) async fn put(
+    records: &Arc<Records>,
+    cluster: &ClusterIdentity,
+    request: Request<PutCertificateRequest>,
+) -> Result<Vec<String>, Status> {
+    let caller = caller(&request);
+    let PutCertificateRequest { chain, key, names, source } = request.into_inner();
+    check_source(&caller, &source)?;
+    if cluster.authority.is_none() {
+        let why = "only nodes that have joined with a certificate get private keys";
+        return Err(status::with_next(why, "start the orchestrator with --advertise HOST"));
+    }
+    let (names, patterns) = read_names(&names)?;
+    Rights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
+    let pair = CertificatePair::of_der(chain, key);
+    let pair = pair.map_err(|why| Status::invalid_argument(format!("the certificate {why}")))?;
+    if let Some(name) = names.iter().find(|name| !pair.covers(name)) {
+        let why = format!("the certificate is for {}, and not for {name}", pair.names.join(", "));
+        return Err(Status::invalid_argument(why));
+    }
+    if pair.ends <= records.clock.wall() {
+        return Err(Status::invalid_argument("the certificate has expired: renew it first"));
+    }
+    let new = NewUpload { pair, names, source };
+    let author = caller.author().unwrap_or_default();
+    uploads::store(records, &cluster.keys, &new, author).await.map_err(|error| refused(&error))
+}
+
+/// `RemoveUploads`.
+pub(super) async fn remove(
+    records: &Arc<Records>,
+    request: Request<RemoveUploadsRequest>,
+) -> Result<(), Status> {
+    let caller = caller(&request);
+    let RemoveUploadsRequest { source, names } = request.into_inner();
+    check_source(&caller, &source)?;
+    let (names, patterns) = read_names(&names)?;
+    // A token that lists no hosts owns a source by its prefix, even if others have taken the host.
+    let is_own = source != MANUAL_SOURCE
+        && caller.limited_to_hosts().is_some_and(Identity::has_unclaimed_hosts);
+    if !is_own {
+        Rights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
+    }
+    let author = caller.author().unwrap_or_default();
+    uploads::forget(records, &source, &names, author).await.map_err(|error| refused(&error))
+}
+
+/// The status for a change of certificates that has failed.
+pub(super) fn refused(error: &NameError) -> Status {
+    match error {
+        NameError::Invalid(why) => Status::invalid_argument(why),
+        NameError::Unknown(_) => Status::not_found(error.to_string()),
+        NameError::Contested => Status::aborted(error.to_string()),
+        NameError::Driver(error) => status::failed(error),
+    }
+}
+
+fn caller<T>(request: &Request<T>) -> Caller {
+    request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Trusted)
+}
+
+/// Operators upload by hand. Writers may use the sources that begin with one of their prefixes.
+fn check_source(caller: &Caller, source: &str) -> Result<(), Status> {
+    let is_allowed = match caller {
+        // Nodes have the right to write only so that they can pass on the rules of others.
+        _ if caller.certificate().is_some() => false,
+        _ if source == MANUAL_SOURCE => caller.has(Right::OperateOwn),
+        Caller::Known(identity) => caller.has(Right::Write) && identity.may_write(source),
+        _ => caller.has(Right::Write),
+    };
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._/".contains(&byte);
+    if !(1..=limits::UPLOAD_SOURCE_BYTES).contains(&source.len()) || !source.bytes().all(is_plain) {
+        return Err(Status::invalid_argument(format!(
+            "a source has 1 to {} letters, digits and characters of -._/",
+            limits::UPLOAD_SOURCE_BYTES
+        )));
+    }
+    if is_allowed {
+        return Ok(());
+    }
+    Err(Status::permission_denied(match source {
+        MANUAL_SOURCE => format!("{caller} may not upload or remove certificates: operators may"),
+        _ => format!("{caller} may not change the certificates from {source}"),
+    }))
+}
+
+/// The names in their normal form and without repetitions, and the same as patterns.
+fn read_names(texts: &[String]) -> Result<(Vec<String>, Vec<HostPattern>), Status> {
+    if !(1..=limits::UPLOAD_NAMES).contains(&texts.len()) {
+        return Err(Status::invalid_argument(format!("give 1 to {} names", limits::UPLOAD_NAMES)));
+    }
+    let patterns: Result<Vec<_>, _> = texts.iter().map(|text| host_pattern(text)).collect();
+    let patterns = patterns.map_err(|flaw| Status::invalid_argument(flaw.detail))?;
+    let mut names: Vec<String> = patterns.iter().map(|it| it.normal().into_owned()).collect();
+    names.sort_unstable();
+    names.dedup();
+    Ok((names, patterns))
+}
