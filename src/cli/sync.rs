@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use super::author::WriteArguments;
 use super::connection::FleetArguments;
 use super::entrances::{KubernetesEntrances, TraefikEntrances};
+use super::sync_ingress::IngressArguments;
 use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::runtime::Signals;
@@ -72,6 +73,8 @@ pub(crate) enum SyncCommand {
         #[command(flatten)]
         entrances: KubernetesEntrances,
         #[command(flatten)]
+        ingress: IngressArguments,
+        #[command(flatten)]
         what: SyncArguments,
     },
 }
@@ -127,10 +130,12 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
                 Err(Heartbeats::new(&prefix).send_during(docker.follow(&mut prefix, &ids)).await)
             }
-            SyncCommand::Kubernetes { kubeconfig, controller, entrances, what } => {
+            SyncCommand::Kubernetes { kubeconfig, controller, entrances, ingress, what } => {
                 let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
                 kubernetes.choices = entrances.added_to(Choices::default());
+                kubernetes.duties = ingress.duties();
                 let (mut prefix, ids) = what.prefix(kubernetes.source().await?).await?;
+                kubernetes.duties.check(&prefix)?;
                 let heartbeats = Heartbeats::new(&prefix);
                 Err(heartbeats.send_during(kubernetes.follow(&mut prefix, &ids, &now)).await)
             }

@@ -27,6 +27,8 @@ pub(super) struct Api {
     token: Token,
     /// The URL before each path. It has a path itself for clusters behind a common server.
     base: String,
+    /// Whether Kubernetes is asked to send only the metadata of objects.
+    omits_content: bool,
 }
 
 /// Where the bearer token comes from.
@@ -52,7 +54,17 @@ pub(super) struct Refused {
 
 impl Api {
     pub(super) fn new(dialer: Dialer, base: String, token: Token) -> Api {
-        Api { client: HttpClient::new(dialer, Options::new(TIMEOUT)), token, base }
+        Api {
+            client: HttpClient::new(dialer, Options::new(TIMEOUT)),
+            token,
+            base,
+            omits_content: false,
+        }
+    }
+
+    /// A client whose lists and watches of Kubernetes objects contain only their metadata.
+    pub(super) fn for_metadata(&self) -> Api {
+        Api { omits_content: true, ..self.clone() }
     }
 
     /// GET a document.
@@ -123,10 +135,17 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Request<Bytes>, Refused> {
+        let accept = if !self.omits_content {
+            "application/json"
+        } else if path.contains("watch=1") {
+            "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
+        } else {
+            "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
+        };
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.base))
-            .header(ACCEPT, "application/json");
+            .header(ACCEPT, accept);
         if body.is_some() {
             request = request.header(CONTENT_TYPE, "application/merge-patch+json");
         }

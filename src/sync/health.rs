@@ -24,6 +24,10 @@ pub(super) enum Activity {
     Listing(&'static str),
     /// Making the rules and writing them.
     Updating,
+    /// Reading TLS Secrets and uploading their certificates.
+    Uploading,
+    /// Writing the addresses of Ingresses and Gateways.
+    Publishing,
     /// Reloading Traefik's files.
     Reloading,
 }

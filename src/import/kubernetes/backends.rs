@@ -47,7 +47,7 @@ impl Backends {
             if kind != "Service" || !matches!(reference["group"].as_str(), None | Some("" | "core"))
             {
                 backends.fail("InvalidKind", format!("{kind} {name} is no Service"));
-            } else if !is_granted(namespace, name, route, cluster) {
+            } else if !is_granted("Service", namespace, name, route, cluster) {
                 let message = format!("no ReferenceGrant allows the Service {namespace}/{name}");
                 backends.fail("RefNotPermitted", message);
             } else {
@@ -162,18 +162,24 @@ fn endpoints(namespace: &str, name: &str, port: Option<&Value>, cluster: &Cluste
     addresses
 }
 
-/// Whether a route may refer to a service of another namespace.
-fn is_granted(namespace: &str, name: &str, route: &Object, cluster: &Cluster) -> bool {
+/// Whether a route or a Gateway may refer to the object of this kind, namespace and name.
+pub(super) fn is_granted(
+    kind: &str,
+    namespace: &str,
+    name: &str,
+    by: &Object,
+    cluster: &Cluster,
+) -> bool {
     let fits = |grant: &Object| {
         let from = list(&grant.spec()["from"]).iter().any(|from| {
-            from["kind"] == json!(route.key.0) && from["namespace"] == json!(route.namespace())
+            from["kind"] == json!(by.key.0) && from["namespace"] == json!(by.namespace())
         });
         let to = list(&grant.spec()["to"]).iter().any(|to| {
-            to["kind"] == json!("Service") && (to["name"].is_null() || to["name"] == json!(name))
+            to["kind"] == json!(kind) && (to["name"].is_null() || to["name"] == json!(name))
         });
         from && to
     };
-    namespace == route.namespace()
+    namespace == by.namespace()
         || !cluster.is_live()
         || cluster.in_namespace("ReferenceGrant", namespace).any(fits)
 }

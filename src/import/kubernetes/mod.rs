@@ -22,12 +22,14 @@ mod route_filters;
 mod routes;
 mod secrets;
 mod selectors;
+mod served;
 mod traefik_objects;
 
 pub(crate) use gateways::{Gateways, is_named};
 pub(crate) use listeners::{Condition, Parent};
 pub(crate) use objects::{Cluster, Key, Object, list};
 pub(crate) use routes::RouteState;
+pub(crate) use served::{SecretName, Served, TlsReference};
 pub(crate) use traefik_objects::add_traefik_objects;
 
 use super::translation::Translation;

@@ -3,8 +3,12 @@
 
 mod acceptance;
 mod access;
+mod addresses;
+mod certificates;
+mod duties;
 mod entrances;
 mod kubeconfig;
+mod secrets;
 mod status;
 mod status_writer;
 mod watch;
@@ -17,6 +21,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+pub(crate) use self::addresses::{Address, Publish};
+pub(crate) use self::duties::Duties;
 use self::entrances::Entrances;
 use self::status::{Outcome, patches};
 use self::status_writer::StatusWriter;
@@ -37,6 +43,7 @@ pub(crate) struct Kubernetes {
     api: Api,
     controller: String,
     pub(crate) choices: Choices,
+    pub(crate) duties: Duties,
 }
 
 impl Kubernetes {
@@ -46,6 +53,7 @@ impl Kubernetes {
             api: access::find(kubeconfig)?,
             controller: controller.to_owned(),
             choices: Choices::default(),
+            duties: Duties::default(),
         })
     }
 
@@ -74,6 +82,7 @@ impl Kubernetes {
         }
         let (statuses, newest_patches) = tokio::sync::watch::channel(Vec::new());
         tasks.spawn(StatusWriter::new(self.api.clone()).run(newest_patches));
+        let mut duties = self.duties.start(&self.api, prefix.shared(), &sender, &mut tasks);
         let mut entrances = Entrances::new(self.choices.clone());
         let controller = Some(self.controller.clone());
         let mut cluster = Cluster::for_controller(controller);
@@ -95,10 +104,12 @@ impl Kubernetes {
             {
                 return failure;
             }
-            let outcome = outcome(&cluster, entrances.update(&cluster), ids);
+            let choices = entrances.update(&cluster);
+            let mut outcome = outcome(&cluster, choices, ids);
             next_comparison = match write_rules(prefix, &outcome).await {
                 Ok(is_in_force) => {
                     health.works(Activity::Updating);
+                    outcome.secret_faults = duties.update(&cluster, choices);
                     let at = now().0;
                     pending = if is_in_force { None } else { pending.or(Some(at)) };
                     // Nodes usually have the rules in a moment, and no status reports so short a
@@ -141,7 +152,12 @@ async fn next_batch(changes: &mut mpsc::Receiver<Change>, timeout: Duration) -> 
 fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> Outcome {
     let mut all = Translation::new(choices.clone());
     let routes = translate(cluster, &mut all);
-    Outcome { gateways: Gateways::of(cluster, choices), routes, import: all.finish(ids) }
+    Outcome {
+        gateways: Gateways::of(cluster, choices),
+        routes,
+        import: all.finish(ids),
+        secret_faults: None,
+    }
 }
 
 /// Writes the rules, and returns whether the nodes have them in force.
@@ -159,6 +175,7 @@ impl Change {
             }
             Change::Put(object) => cluster.put(object),
             Change::Removed(key) => cluster.remove(&key),
+            Change::SecretsChecked => {}
         }
     }
 }
@@ -185,6 +202,10 @@ mod tests;
 #[cfg(test)]
 #[path = "../tests/credentials.rs"]
 mod credential_tests;
+
+#[cfg(test)]
+#[path = "../tests/duties.rs"]
+mod duty_tests;
 
 #[cfg(test)]
 #[path = "../tests/statuses.rs"]

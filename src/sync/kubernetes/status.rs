@@ -9,8 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::acceptance::{Acceptance, ClosedRules};
+use super::certificates::SecretFaults;
 use super::watch::status_path;
-use crate::import::kubernetes::{Cluster, Condition, Gateways, Object, Parent, RouteState, list};
+use crate::import::kubernetes::{
+    Cluster, Condition, Gateways, Object, Parent, RouteState, Served, list,
+};
 use crate::import::translation::Import;
 
 /// A change of a status.
@@ -27,6 +30,8 @@ pub(super) struct Outcome {
     pub(super) gateways: Gateways,
     pub(super) routes: Vec<RouteState>,
     pub(super) import: Import,
+    /// The Secrets that cannot be used; none without `--secrets`.
+    pub(super) secret_faults: Option<SecretFaults>,
 }
 
 /// The number of routes for each Gateway and name of a listener.
@@ -51,7 +56,11 @@ pub(super) fn patches(
     let attached = attached_routes(&outcome.routes);
     for gateway in cluster.of_kind("Gateway") {
         if cluster.has_gateway(gateway) && outcome.gateways.serves(&gateway.full_name()) {
-            add(gateway, gateway_status(gateway, &attached, is_in_force, now), &mut patches);
+            let unresolved = |listener: &Value| {
+                unresolved_secret(cluster, gateway, listener, outcome.secret_faults.as_ref()?)
+            };
+            let status = gateway_status(gateway, &attached, &unresolved, is_in_force, now);
+            add(gateway, status, &mut patches);
         }
     }
     let closed = ClosedRules::of(&outcome.import);
@@ -67,7 +76,7 @@ pub(super) fn patches(
 }
 
 /// Adds a patch unless the object has this status.
-fn add(object: &Object, status: Value, patches: &mut Vec<Patch>) {
+pub(super) fn add(object: &Object, status: Value, patches: &mut Vec<Patch>) {
     let held = &object.body["status"];
     let is_same =
         status.as_object().is_some_and(|all| all.iter().all(|(key, value)| held[key] == *value));
@@ -145,9 +154,27 @@ fn route_conditions(
     conditions
 }
 
+/// Why a listener cannot use one of its certificates.
+fn unresolved_secret(
+    cluster: &Cluster,
+    gateway: &Object,
+    listener: &Value,
+    faults: &SecretFaults,
+) -> Option<Condition> {
+    let mut secrets = Served::secrets_of_listener(cluster, gateway, listener).into_iter();
+    secrets.find_map(|secret| match secret {
+        Err(condition) => Some(condition),
+        Ok(secret) => {
+            let message = faults.get(&secret)?.clone();
+            Some(Condition { holds: false, reason: "InvalidCertificateRef", message })
+        }
+    })
+}
+
 fn gateway_status(
     gateway: &Object,
     attached: &AttachedRoutes<'_>,
+    unresolved: &dyn Fn(&Value) -> Option<Condition>,
     is_in_force: bool,
     now: &str,
 ) -> Value {
@@ -171,7 +198,11 @@ fn gateway_status(
         let known =
             all.iter().find(|known| known["name"] == listener["name"]).unwrap_or(&Value::Null);
         let is_http = matches!(listener["protocol"].as_str(), Some("HTTP" | "HTTPS"));
-        let resolved = ("ResolvedRefs", "True", "ResolvedRefs", "");
+        let fault = unresolved(listener);
+        let resolved = match &fault {
+            Some(fault) => ("ResolvedRefs", "False", fault.reason, fault.message.as_str()),
+            None => ("ResolvedRefs", "True", "ResolvedRefs", ""),
+        };
         let conditions = match is_http {
             true => [accepted, resolved, programmed],
             false => [

@@ -11,14 +11,18 @@ use serde_json::Value;
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
+use super::access;
 use super::status::Patch;
 use crate::sync::api::{Api, Refused};
+use crate::sync::health::{Activity, Health};
 
 /// Writes statuses, and remembers the recent writes.
 pub(super) struct StatusWriter {
     api: Api,
     /// By the uid and the path of the object.
     recent: BTreeMap<(String, String), Write>,
+    /// Where failures are reported as `Activity::Publishing`.
+    health: Option<Health>,
 }
 
 struct Write {
@@ -33,7 +37,12 @@ struct Write {
 
 impl StatusWriter {
     pub(super) fn new(api: Api) -> StatusWriter {
-        StatusWriter { api, recent: BTreeMap::new() }
+        StatusWriter { api, recent: BTreeMap::new(), health: None }
+    }
+
+    /// A writer whose failures `tradewind check` reports.
+    pub(super) fn reporting_to(self, health: Health) -> StatusWriter {
+        StatusWriter { health: Some(health), ..self }
     }
 
     /// Sends the newest patches whenever there are some, until the sender is dropped.
@@ -41,7 +50,16 @@ impl StatusWriter {
         let mut logged = String::new();
         while newest.changed().await.is_ok() {
             let patches = newest.borrow_and_update().clone();
-            if let Err(refused) = self.write(&patches).await {
+            let written = self.write(&patches).await;
+            match (&self.health, &written) {
+                (None, _) => {}
+                (Some(health), Ok(())) => health.works(Activity::Publishing),
+                (Some(health), Err(refused)) => {
+                    let failure = access::failure("an address cannot be published", refused);
+                    health.fails(Activity::Publishing, &failure);
+                }
+            }
+            if let Err(refused) = written {
                 if refused.why != logged {
                     tracing::warn!(why = refused.why, "a status cannot be written yet");
                     logged = refused.why;

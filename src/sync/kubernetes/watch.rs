@@ -40,6 +40,13 @@ impl Resource {
         Resource { kind, path, need }
     }
 
+    /// The path, and the beginning of a query that selects the objects.
+    fn query(self) -> String {
+        let selector =
+            if self.kind == "Secret" { "fieldSelector=type%3Dkubernetes.io%2Ftls&" } else { "" };
+        format!("{}?{selector}", self.path)
+    }
+
     /// Whether the role does not allow this kind, and `sync` works without it.
     fn may_be_forbidden(self, refused: &Refused) -> bool {
         refused.status == Some(StatusCode::FORBIDDEN)
@@ -87,12 +94,18 @@ pub(super) const RESOURCES: &[Resource] = &[
     Resource::new("AuthPolicy", "/apis/kuadrant.io/v1/authpolicies", Need::ForPolicies),
 ];
 
-/// The path of the status of an object of the Gateway API.
+/// The Secrets of the type `kubernetes.io/tls`.
+pub(super) const TLS_SECRETS: Resource = Resource::new("Secret", "/api/v1/secrets", Need::Always);
+
+/// The path of the status of an Ingress, or of an object of the Gateway API.
 pub(super) fn status_path(key: &Key) -> String {
     let (kind, namespace, name) = key;
     let plural =
         format!("{}{}", kind.to_ascii_lowercase(), if kind.ends_with('s') { "es" } else { "s" });
     match kind.as_str() {
+        "Ingress" => {
+            format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/{plural}/{name}/status")
+        }
         "GatewayClass" => format!("{GATEWAY}/{plural}/{name}/status"),
         _ => format!("{GATEWAY}/namespaces/{namespace}/{plural}/{name}/status"),
     }
@@ -105,6 +118,8 @@ pub(super) enum Change {
     Listed(&'static str, Vec<Object>),
     Put(Object),
     Removed(Key),
+    /// No object has changed, but a status may have to: a Secret has become usable or unusable.
+    SecretsChecked,
 }
 
 /// Sends all changes of a resource, until the receiver is dropped.
@@ -196,7 +211,7 @@ async fn missing_permission(api: &Api, resource: Resource) -> Option<String> {
 async fn list(api: &Api, resource: Resource, changes: &Sender<Change>) -> Result<String, Refused> {
     let (mut objects, mut next) = (Vec::new(), String::new());
     loop {
-        let path = format!("{}?limit={PAGE}&continue={}", resource.path, encoded(&next));
+        let path = format!("{}limit={PAGE}&continue={}", resource.query(), encoded(&next));
         let mut page = api.get(&path).await?;
         if let Value::Array(items) = page["items"].take() {
             objects
@@ -222,7 +237,7 @@ async fn follow(
 ) -> Result<String, Refused> {
     let seconds = WATCH_TIMEOUT.as_secs();
     let query = format!("watch=1&allowWatchBookmarks=true&timeoutSeconds={seconds}");
-    let path = format!("{}?{query}&resourceVersion={}", resource.path, encoded(&version));
+    let path = format!("{}{query}&resourceVersion={}", resource.query(), encoded(&version));
     let mut events = api.lines(&path).await?;
     loop {
         // A connection can be dead without a sign.

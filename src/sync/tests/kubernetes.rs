@@ -114,6 +114,7 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
             }
             Change::Put(object) => format!("put {}", object.name()),
             Change::Removed(key) => format!("removed {}", key.2),
+            Change::SecretsChecked => unreachable!("a watch does not send this"),
         });
     }
     task.abort();

@@ -53,7 +53,10 @@ impl<'a> Hosts<'a> {
         for (name, host) in &mut hosts {
             host.aliases.retain(|alias| !names.contains(alias));
             host.has_redirect_site = !name.is_empty()
-                && host.paths.iter().all(|(ingress, _)| host.redirects_to_https(ingress));
+                && host
+                    .paths
+                    .iter()
+                    .all(|(ingress, entry)| host.redirects_to_https(ingress, entry));
         }
         Hosts(hosts)
     }
@@ -97,8 +100,11 @@ impl<'a> Hosts<'a> {
 
 impl Host<'_> {
     /// ingress-nginx redirects the paths of a host with a certificate, unless their Ingress opts
-    /// out.
-    pub(super) fn redirects_to_https(&self, ingress: &Ingress<'_>) -> bool {
+    /// out. The paths of ACME challenges are exempt, because HTTPS needs their certificate first.
+    pub(super) fn redirects_to_https(&self, ingress: &Ingress<'_>, entry: &Entry) -> bool {
+        if entry.path.starts_with("/.well-known/acme-challenge") {
+            return false;
+        }
         let annotations = &ingress.annotations;
         annotations.force_ssl_redirect || annotations.ssl_redirect && self.has_certificate
     }

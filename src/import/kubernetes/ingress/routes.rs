@@ -266,7 +266,9 @@ impl<'a> Context<'a> {
         for note in entry.notes.iter().chain(host_notes) {
             draft.note(note.clone());
         }
-        if shared.is_some_and(|host| !host.has_redirect_site && host.redirects_to_https(ingress)) {
+        if shared
+            .is_some_and(|host| !host.has_redirect_site && host.redirects_to_https(ingress, entry))
+        {
             add_https_redirect(&mut draft);
         }
         if let Some(auth) = &annotations.external_auth {

@@ -1,0 +1,146 @@
+//! The Ingresses and Gateways that this fleet serves, and the TLS Secrets that they name.
+//!
+//! Invariant: a reference has only hosts of its own object, and only a Secret that the object may use.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::backends::is_granted;
+use super::gateways::Gateways;
+use super::hosts::intersection;
+use super::ingress::classes::{Admission, Classes};
+use super::listeners::Condition;
+use super::objects::{Cluster, Object, list};
+use crate::import::choices::Choices;
+use crate::model::certificate::covers;
+
+/// The namespace and name of a Secret.
+pub(crate) type SecretName = (String, String);
+
+/// The objects for which this fleet takes clients.
+pub(crate) struct Served<'a> {
+    cluster: &'a Cluster,
+    pub(crate) ingresses: Vec<&'a Object>,
+    pub(crate) gateways: Vec<&'a Object>,
+}
+
+/// An object's wish that a Secret is served for its hosts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TlsReference {
+    pub(crate) secret: SecretName,
+    /// The namespace of the object, which may differ from that of the Secret.
+    pub(crate) namespace: String,
+    hosts: Hosts,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Hosts {
+    OfIngress(BTreeSet<String>),
+    /// A wildcard stands for any number of labels here. None is for all hosts.
+    OfListener(Option<String>),
+}
+
+impl<'a> Served<'a> {
+    pub(crate) fn of(cluster: &'a Cluster, choices: &Choices) -> Served<'a> {
+        let classes = Classes::read(cluster, choices);
+        let mut ingresses: Vec<&Object> = cluster.of_kind("Ingress").collect();
+        ingresses.retain(|ingress| matches!(classes.admit(ingress), Admission::Served));
+        let chosen = Gateways::of(cluster, choices);
+        let mut gateways: Vec<&Object> = cluster.of_kind("Gateway").collect();
+        gateways.retain(|gateway| {
+            let name = gateway.full_name();
+            chosen.names.contains(&name) && chosen.serves(&name)
+        });
+        Served { cluster, ingresses, gateways }
+    }
+
+    /// All references to Secrets, those of the oldest objects first.
+    pub(crate) fn tls_references(&self) -> Vec<TlsReference> {
+        let mut objects: Vec<&Object> =
+            self.gateways.iter().chain(&self.ingresses).copied().collect();
+        objects.sort_by_key(|object| object.body["metadata"]["creationTimestamp"].as_str());
+        let mut references = Vec::new();
+        for object in objects {
+            // The `tls` of a Gateway is not a list.
+            for entry in list(&object.spec()["tls"]) {
+                references.extend(of_ingress(object, entry));
+            }
+            for listener in list(&object.spec()["listeners"]) {
+                let hostname = listener["hostname"].as_str().map(str::to_ascii_lowercase);
+                let secrets = Served::secrets_of_listener(self.cluster, object, listener);
+                references.extend(secrets.into_iter().flatten().map(|secret| TlsReference {
+                    secret,
+                    namespace: object.namespace().to_owned(),
+                    hosts: Hosts::OfListener(hostname.clone()),
+                }));
+            }
+        }
+        references
+    }
+
+    /// For each of a listener's `certificateRefs` its Secret, or why the listener cannot use it.
+    pub(crate) fn secrets_of_listener(
+        cluster: &Cluster,
+        gateway: &Object,
+        listener: &Value,
+    ) -> Vec<Result<SecretName, Condition>> {
+        if listener["protocol"] != "HTTPS" {
+            return Vec::new();
+        }
+        let resolve = |reference: &Value| {
+            let namespace = reference["namespace"].as_str().unwrap_or(gateway.namespace());
+            let name = reference["name"].as_str().unwrap_or_default();
+            let kind = reference["kind"].as_str().unwrap_or("Secret");
+            if kind != "Secret" || reference["group"].as_str().is_some_and(|it| !it.is_empty()) {
+                let message = format!("{kind} {name} is not a Secret of the core group");
+                return Err(Condition::fails("InvalidCertificateRef", message));
+            }
+            if !is_granted("Secret", namespace, name, gateway, cluster) {
+                let message = format!("no ReferenceGrant allows the Secret {namespace}/{name}");
+                return Err(Condition::fails("RefNotPermitted", message));
+            }
+            Ok((namespace.to_owned(), name.to_owned()))
+        };
+        list(&listener["tls"]["certificateRefs"]).iter().map(resolve).collect()
+    }
+}
+
+impl TlsReference {
+    /// The names for which a certificate with these names is served.
+    pub(crate) fn names(&self, certified: &[String]) -> Vec<String> {
+        let mut names = Vec::new();
+        for name in certified {
+            match &self.hosts {
+                Hosts::OfIngress(hosts) => {
+                    names.extend(hosts.iter().filter(|host| covers(name, host)).cloned());
+                    // An Ingress for `*.example.com` may bring a certificate for `a.example.com`.
+                    if hosts.iter().any(|host| host != name && covers(host, name)) {
+                        names.push(name.clone());
+                    }
+                }
+                Hosts::OfListener(None) => names.push(name.clone()),
+                Hosts::OfListener(Some(hostname)) => {
+                    names.extend(intersection(hostname, name).filter(|host| covers(name, host)));
+                }
+            }
+        }
+        names
+    }
+}
+
+/// An entry of `spec.tls` is for the hosts that it lists, or else for all hosts of the rules. A wildcard
+/// there is narrowed to the hosts of the rules, unless a rule is for all hosts.
+fn of_ingress(ingress: &Object, entry: &Value) -> Option<TlsReference> {
+    let name = entry["secretName"].as_str().filter(|name| !name.is_empty())?;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_ascii_lowercase();
+    let listed: Vec<String> = list(&entry["hosts"]).iter().map(text).collect();
+    let rules = list(&ingress.spec()["rules"]);
+    let mut hosts: BTreeSet<String> = rules.iter().map(|rule| text(&rule["host"])).collect();
+    let takes_all_hosts = hosts.remove("") || rules.is_empty();
+    hosts.retain(|host| listed.is_empty() || listed.iter().any(|listed| covers(listed, host)));
+    hosts.extend(listed.into_iter().filter(|host| takes_all_hosts || !host.starts_with('*')));
+    let namespace = ingress.namespace().to_owned();
+    let secret = (namespace.clone(), name.to_owned());
+    Some(TlsReference { secret, namespace, hosts: Hosts::OfIngress(hosts) })
+}

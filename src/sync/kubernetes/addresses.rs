@@ -1,0 +1,132 @@
+//! The addresses in the status of Ingresses and Gateways, which Argo CD and external-dns wait for.
+//!
+//! Invariant: only addresses that a `sync` has written are removed. The API server records who wrote a
+//! field, so that is known after a restart, too.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use serde_json::{Value, json};
+
+use super::status::{Patch, add};
+use crate::import::kubernetes::{Cluster, Key, Object, Served, list};
+
+/// The name under which the API server records the fields that these patches write.
+const FIELD_MANAGER: &str = "tradewind-addresses";
+/// The Gateway API allows no more addresses in a status.
+const MAX_ADDRESSES: usize = 16;
+
+/// Where the published addresses come from.
+#[derive(Clone, Debug)]
+pub(crate) enum Publish {
+    Service { namespace: String, name: String },
+    Addresses(Vec<Address>),
+}
+
+/// Where clients reach the nodes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Address {
+    Ip(IpAddr),
+    Hostname(String),
+}
+
+impl Publish {
+    /// The addresses in a fixed order; none if the Service does not exist.
+    pub(super) fn addresses(&self, cluster: &Cluster) -> Option<Vec<Address>> {
+        let all: BTreeSet<Address> = match self {
+            Publish::Addresses(addresses) => addresses.iter().cloned().collect(),
+            Publish::Service { namespace, name } => {
+                let texts = of_service(cluster.get("Service", namespace, name)?);
+                texts.into_iter().filter_map(Value::as_str).filter_map(Address::parse).collect()
+            }
+        };
+        Some(all.into_iter().take(MAX_ADDRESSES).collect())
+    }
+}
+
+impl Address {
+    /// Reads an IP address or a host name, without a port.
+    pub(crate) fn parse(text: &str) -> Option<Address> {
+        if let Ok(ip) = text.parse() {
+            return Some(Address::Ip(ip));
+        }
+        let name = text.trim_end_matches('.').to_ascii_lowercase();
+        let is_valid = rustls::pki_types::DnsName::try_from(name.as_str()).is_ok();
+        (is_valid && !name.contains('_')).then_some(Address::Hostname(name))
+    }
+
+    fn for_ingress(&self) -> Value {
+        match self {
+            Address::Ip(ip) => json!({ "ip": ip.to_string() }),
+            Address::Hostname(name) => json!({ "hostname": name }),
+        }
+    }
+
+    fn for_gateway(&self) -> Value {
+        match self {
+            Address::Ip(ip) => json!({ "type": "IPAddress", "value": ip.to_string() }),
+            Address::Hostname(name) => json!({ "type": "Hostname", "value": name }),
+        }
+    }
+}
+
+/// The patches after which the served objects have these addresses, and no other object has them from us.
+pub(super) fn patches(cluster: &Cluster, served: &Served<'_>, addresses: &[Address]) -> Vec<Patch> {
+    let served = served.ingresses.iter().chain(&served.gateways);
+    let served: BTreeSet<&Key> = served.map(|object| &object.key).collect();
+    let for_ingresses: Vec<Value> = addresses.iter().map(Address::for_ingress).collect();
+    let for_gateways: Vec<Value> = addresses.iter().map(Address::for_gateway).collect();
+    let mut patches = Vec::new();
+    for object in cluster.of_kind("Ingress").chain(cluster.of_kind("Gateway")) {
+        let is_ingress = object.key.0 == "Ingress";
+        let status = &object.body["status"];
+        let held = list(if is_ingress {
+            &status["loadBalancer"]["ingress"]
+        } else {
+            &status["addresses"]
+        });
+        let ours = if is_ingress { &for_ingresses } else { &for_gateways };
+        let is_served = served.contains(&object.key);
+        let new = if is_served && !ours.is_empty() {
+            (held != ours).then(|| json!(ours))
+        } else {
+            // Other addresses on an object that is not served are those of a `sync` for another fleet.
+            let is_stale = !held.is_empty() && (is_served || held == ours);
+            (is_stale && is_written_by_sync(object)).then_some(Value::Null)
+        };
+        match new {
+            None => {}
+            Some(new) if is_ingress => {
+                add(object, json!({ "loadBalancer": { "ingress": new } }), &mut patches);
+            }
+            Some(new) => add(object, json!({ "addresses": new }), &mut patches),
+        }
+    }
+    for patch in &mut patches {
+        patch.path = format!("{}?fieldManager={FIELD_MANAGER}", patch.path);
+    }
+    patches
+}
+
+fn is_written_by_sync(object: &Object) -> bool {
+    list(&object.body["metadata"]["managedFields"]).iter().any(|entry| {
+        let status = &entry["fieldsV1"]["f:status"];
+        let fields = [&status["f:loadBalancer"]["f:ingress"], &status["f:addresses"]];
+        entry["manager"] == FIELD_MANAGER && fields.iter().any(|field| !field.is_null())
+    })
+}
+
+/// The addresses of a Service for clients. A cluster IP is used only if there will be no other address.
+fn of_service(service: &Object) -> Vec<&Value> {
+    let spec = service.spec();
+    let balancers = list(&service.body["status"]["loadBalancer"]["ingress"]).iter();
+    let balancers =
+        balancers.map(|one| if one["ip"].is_null() { &one["hostname"] } else { &one["ip"] });
+    let mut all: Vec<&Value> = balancers.chain(list(&spec["externalIPs"])).collect();
+    if spec["type"] == "ExternalName" {
+        all.push(&spec["externalName"]);
+    } else if all.is_empty() && spec["type"] != "LoadBalancer" {
+        all.extend(list(&spec["clusterIPs"]).iter().filter(|ip| *ip != "None"));
+    }
+    all
+}

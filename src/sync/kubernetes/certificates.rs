@@ -1,0 +1,150 @@
+//! Decides which certificates of Secrets are uploaded and which are removed. `secrets` does the I/O.
+//!
+//! Invariant: a name gets its certificates from the objects of one namespace, that of the oldest object
+//! with a usable Secret. So a team cannot replace another team's certificate by one that lasts longer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+
+use crate::console::client::UploadRow;
+use crate::import::kubernetes::{SecretName, TlsReference};
+use crate::model::certificate::chain_digest;
+use crate::model::moment::WallTime;
+use crate::tls::certified_key::{CertificateError, CertificateFiles};
+use crate::tls::upload::CertificatePair;
+
+/// The Secrets that cannot be used, each with a message.
+pub(super) type SecretFaults = BTreeMap<SecretName, String>;
+
+/// The certificate of a Secret, or why it has none.
+pub(super) type Content = Result<CertificatePair, String>;
+
+/// What has to change at the orchestrator.
+#[derive(Default)]
+pub(super) struct Plan<'a> {
+    pub(super) uploads: Vec<(&'a SecretName, &'a CertificatePair, Vec<String>)>,
+    /// Names by their sources.
+    pub(super) removals: BTreeMap<&'a str, Vec<String>>,
+    pub(super) faults: SecretFaults,
+    /// Names that another namespace has, for the log.
+    pub(super) conflicts: Vec<String>,
+}
+
+/// Reads the certificate of a Secret.
+pub(super) fn content(secret: &Value) -> Content {
+    let entry = |key: &str| {
+        let bytes = secret["data"][key].as_str().and_then(|text| STANDARD.decode(text).ok());
+        bytes.filter(|bytes| !bytes.is_empty()).ok_or_else(|| format!("{key} is empty"))
+    };
+    let files = CertificateFiles::of_secret(entry("tls.crt")?, entry("tls.key")?);
+    CertificatePair::of_files(&files).map_err(|why| match why {
+        CertificateError::NoKey => "tls.key contains no private key".to_owned(),
+        why => format!("tls.crt {why}"),
+    })
+}
+
+/// The source under which the orchestrator stores the certificate of a Secret.
+pub(super) fn source(prefix: &str, (namespace, name): &SecretName) -> String {
+    format!("{prefix}secret/{namespace}/{name}")
+}
+
+/// Compares the Secrets that exist with the uploads that the orchestrator has. The last certificate of
+/// a Secret stays in use while the Secret exists but is unusable.
+pub(super) fn plan<'a>(
+    references: &'a [TlsReference],
+    secrets: &'a BTreeMap<SecretName, Content>,
+    held: &'a [UploadRow],
+    prefix: &str,
+    now: WallTime,
+) -> Plan<'a> {
+    let own = format!("{prefix}secret/");
+    let mut by_source: BTreeMap<&str, BTreeMap<&str, &UploadRow>> = BTreeMap::new();
+    for row in held.iter().filter(|row| row.source.starts_with(&own)) {
+        by_source.entry(&row.source).or_default().insert(&row.name, row);
+    }
+    let mut plan = Plan::default();
+    let mut owners: BTreeMap<String, &str> = BTreeMap::new();
+    let mut wanted: BTreeMap<&SecretName, BTreeSet<String>> = BTreeMap::new();
+    for reference in references {
+        let secret = &reference.secret;
+        let names = match usable(secrets.get(secret), now) {
+            Ok(pair) => reference.names(&pair.names),
+            Err(why) => {
+                plan.add_fault(secret, why);
+                let rows = by_source.get(source(prefix, secret).as_str());
+                let rows = rows.filter(|_| secrets.contains_key(secret)).into_iter().flatten();
+                reference.names(&rows.map(|(name, _)| (*name).to_owned()).collect::<Vec<_>>())
+            }
+        };
+        let kept = wanted.entry(secret).or_default();
+        for name in names {
+            let owner = *owners.entry(name.clone()).or_insert(&reference.namespace);
+            if owner == reference.namespace {
+                kept.insert(name);
+            } else {
+                plan.conflicts.push(format!(
+                    "the Secret {}/{} is not served for {name}, because an older object in the \
+                     namespace {owner} has a certificate for that host",
+                    secret.0, secret.1
+                ));
+            }
+        }
+    }
+    for (secret, names) in wanted {
+        let mut rows = by_source.remove(source(prefix, secret).as_str()).unwrap_or_default();
+        if let Ok(pair) = usable(secrets.get(secret), now) {
+            plan.add_upload(secret, pair, &names, &rows);
+        }
+        rows.retain(|name, _| !names.contains(*name));
+        plan.add_removals(rows.into_values());
+    }
+    plan.add_removals(by_source.into_values().flat_map(BTreeMap::into_values));
+    plan
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn add_fault(&mut self, secret: &SecretName, why: &str) {
+        let message = format!("the Secret {}/{} cannot be used: {why}", secret.0, secret.1);
+        self.faults.insert(secret.clone(), message);
+    }
+
+    fn add_upload(
+        &mut self,
+        secret: &'a SecretName,
+        pair: &'a CertificatePair,
+        names: &BTreeSet<String>,
+        held: &BTreeMap<&str, &UploadRow>,
+    ) {
+        if names.is_empty() {
+            let certified = pair.names.join(", ");
+            let why =
+                format!("its certificate for {certified} fits no host that its object may use");
+            return self.add_fault(secret, &why);
+        }
+        let digest = chain_digest(&pair.chain);
+        let differs =
+            |name: &&String| held.get(name.as_str()).is_none_or(|it| it.digest[..] != digest);
+        let changed: Vec<String> = names.iter().filter(differs).cloned().collect();
+        if !changed.is_empty() {
+            self.uploads.push((secret, pair, changed));
+        }
+    }
+
+    fn add_removals(&mut self, rows: impl Iterator<Item = &'a UploadRow>) {
+        for row in rows {
+            self.removals.entry(&row.source).or_default().push(row.name.clone());
+        }
+    }
+}
+
+fn usable(content: Option<&Content>, now: WallTime) -> Result<&CertificatePair, &str> {
+    match content {
+        None => Err("it does not exist, or its type is not kubernetes.io/tls"),
+        Some(Err(why)) => Err(why),
+        Some(Ok(pair)) if pair.ends <= now => Err("its certificate has expired"),
+        Some(Ok(pair)) => Ok(pair),
+    }
+}

@@ -1,0 +1,199 @@
+//! Published addresses, and the certificates of Secrets.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::addresses::{self, Address, Publish};
+use super::certificates::{Content, content, plan, source};
+use crate::console::client::UploadRow;
+use crate::import::choices::Choices;
+use crate::import::kubernetes::{Cluster, Object, SecretName, Served};
+use crate::model::certificate::chain_digest;
+use crate::model::moment::WallTime;
+
+type Secrets = BTreeMap<SecretName, Content>;
+
+const NOW: WallTime = WallTime(1_800_000_000_000);
+
+fn put(cluster: &mut Cluster, kind: &str, full_name: &str, mut body: Value) {
+    let (namespace, name) = full_name.split_once('/').unwrap();
+    body["metadata"]["namespace"] = json!(namespace);
+    body["metadata"]["name"] = json!(name);
+    cluster.put(Object::of_kind(kind, body).unwrap());
+}
+
+fn cluster() -> Cluster {
+    let mut cluster = Cluster::for_controller(Some("ours".to_owned()));
+    put(&mut cluster, "IngressClass", "/edge", json!({ "spec": { "controller": "ours" } }));
+    put(&mut cluster, "GatewayClass", "/edge", json!({ "spec": { "controllerName": "ours" } }));
+    cluster
+}
+
+/// An Ingress of our class that names the Secret `tls`.
+fn ingress(created: &str, rule_hosts: &[&str], tls_hosts: &[&str]) -> Value {
+    let rules: Vec<Value> = rule_hosts.iter().map(|host| json!({ "host": host })).collect();
+    let tls = json!([{ "secretName": "tls", "hosts": tls_hosts }]);
+    let spec = json!({ "ingressClassName": "edge", "rules": rules, "tls": tls });
+    json!({ "metadata": { "creationTimestamp": created }, "spec": spec })
+}
+
+fn secret(namespace: &str, names: &[&str]) -> (SecretName, Content) {
+    let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+    let made = rcgen::generate_simple_self_signed(names).unwrap();
+    let data = json!({
+        "tls.crt": STANDARD.encode(made.cert.pem()),
+        "tls.key": STANDARD.encode(made.signing_key.serialize_pem()),
+    });
+    ((namespace.to_owned(), "tls".to_owned()), content(&json!({ "data": data })))
+}
+
+/// Carries out the plan on `held`, and returns its steps.
+fn synced(cluster: &Cluster, secrets: &Secrets, held: &mut Vec<UploadRow>) -> Vec<String> {
+    let references = Served::of(cluster, &Choices::default()).tls_references();
+    let before = held.clone();
+    let plan = plan(&references, secrets, &before, "k-", NOW);
+    let mut steps = Vec::new();
+    for (secret, pair, names) in plan.uploads {
+        for name in names {
+            steps.push(format!("+{name} {}", secret.0));
+            let source = source("k-", secret);
+            held.retain(|row| row.source != source || row.name != name);
+            let digest = Bytes::copy_from_slice(&chain_digest(&pair.chain));
+            held.push(UploadRow { name, source, begins: 0, expires: 0, digest, is_exposed: false });
+        }
+    }
+    for (source, names) in plan.removals {
+        steps.extend(names.iter().map(|name| format!("-{name}")));
+        held.retain(|row| row.source != source || !names.contains(&row.name));
+    }
+    steps
+}
+
+#[test]
+fn a_certificate_is_served_only_for_the_hosts_of_its_ingress() {
+    let secrets = Secrets::from([secret("shop", &["*.example.com", "bank.example"])]);
+    for (rules, tls, expected) in [
+        (&["a.example.com"][..], &[][..], &["+a.example.com shop"][..]),
+        (&["a.example.com"], &["*.example.com"], &["+a.example.com shop"]),
+        (&["a.example.com", "b.example.com"], &["b.example.com"], &["+b.example.com shop"]),
+        (&["*.example.com"], &["*.example.com"], &["+*.example.com shop"]),
+        (&["a.b.example.com"], &[], &[]),
+        (&[""], &[], &[]),
+    ] {
+        let mut cluster = cluster();
+        put(&mut cluster, "Ingress", "shop/web", ingress("1", rules, tls));
+        assert_eq!(synced(&cluster, &secrets, &mut Vec::new()), expected, "{rules:?} {tls:?}");
+    }
+}
+
+#[test]
+fn uploads_follow_the_life_of_a_secret_and_leave_other_sources_alone() {
+    let mut cluster = cluster();
+    put(&mut cluster, "Ingress", "shop/web", ingress("1", &["a.example"], &[]));
+    let foreign = |source: &str| UploadRow {
+        name: "a.example".to_owned(),
+        source: source.to_owned(),
+        begins: 0,
+        expires: 0,
+        digest: Bytes::new(),
+        is_exposed: false,
+    };
+    let held = &mut vec![foreign("upload"), foreign("k-2-secret/shop/tls")];
+    let valid = || Secrets::from([secret("shop", &["a.example"])]);
+    let first = valid();
+    assert_eq!(synced(&cluster, &first, held), ["+a.example shop"]);
+    assert!(synced(&cluster, &first, held).is_empty(), "nothing has changed");
+    assert_eq!(synced(&cluster, &valid(), held), ["+a.example shop"], "renewed");
+    let broken = Secrets::from([(secret("shop", &["a.example"]).0, content(&json!({})))]);
+    assert!(synced(&cluster, &broken, held).is_empty(), "the last certificate stays");
+    assert_eq!(synced(&cluster, &Secrets::new(), held), ["-a.example"], "deleted");
+    assert_eq!(synced(&cluster, &first, held), ["+a.example shop"]);
+    let mut moved = ingress("1", &["a.example"], &[]);
+    moved["spec"]["ingressClassName"] = json!("other");
+    put(&mut cluster, "Ingress", "shop/web", moved);
+    assert_eq!(synced(&cluster, &first, held), ["-a.example"], "no longer served");
+    assert_eq!(held.len(), 2);
+}
+
+#[test]
+fn the_oldest_object_with_a_usable_secret_keeps_its_host() {
+    let mut cluster = cluster();
+    put(&mut cluster, "Ingress", "shop/web", ingress("1", &["a.example"], &[]));
+    put(&mut cluster, "Ingress", "blog/web", ingress("2", &["a.example", "b.example"], &[]));
+    let mut secrets = Secrets::from([secret("blog", &["a.example", "b.example"])]);
+    let held = &mut Vec::new();
+    assert_eq!(synced(&cluster, &secrets, held), ["+a.example blog", "+b.example blog"]);
+    secrets.extend([secret("shop", &["a.example"])]);
+    assert_eq!(synced(&cluster, &secrets, held), ["+a.example shop", "-a.example"]);
+}
+
+#[test]
+fn a_listener_uses_a_secret_of_another_namespace_only_with_a_grant() {
+    let mut cluster = cluster();
+    let tls = json!({ "certificateRefs": [{ "name": "tls", "namespace": "vault" }] });
+    let listener = json!({ "protocol": "HTTPS", "hostname": "*.example.com", "tls": tls });
+    let spec = json!({ "gatewayClassName": "edge", "listeners": [listener] });
+    put(&mut cluster, "Gateway", "infra/edge", json!({ "spec": spec }));
+    let secrets = Secrets::from([secret("vault", &["a.b.example.com", "bank.example"])]);
+    let held = &mut Vec::new();
+    for (to, expected) in [
+        (json!({ "kind": "Service" }), &[][..]),
+        (json!({ "kind": "Secret", "name": "tls" }), &["+a.b.example.com vault"][..]),
+        (json!({ "kind": "Secret", "name": "other" }), &["-a.b.example.com"][..]),
+    ] {
+        let spec = json!({ "from": [{ "kind": "Gateway", "namespace": "infra" }], "to": [to] });
+        put(&mut cluster, "ReferenceGrant", "vault/grant", json!({ "spec": spec }));
+        assert_eq!(synced(&cluster, &secrets, held), expected);
+    }
+}
+
+#[test]
+fn an_address_is_removed_only_if_sync_has_written_it() {
+    let ours = [Address::parse("192.0.2.1").unwrap()];
+    let (set, cleared) = (Some(json!([{ "ip": "192.0.2.1" }])), Some(Value::Null));
+    for (class, held, manager, addresses, expected) in [
+        ("edge", "192.0.2.9", "nginx", &ours[..], &set),
+        ("edge", "192.0.2.1", "nginx", &ours[..], &None),
+        ("edge", "192.0.2.9", "nginx", &[][..], &None),
+        ("edge", "192.0.2.1", "tradewind-addresses", &[][..], &cleared),
+        ("other", "192.0.2.1", "tradewind-addresses", &ours[..], &cleared),
+        ("other", "192.0.2.9", "tradewind-addresses", &ours[..], &None),
+        ("other", "192.0.2.1", "nginx", &ours[..], &None),
+    ] {
+        let mut cluster = cluster();
+        let fields = json!({ "f:status": { "f:loadBalancer": { "f:ingress": {} } } });
+        let object = json!({
+            "metadata": { "managedFields": [{ "manager": manager, "fieldsV1": fields }] },
+            "spec": { "ingressClassName": class },
+            "status": { "loadBalancer": { "ingress": [{ "ip": held }] } },
+        });
+        put(&mut cluster, "Ingress", "shop/web", object);
+        let served = Served::of(&cluster, &Choices::default());
+        let patch = addresses::patches(&cluster, &served, addresses).pop();
+        let new = patch.map(|patch| patch.change["status"]["loadBalancer"]["ingress"].clone());
+        assert_eq!(new, *expected, "{class} {held} {manager}");
+    }
+}
+
+#[test]
+fn a_load_balancer_without_an_address_does_not_publish_its_cluster_ip() {
+    let publish = Publish::Service { namespace: "edge".to_owned(), name: "nodes".to_owned() };
+    let mut cluster = cluster();
+    assert_eq!(publish.addresses(&cluster), None);
+    for (kind, balancers, expected) in [
+        ("LoadBalancer", json!([]), None),
+        ("LoadBalancer", json!([{ "hostname": "LB.example" }]), Some("lb.example")),
+        ("ClusterIP", json!([]), Some("10.0.0.1")),
+    ] {
+        let spec = json!({ "type": kind, "clusterIPs": ["10.0.0.1"] });
+        let service =
+            json!({ "spec": spec, "status": { "loadBalancer": { "ingress": balancers } } });
+        put(&mut cluster, "Service", "edge/nodes", service);
+        assert_eq!(publish.addresses(&cluster).unwrap().pop(), expected.and_then(Address::parse));
+    }
+    assert_eq!(Address::parse("lb.example:443"), None);
+}
