@@ -1,0 +1,128 @@
+{{/* What the names of all objects begin with. It is short enough for the labels of a StatefulSet. */}}
+{{- define "tradewind.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-tradewind" .Release.Name) (contains "tradewind" .Release.Name) -}}
+{{- $name | trunc 38 | trimSuffix "-" -}}
+{{- end -}}
+
+{{/* The following templates take a dictionary: `root` is the context, `part` a key of the values. */}}
+{{- define "tradewind.selector" -}}
+app.kubernetes.io/name: tradewind
+app.kubernetes.io/instance: {{ .root.Release.Name | quote }}
+app.kubernetes.io/component: {{ .part }}
+{{- end -}}
+
+{{- define "tradewind.labels" -}}
+{{ include "tradewind.selector" . }}
+app.kubernetes.io/version: {{ .root.Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .root.Release.Service }}
+{{- end -}}
+
+{{/* The metadata of an object in the release's namespace. `name` replaces `part` in its name. */}}
+{{- define "tradewind.metadata" -}}
+name: {{ include "tradewind.name" .root }}-{{ .name | default .part }}
+namespace: {{ .root.Release.Namespace | quote }}
+labels:
+  {{- include "tradewind.labels" . | nindent 2 }}
+{{- with .annotations }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{- define "tradewind.podMetadata" -}}
+{{- $values := index .root.Values .part -}}
+labels:
+  {{- include "tradewind.labels" . | nindent 2 }}
+  {{- with $values.podLabels }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- with $values.podAnnotations }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{/* The fields that all pods have. They pass the level `restricted` of Pod Security. */}}
+{{- define "tradewind.pod" -}}
+{{- $values := index .root.Values .part -}}
+# The variables of a Service named tradewind-... would look like settings of the program.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+{{- with .root.Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- range $key := list "priorityClassName" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" }}
+{{- with index $values $key }}
+{{ $key }}:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+{{- if not $values.topologySpreadConstraints }}
+topologySpreadConstraints:
+  - maxSkew: 1
+    topologyKey: kubernetes.io/hostname
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels:
+        {{- include "tradewind.selector" . | nindent 8 }}
+{{- end }}
+{{- end -}}
+
+{{/* The fields that all containers have. */}}
+{{- define "tradewind.container" -}}
+{{- $values := index .root.Values .part -}}
+{{- $image := .root.Values.image -}}
+name: {{ .part }}
+image: {{ printf "%s:%s" $image.repository ($image.tag | default .root.Chart.AppVersion) | quote }}
+imagePullPolicy: {{ $image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+resources:
+  {{- toYaml ($values.resources | default dict) | nindent 2 }}
+env:
+  - name: POD_NAME
+    valueFrom: { fieldRef: { fieldPath: metadata.name } }
+  {{- with $values.extraEnv }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end -}}
+
+{{/* The probes of a container. The argument is the name of its control port. */}}
+{{- define "tradewind.probes" -}}
+startupProbe:
+  httpGet: { path: /livez, port: {{ . }} }
+  periodSeconds: 2
+  failureThreshold: 150
+livenessProbe:
+  httpGet: { path: /livez, port: {{ . }} }
+  periodSeconds: 10
+  timeoutSeconds: 5
+readinessProbe:
+  httpGet: { path: /readyz, port: {{ . }} }
+  periodSeconds: 2
+  timeoutSeconds: 2
+{{- end -}}
+
+{{/* The type of a Service. The argument is its `service` in the values. */}}
+{{- define "tradewind.serviceType" -}}
+type: {{ .type }}
+{{- if and .loadBalancerClass (eq .type "LoadBalancer") }}
+loadBalancerClass: {{ .loadBalancerClass | quote }}
+{{- end }}
+{{- end -}}
+
+{{- define "tradewind.serviceAccount" -}}
+{{ .Values.sync.serviceAccount.name | default (printf "%s-sync" (include "tradewind.name" .)) }}
+{{- end -}}

@@ -1,0 +1,61 @@
+{{- /* Renders nothing. It reports all values that are missing or contradict each other at once. */ -}}
+{{- $wrong := list }}
+{{- $nodes := .Values.nodes }}
+{{- $sync := .Values.sync }}
+{{- $orchestrator := .Values.orchestrator }}
+{{- if not (or $nodes.enabled $sync.enabled $orchestrator.enabled) }}
+{{- $wrong = append $wrong "nothing would be installed: enable nodes, sync or orchestrator" }}
+{{- end }}
+{{- if not .Values.image.repository }}
+{{- $wrong = append $wrong "image.repository is missing: build the Dockerfile, push the image to your registry, and name it here" }}
+{{- end }}
+
+{{- if $nodes.enabled }}
+{{- if not $nodes.tokenSecret }}
+{{- $wrong = append $wrong "nodes.tokenSecret is missing: name the Secret that has, or will have, the output of `tradewind join-token --group NAME --region REGION` under the key `token`" }}
+{{- end }}
+{{- if and $nodes.relay.advertise (not $nodes.relay.enabled) }}
+{{- $wrong = append $wrong "nodes.relay.advertise needs nodes.relay.enabled" }}
+{{- end }}
+{{- end }}
+
+{{- if $sync.enabled }}
+{{- if not $sync.tokenSecret }}
+{{- $wrong = append $wrong "sync.tokenSecret is missing: name the Secret that has, or will have, the output of `tradewind token NAME --role writer` under the key `token`" }}
+{{- end }}
+{{- if and $sync.publish.service $sync.publish.addresses }}
+{{- $wrong = append $wrong "sync.publish.service and sync.publish.addresses exclude each other: remove one" }}
+{{- end }}
+{{- if and $sync.publish.enabled (not (or $nodes.enabled $sync.publish.service $sync.publish.addresses)) }}
+{{- $wrong = append $wrong "without nodes there is no address to publish: set sync.publish.service or sync.publish.addresses, or sync.publish.enabled=false" }}
+{{- end }}
+{{- if and $sync.via (not $sync.region) }}
+{{- $wrong = append $wrong "sync.via needs sync.region, the region in the token of this cluster's nodes" }}
+{{- end }}
+{{- if and $sync.via $nodes.enabled (not $nodes.relay.enabled) }}
+{{- $wrong = append $wrong "sync.via needs nodes.relay.enabled, or other regions cannot reach the pods of this cluster" }}
+{{- end }}
+{{- if and $sync.nodes (not $sync.pools) }}
+{{- $wrong = append $wrong "sync.nodes needs sync.pools, because only pools are written at nodes" }}
+{{- end }}
+{{- if not (or $sync.serviceAccount.create $sync.serviceAccount.name) }}
+{{- $wrong = append $wrong "sync.serviceAccount.name is missing: name an account that exists, or set sync.serviceAccount.create=true" }}
+{{- end }}
+{{- end }}
+
+{{- if $orchestrator.enabled }}
+{{- $several := gt (int $orchestrator.replicas) 1 }}
+{{- if and $several (not $orchestrator.store) }}
+{{- $wrong = append $wrong "several orchestrators need orchestrator.store, an etcd that they share" }}
+{{- end }}
+{{- if and $orchestrator.store (not $orchestrator.keysSecret) }}
+{{- $wrong = append $wrong "orchestrator.store needs orchestrator.keysSecret, a Secret with cluster.key and authority.key, because etcd never holds the keys" }}
+{{- end }}
+{{- if and $several $orchestrator.advertise (not (contains "$(POD_NAME)" $orchestrator.advertise)) }}
+{{- $wrong = append $wrong "each orchestrator needs an address of its own: put $(POD_NAME) into orchestrator.advertise" }}
+{{- end }}
+{{- end }}
+
+{{- if $wrong }}
+{{- fail (printf "\n\nThe values are not complete (see docs/guides/helm.md):\n  * %s" (join "\n  * " $wrong)) }}
+{{- end }}

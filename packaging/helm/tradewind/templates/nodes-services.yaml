@@ -1,0 +1,50 @@
+{{- if .Values.nodes.enabled }}
+{{- $values := .Values.nodes }}
+{{- $part := dict "root" . "part" "nodes" }}
+# For clients.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "tradewind.metadata" (dict "root" . "part" "nodes" "annotations" $values.service.annotations) | nindent 2 }}
+spec:
+  {{- include "tradewind.serviceType" $values.service | nindent 2 }}
+  {{- if ne $values.service.type "ClusterIP" }}
+  externalTrafficPolicy: {{ $values.service.externalTrafficPolicy }}
+  {{- end }}
+  selector:
+    {{- include "tradewind.selector" $part | nindent 4 }}
+  ports:
+    - { name: http, port: {{ $values.service.httpPort }}, targetPort: http }
+    - { name: https, port: {{ $values.service.httpsPort }}, targetPort: https }
+    {{- if $values.http3 }}
+    - { name: http3, port: {{ $values.service.httpsPort }}, targetPort: http3, protocol: UDP }
+    {{- end }}
+---
+# The name under which a new node finds the others.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "tradewind.metadata" (dict "root" . "part" "nodes" "name" "peers") | nindent 2 }}
+spec:
+  clusterIP: None
+  # A drained node is not ready, but it still has the rules.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "tradewind.selector" $part | nindent 4 }}
+  ports:
+    - { name: peer, port: 7500, targetPort: peer }
+{{- if $values.relay.advertise }}
+---
+# For the nodes of other regions.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "tradewind.metadata" (dict "root" . "part" "nodes" "name" "relays" "annotations" $values.relay.service.annotations) | nindent 2 }}
+spec:
+  {{- include "tradewind.serviceType" $values.relay.service | nindent 2 }}
+  selector:
+    {{- include "tradewind.selector" $part | nindent 4 }}
+  ports:
+    - { name: relay, port: {{ $values.relay.service.port }}, targetPort: relay }
+{{- end }}
+{{- end }}

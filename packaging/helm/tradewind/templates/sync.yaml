@@ -1,0 +1,99 @@
+{{- if .Values.sync.enabled }}
+{{- $values := .Values.sync }}
+{{- $part := dict "root" . "part" "sync" }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "tradewind.metadata" $part | nindent 2 }}
+spec:
+  replicas: {{ $values.replicas }}
+  # The program has no port to probe, so a pod that fails at its start must not count as available.
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      {{- include "tradewind.selector" $part | nindent 6 }}
+  template:
+    metadata:
+      {{- include "tradewind.podMetadata" $part | nindent 6 }}
+    spec:
+      {{- include "tradewind.pod" $part | nindent 6 }}
+      serviceAccountName: {{ include "tradewind.serviceAccount" . | quote }}
+      containers:
+        - {{ include "tradewind.container" $part | nindent 10 | trim }}
+          args:
+            - sync
+            - kubernetes
+            - --replica
+            - --token-file=/run/tradewind/token/token
+            - {{ printf "--prefix=%s" $values.prefix | quote }}
+            - {{ printf "--controller=%s" $values.controller | quote }}
+            {{- with .Values.orchestrators }}
+            - {{ printf "--orchestrator=%s" (join "," .) | quote }}
+            {{- end }}
+            {{- if $values.ingressClass.create }}
+            - {{ printf "--ingress-class=%s" $values.ingressClass.name | quote }}
+            {{- end }}
+            {{- range $values.gateways }}
+            - {{ printf "--gateway=%s" . | quote }}
+            {{- end }}
+            {{- if and $values.publish.enabled $values.publish.addresses }}
+            - {{ printf "--publish-address=%s" (join "," $values.publish.addresses) | quote }}
+            {{- else if $values.publish.enabled }}
+            - --publish-service={{ $values.publish.service | default (printf "%s/%s-nodes" .Release.Namespace (include "tradewind.name" .)) }}
+            {{- end }}
+            {{- if $values.secrets }}
+            - --secrets
+            {{- end }}
+            {{- range $flag := list "pools" "region" "via" }}
+            {{- with index $values $flag }}
+            - {{ printf "--%s=%s" $flag . | quote }}
+            {{- end }}
+            {{- end }}
+            {{- range $values.nodes }}
+            - {{ printf "--node=%s" . | quote }}
+            {{- end }}
+            {{- range $values.extraArgs }}
+            - {{ . | quote }}
+            {{- end }}
+          volumeMounts:
+            - { name: token, mountPath: /run/tradewind/token, readOnly: true }
+            {{- with $values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        - name: token
+          secret:
+            secretName: {{ $values.tokenSecret | quote }}
+            items: [{ key: token, path: token }]
+            # 0440: only the group of the pod can read it.
+            defaultMode: 288
+        {{- with $values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+{{- if $values.ingressClass.create }}
+---
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata:
+  name: {{ $values.ingressClass.name | quote }}
+  labels:
+    {{- include "tradewind.labels" $part | nindent 4 }}
+  {{- if $values.ingressClass.default }}
+  annotations:
+    ingressclass.kubernetes.io/is-default-class: "true"
+  {{- end }}
+spec:
+  controller: {{ $values.controller | quote }}
+{{- end }}
+{{- if $values.gatewayClass.create }}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata:
+  name: {{ $values.gatewayClass.name | quote }}
+  labels:
+    {{- include "tradewind.labels" $part | nindent 4 }}
+spec:
+  controllerName: {{ $values.controller | quote }}
+{{- end }}
+{{- end }}

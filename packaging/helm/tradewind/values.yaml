@@ -1,0 +1,156 @@
+# docs/guides/helm.md describes the installation. Each of nodes, sync and orchestrator can be switched off.
+
+image:
+  # Required: where you have pushed the image that the Dockerfile builds.
+  repository: ""
+  # The default is the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# URLs of orchestrators for nodes and sync, as http://HOST:7400. By default they use those in their tokens.
+orchestrators: []
+
+nodes:
+  enabled: true
+  # Deployment or DaemonSet.
+  kind: Deployment
+  replicas: 2
+  # Required: a Secret whose key `token` has the output of `tradewind join-token --group`.
+  tokenSecret: ""
+  # Threads that serve clients. Without this flag, a pod would start one for each core of its machine.
+  trafficThreads: 2
+  # After SIGTERM, a node takes new connections for so long, while load balancers remove it.
+  drainDelaySeconds: 10
+  # Then running requests have so long to finish. The pod's grace period is 5 s longer than both.
+  drainTimeoutSeconds: 15
+  # Also serve HTTP/3. The load balancer must support TCP and UDP at one port.
+  http3: false
+  service:
+    type: LoadBalancer
+    # Local keeps the addresses of clients.
+    externalTrafficPolicy: Local
+    loadBalancerClass: ""
+    annotations: {}
+    httpPort: 80
+    httpsPort: 443
+  # Forward the requests of other regions to the pods of this cluster (sync.via).
+  relay:
+    enabled: false
+    # IP:PORT at which other regions reach the Service below. Empty if they reach the pods' addresses.
+    advertise: ""
+    service:
+      type: LoadBalancer
+      loadBalancerClass: ""
+      annotations: {}
+      port: 7600
+  # Only a Deployment gets one.
+  disruptionBudget:
+    enabled: true
+    maxUnavailable: 1
+  resources:
+    requests: { cpu: 250m, memory: 256Mi }
+    limits: { memory: 1Gi }
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  # By default, pods prefer different machines.
+  topologySpreadConstraints: []
+
+sync:
+  enabled: true
+  replicas: 2
+  # Required: a Secret whose key `token` has the output of `tradewind token NAME --role writer`.
+  tokenSecret: ""
+  # Each Kubernetes cluster of a fleet needs its own. All other rules with this prefix are deleted.
+  prefix: kubernetes-
+  controller: tradewind.dev/controller
+  ingressClass:
+    create: true
+    name: tradewind
+    # Also serve the Ingresses that name no class.
+    default: false
+  # Needs the custom resources of the Gateway API.
+  gatewayClass:
+    create: false
+    name: tradewind
+  # The Gateways that this fleet serves, as NAMESPACE/NAME; needed if there are several.
+  gateways: []
+  # Write addresses into the status of Ingresses and Gateways: by default those of the nodes' Service.
+  publish:
+    enabled: true
+    # NAMESPACE/NAME of another Service.
+    service: ""
+    # IP addresses or host names, in place of a Service.
+    addresses: []
+  # Serve the TLS Secrets that Ingresses and Gateways name. The role can then read every Secret.
+  secrets: false
+  # One service in several clusters: the flags --pools, --region, --via and --node.
+  pools: ""
+  region: ""
+  via: ""
+  nodes: []
+  rbac:
+    create: true
+  serviceAccount:
+    create: true
+    # The default is the name of the Deployment.
+    name: ""
+  resources:
+    requests: { cpu: 50m, memory: 128Mi }
+    limits: { memory: 1Gi }
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+
+orchestrator:
+  enabled: true
+  # More than one needs `store`.
+  replicas: 1
+  # HOST[:PORT] at which nodes reach it; $(POD_NAME) stands for the name of the pod. The default is the
+  # pod's DNS name, which only this Kubernetes cluster resolves.
+  advertise: ""
+  # A Secret with cluster.key and authority.key. Without it, the first start creates both in the volume.
+  keysSecret: ""
+  # An etcd that exists, as etcd://HOST:PORT,HOST:PORT/PREFIX, in place of the volume. Needs keysSecret.
+  store: ""
+  volume:
+    size: 2Gi
+    storageClassName: ""
+  # A Service through which other clusters reach the gRPC port.
+  service:
+    enabled: false
+    type: LoadBalancer
+    loadBalancerClass: ""
+    annotations: {}
+    port: 7400
+  resources:
+    requests: { cpu: 100m, memory: 256Mi }
+    limits: { memory: 2Gi }
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
