@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use super::placement::Placement;
+
 /// The entrances that the user has named. An empty list means that the flag was not given.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Choices {
@@ -13,6 +15,8 @@ pub(crate) struct Choices {
     pub(crate) ingress_classes: Vec<String>,
     /// Each as `NAMESPACE/NAME` or `NAME`.
     pub(crate) gateways: Vec<String>,
+    /// How the targets behind these entrances are written.
+    pub(crate) placement: Placement,
 }
 
 /// A kind of entrance.

@@ -16,7 +16,7 @@ use crate::wire::rules::document::ParsedRule;
 /// no request is its own.
 pub(super) fn refusing_rule(draft: &Draft, id: &str) -> Option<ParsedRule> {
     let mut closed = Draft { filters: Filters::default(), ..draft.clone() };
-    closed.data.retain(|key, _| key == "site");
+    closed.data.retain(|key, _| key == "site" || key == "home");
     closed.note(Note::closing("", ""));
     if let Ok(rule) = closed.check(id) {
         return Some(rule);

@@ -6,6 +6,9 @@ use super::alternative::Alternative;
 use super::filters::Filters;
 use super::missing::Note;
 use super::order::Order;
+use super::placement::Regions;
+use super::sticky::cookie_name;
+use super::weights::{Set, targets};
 use crate::schema::problems::Problems;
 use crate::wire::rules::document::{ParsedRule, rules_from_yaml_or_json};
 
@@ -22,6 +25,9 @@ pub(crate) struct Draft {
     pub(super) filters: Filters,
     /// `targets`, `redirect`, `respond` or `site`, and settings beside it.
     pub(super) data: Map<String, Value>,
+    /// The services from which `targets` is made.
+    pub(super) sets: Vec<Set>,
+    pub(super) regions: Regions,
     pub(super) notes: Vec<Note>,
     /// Its place in the order of the other proxy; none if the order of rules is the same.
     pub(super) order: Option<Order>,
@@ -37,6 +43,42 @@ impl Draft {
     pub(super) fn set_in(&mut self, section: &str, key: &str, value: Value) {
         let section = self.data.entry(section.to_owned()).or_insert_with(|| json!({}));
         section[key] = value;
+    }
+
+    /// Removes a field of a section.
+    pub(super) fn remove_in(&mut self, section: &str, key: &str) {
+        remove_in(&mut self.data, section, key);
+    }
+
+    /// Sends the requests to these services. A sticky cookie without a name gets that of the first.
+    pub(super) fn set_services(&mut self, sets: Vec<Set>) {
+        let sticky = self.data.get_mut("balance").and_then(|balance| balance.get_mut("sticky"));
+        if let (Some(sticky), Some(first)) = (sticky, sets.first())
+            && sticky["cookie"].is_null()
+        {
+            sticky["cookie"] = json!(cookie_name(&first.service));
+        }
+        self.sets = sets;
+        self.write_targets();
+    }
+
+    /// Makes `targets` from the services. Without any endpoint, clients get the proxy's own 503, which
+    /// counts as a failure.
+    pub(super) fn write_targets(&mut self) {
+        let all = if self.has_endpoints() {
+            json!(targets(&self.sets, self.is_sticky()))
+        } else {
+            no_endpoints()
+        };
+        self.set("targets", all);
+    }
+
+    pub(super) fn has_endpoints(&self) -> bool {
+        self.sets.iter().any(|set| !set.active().is_empty())
+    }
+
+    pub(super) fn is_sticky(&self) -> bool {
+        self.data.get("balance").is_some_and(|balance| !balance["sticky"].is_null())
     }
 
     pub(super) fn note(&mut self, note: Note) {
@@ -85,11 +127,15 @@ impl Draft {
             // What only matters for targets has no effect, and is refused.
             filters.0.retain(|one| !one.contains_key("rewrite"));
             let kept: &[&str] = match is_site {
-                true => &["site", "limits", "timeouts", "retry"],
-                false => &["redirect", "respond"],
+                true => &["site", "limits", "timeouts", "retry", "home"],
+                false => &["redirect", "respond", "home"],
             };
             data.retain(|key, _| kept.contains(&key.as_str()));
             filters.0.retain(|one| is_site || !one.contains_key("requestHeaders"));
+        }
+        if data.get("targets") == Some(&no_endpoints()) {
+            // A health check would look the name up.
+            remove_in(&mut data, "health", "active");
         }
         let mut matching = Map::new();
         if !self.hosts.is_empty() {
@@ -106,5 +152,18 @@ impl Draft {
             data.insert("filters".to_owned(), json!(filters.0));
         }
         json!({ "id": id, "data": data })
+    }
+}
+
+/// The targets of a rule without endpoints. No release contacts a target whose weight is 0.
+fn no_endpoints() -> Value {
+    json!([{ "url": "http://no-endpoints.invalid", "weight": 0 }])
+}
+
+fn remove_in(data: &mut Map<String, Value>, section: &str, key: &str) {
+    let Some(Value::Object(fields)) = data.get_mut(section) else { return };
+    fields.remove(key);
+    if fields.is_empty() {
+        data.remove(section);
     }
 }

@@ -63,7 +63,6 @@ pub(super) enum Missing {
     Snippet,
     Tcp,
     NoCertificateCheck,
-    StickyCookie,
 }
 
 impl Missing {
@@ -119,11 +118,6 @@ impl Missing {
                 "lines of nginx's configuration are not translated",
                 "write what they do as filters: docs/guides/migrating.md#terms-of-other-proxies",
                 true,
-            ),
-            Missing::StickyCookie => (
-                "the proxy sets no cookie; clients keep their target by their address",
-                "balance: { policy: hash, hash: { cookie: … } } with a cookie of the application",
-                false,
             ),
             Missing::Tcp => ("rules are for HTTP only", "keep a TCP balancer for it", false),
             Missing::NoCertificateCheck => (

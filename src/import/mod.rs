@@ -8,6 +8,7 @@
 pub(crate) mod choices;
 pub(crate) mod documents;
 pub(crate) mod host;
+pub(crate) mod placement;
 pub(crate) mod translation;
 
 pub(crate) mod docker;
@@ -25,8 +26,11 @@ mod filters;
 mod host_patterns;
 mod labels;
 pub(crate) mod missing;
+mod older_releases;
 mod order;
+mod pools;
 mod shared_sites;
+mod sticky;
 mod summary;
 mod template;
 mod unset;

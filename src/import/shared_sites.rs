@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::draft::Draft;
 use super::host_patterns;
 
-/// Moves common settings to sites, and joins sites for the same hosts.
+/// Moves common settings to sites.
 pub(super) fn gather(drafts: &mut Vec<Draft>) {
     let mut groups: BTreeMap<Vec<String>, Vec<usize>> = BTreeMap::new();
     for (index, draft) in drafts.iter().enumerate().filter(|(_, draft)| !draft.is_site()) {
@@ -56,11 +56,10 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
         sites.push(site);
     }
     drafts.extend(sites);
-    join_sites(drafts);
 }
 
-/// Of two sites with the same host, the younger one would apply only with its protection.
-fn join_sites(drafts: &mut Vec<Draft>) {
+/// Joins the sites of each host, because the younger one would apply only with its protection.
+pub(super) fn join_sites(drafts: &mut Vec<Draft>) {
     let (sites, rules): (Vec<Draft>, Vec<Draft>) =
         std::mem::take(drafts).into_iter().partition(Draft::is_site);
     *drafts = rules;

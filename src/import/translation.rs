@@ -7,8 +7,12 @@ use std::collections::BTreeSet;
 use super::choices::{Choices, MissingChoice};
 use super::draft::Draft;
 use super::missing::Note;
+use super::older_releases::{Substitute, substitute};
+use super::pools::Pools;
 use super::summary::Summary;
+use super::weights::Set;
 use super::{auth_services, closed, order, shared_sites};
+use crate::model::rule::Action;
 use crate::schema::problems::Problems;
 use crate::wire::invisible::is_invisible;
 use crate::wire::rules::document::{ParsedRule, rule_to_yaml};
@@ -17,6 +21,8 @@ use crate::wire::rules::document::{ParsedRule, rule_to_yaml};
 #[derive(Debug, Default)]
 pub(crate) struct Translation {
     pub(super) drafts: Vec<Draft>,
+    /// Services that get a pool even if no route uses them.
+    pub(super) services: Vec<Set>,
     /// About settings that belong to no rule, each with its place.
     pub(super) notes: BTreeSet<(String, Note)>,
     /// The entrances that this fleet serves.
@@ -31,6 +37,18 @@ pub(crate) struct Imported {
     pub(crate) rule: ParsedRule,
     pub(crate) source: String,
     pub(crate) notes: Vec<Note>,
+    /// What `sync` writes in its place while the fleet has earlier releases.
+    pub(crate) substitute: Option<Substitute>,
+}
+
+impl Imported {
+    pub(crate) fn new(rule: ParsedRule, source: String, notes: Vec<Note>) -> Imported {
+        Imported { rule, source, notes, substitute: None }
+    }
+
+    pub(crate) fn is_pool(&self) -> bool {
+        matches!(self.rule.rule.action, Action::Pool(_))
+    }
 }
 
 /// Everything that was found, checked.
@@ -70,33 +88,19 @@ impl Translation {
         }
         let shadowed = order::apply(&mut self.drafts);
         self.note_shadowed(shadowed);
-        shared_sites::gather(&mut self.drafts);
-        let mut ids = BTreeSet::new();
-        let mut rules = Vec::new();
-        let logins =
-            auth_services::extract_rules(&mut self.drafts, |name| id(prefix, name, &mut ids));
-        let others =
-            self.drafts.into_iter().map(|draft| (id(prefix, &draft.name, &mut ids), draft));
-        for (id, mut draft) in logins.into_iter().chain(others) {
-            let rule = draft.check(&id).map_or_else(
-                |problems| {
-                    draft.note(invalid(&problems));
-                    closed::refusing_rule(&draft, &id)
-                },
-                Some,
-            );
-            let Draft { source, notes, .. } = draft;
-            match rule {
-                Some(rule) => rules.push(Imported { rule, source, notes }),
-                None => {
-                    let what = "it has no rule at all, because none of its hosts is valid";
-                    let why =
-                        Note::advice(what, "replace variables such as ${DOMAIN} by their values");
-                    self.notes
-                        .extend(notes.into_iter().chain([why]).map(|note| (source.clone(), note)));
-                }
-            }
+        // A site would also apply to the routes of other sources, which may differ.
+        if !self.choices.placement.has_pools() {
+            shared_sites::gather(&mut self.drafts);
         }
+        shared_sites::join_sites(&mut self.drafts);
+        let mut ids = BTreeSet::new();
+        let mut drafts =
+            auth_services::extract_rules(&mut self.drafts, |name| id(prefix, name, &mut ids));
+        drafts.extend(self.drafts.drain(..).map(|it| (id(prefix, &it.name, &mut ids), it)));
+        let pools = self.place(&mut drafts, |name| id(prefix, name, &mut ids));
+        let mut rules: Vec<Imported> =
+            drafts.into_iter().filter_map(|(id, draft)| self.check(&id, draft)).collect();
+        rules.extend(pools);
         let mut import = Import {
             rules,
             notes: self.notes.into_iter().collect(),
@@ -105,6 +109,48 @@ impl Translation {
         };
         import.summary = Summary::of(routes.iter().map(String::as_str), import.all_notes());
         import
+    }
+
+    /// Gives the targets their region. With `--pools`, moves them into pool rules, and returns those.
+    fn place(
+        &mut self,
+        drafts: &mut [(String, Draft)],
+        new_id: impl FnMut(&str) -> String,
+    ) -> Vec<Imported> {
+        let placement = &self.choices.placement;
+        drafts.iter_mut().for_each(|(_, draft)| placement.apply(draft));
+        let Some(name) = &placement.pools else { return Vec::new() };
+        let mut pools = Pools::new(name);
+        drafts.iter_mut().for_each(|(_, draft)| pools.take_targets(draft));
+        for mut service in self.services.drain(..) {
+            placement.locate(&mut service);
+            pools.add(service);
+        }
+        pools.into_rules(new_id)
+    }
+
+    /// The rule of a draft, or else one that refuses its requests.
+    fn check(&mut self, id: &str, mut draft: Draft) -> Option<Imported> {
+        let problems = match draft.check(id) {
+            Ok(rule) => {
+                // Earlier releases have no pools at all.
+                let has_pools = self.choices.placement.has_pools();
+                let substitute = if has_pools { None } else { substitute(&draft, id) };
+                let Draft { source, notes, .. } = draft;
+                return Some(Imported { rule, source, notes, substitute });
+            }
+            Err(problems) => problems,
+        };
+        draft.note(invalid(&problems));
+        let rule = closed::refusing_rule(&draft, id);
+        let Draft { source, notes, .. } = draft;
+        if let Some(rule) = rule {
+            return Some(Imported::new(rule, source, notes));
+        }
+        let what = "it has no rule at all, because none of its hosts is valid";
+        let why = Note::advice(what, "replace variables such as ${DOMAIN} by their values");
+        self.notes.extend(notes.into_iter().chain([why]).map(|note| (source.clone(), note)));
+        None
     }
 
     /// Keeps the notes of drafts that never get a request, and names the routes that have no other draft.
@@ -162,7 +208,7 @@ impl Import {
             let lines = self.notes.iter().map(|(place, note)| comment(&format!("{place}: "), note));
             documents.push(format!("# Not taken over:\n{}", lines.collect::<String>()));
         }
-        for Imported { rule, source, notes } in &self.rules {
+        for Imported { rule, source, notes, .. } in &self.rules {
             let notes: String =
                 notes.iter().map(|note| comment(&format!("{}: ", note.heading()), note)).collect();
             let rule = rule_to_yaml(&rule.id, &rule.data)?;

@@ -1,46 +1,81 @@
-//! Shares of several sets of targets as weights of the targets.
+//! The services of a route, and their shares as weights of their targets.
 
 use serde_json::{Value, json};
 
 use crate::model::limits::TARGET_WEIGHT;
 
 /// Targets that share a weight, such as the servers of a service.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Set {
+    /// The group of its targets.
     pub(super) name: String,
+    /// What identifies the service in every cluster, such as `default/shop/80`. Invariant: it is
+    /// valid as the name of a pool.
+    pub(super) service: String,
     pub(super) weight: u64,
+    /// Above 0 for a standby.
+    pub(super) priority: u8,
     pub(super) targets: Vec<Value>,
+    /// Targets that are shutting down and still serve.
+    pub(super) leaving: Vec<Value>,
 }
 
-/// The targets of all sets: each set gets its share, however many targets it has. No address comes
-/// twice.
-pub(super) fn targets(sets: Vec<Set>) -> Vec<Value> {
-    let sets: Vec<Set> = sets.into_iter().filter(|set| !set.targets.is_empty()).collect();
-    let is_alone = sets.len() == 1;
-    let product = sets.iter().fold(1, |all, set| common_multiple(all, set.targets.len() as u64));
-    let weight = |set: &Set| set.weight.saturating_mul(product / set.targets.len() as u64);
-    let most = sets.iter().map(weight).max().unwrap_or_default().max(1);
+impl Set {
+    /// The targets that take new clients. Those that shut down do so only if there are no others.
+    pub(super) fn active(&self) -> &[Value] {
+        if self.targets.is_empty() { &self.leaving } else { &self.targets }
+    }
+
+    /// The targets that shut down, marked as `leaving`.
+    pub(super) fn marked_leaving(&self) -> impl Iterator<Item = Value> {
+        self.leaving.iter().cloned().map(|mut target| {
+            target["leaving"] = json!(true);
+            target
+        })
+    }
+}
+
+/// The targets of all sets: each set gets its share of its priority, however many targets it has. No
+/// address comes twice. With `keeps_leaving`, targets that shut down stay for their visitors.
+pub(super) fn targets(sets: &[Set], keeps_leaving: bool) -> Vec<Value> {
+    let mut sets: Vec<&Set> = sets.iter().filter(|set| !set.active().is_empty()).collect();
+    sets.sort_by_key(|set| set.priority);
     let mut all: Vec<Value> = Vec::new();
-    for set in &sets {
-        let weight = weight(set);
-        let scaled = match most > u64::from(TARGET_WEIGHT) {
-            true => u128::from(weight) * u128::from(TARGET_WEIGHT) / u128::from(most),
-            false => u128::from(weight),
-        };
-        let scaled = if weight > 0 { scaled.max(1) } else { 0 };
-        for target in &set.targets {
-            if all.iter().any(|known| known["url"] == target["url"]) {
-                continue;
+    for level in sets.chunk_by(|one, next| one.priority == next.priority) {
+        let size = |set: &Set| set.active().len() as u64;
+        let product = level.iter().fold(1, |all, set| common_multiple(all, size(set)));
+        let weight = |set: &Set| set.weight.saturating_mul(product / size(set));
+        let highest = level.iter().map(|set| weight(set)).max().unwrap_or_default();
+        for set in level {
+            let mut own = set.active().to_vec();
+            if keeps_leaving && !set.targets.is_empty() {
+                own.extend(set.marked_leaving());
             }
-            let mut target = target.clone();
-            if !is_alone {
-                target["weight"] = json!(u64::try_from(scaled).unwrap_or(1));
-                target["group"] = json!(set.name);
+            for mut target in own {
+                if all.iter().any(|known| known["url"] == target["url"]) {
+                    continue;
+                }
+                if level.len() > 1 {
+                    target["weight"] = json!(scaled(weight(set), highest));
+                    target["group"] = json!(set.name);
+                }
+                if set.priority > 0 {
+                    target["priority"] = json!(set.priority);
+                }
+                all.push(target);
             }
-            all.push(target);
         }
     }
     all
+}
+
+/// A weight within the range that rules allow. `highest` is the highest one of the rule.
+pub(super) fn scaled(weight: u64, highest: u64) -> u64 {
+    if highest <= u64::from(TARGET_WEIGHT) || weight == 0 {
+        return weight;
+    }
+    let scaled = u128::from(weight) * u128::from(TARGET_WEIGHT) / u128::from(highest);
+    u64::try_from(scaled).unwrap_or(1).max(1)
 }
 
 fn common_multiple(a: u64, b: u64) -> u64 {
@@ -58,13 +93,14 @@ mod tests {
 
     fn set(name: &str, weight: u64, targets: usize) -> Set {
         let url = |index: usize| json!({ "url": format!("http://{name}{index}") });
-        Set { name: name.to_owned(), weight, targets: (0..targets).map(url).collect() }
+        let targets = (0..targets).map(url).collect();
+        Set { name: name.to_owned(), weight, targets, ..Set::default() }
     }
 
     #[test]
     fn each_set_gets_its_share_whatever_its_size() {
         let shares = |sets: Vec<Set>| -> Vec<(String, u64)> {
-            let targets = targets(sets);
+            let targets = targets(&sets, false);
             let one = |target: &Value| {
                 (
                     target["group"].as_str().unwrap_or("").to_owned(),

@@ -158,11 +158,11 @@ condition() {
 until_ok 50 "the ready endpoint is the target" rule http://192.0.2.10:8080
 until_ok 50 "the route is accepted" condition Accepted True
 objects web.example false | kubectl apply -f - >/dev/null
-until_ok 10 "without a ready endpoint clients get a 503 within a second" rule "status: 503"
+until_ok 10 "without a ready endpoint clients get a 503 within a second" rule no-endpoints.invalid
 kill "$server"
 wait "$server" 2>/dev/null || true
 sleep 1
-rule "status: 503" || fail "rules change while the API server is away"
+rule no-endpoints.invalid || fail "rules change while the API server is away"
 start_api
 until_ok 900 "the API server again" kubectl get --raw /readyz
 objects new.example true | kubectl apply -f - >/dev/null

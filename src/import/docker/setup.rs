@@ -102,6 +102,7 @@ impl Setup {
                 by_router.entry(name).or_default().extend(notes);
             }
         }
+        self.configuration.has_pools = all.choices.placement.has_pools();
         traefik::translate(&self.configuration, all);
         // A closed site would also close the rules of the fleet that do not come from Traefik.
         for draft in all.drafts.iter_mut().filter(|draft| !draft.is_site()) {

@@ -1,12 +1,15 @@
 //! References to services as targets: their names, or the addresses of their ready endpoints.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::listeners::Condition;
 use super::objects::{Cluster, Object, list};
 use crate::import::draft::Draft;
 use crate::import::missing::Note;
-use crate::import::weights::{Set, targets};
+use crate::import::pools::segment;
+use crate::import::weights::Set;
 
 /// Where references of a route lead.
 #[derive(Debug)]
@@ -76,28 +79,44 @@ impl Backends {
             return self.fail("BackendNotFound", message);
         }
         let ports = service.map_or(&[][..], |service| list(&service.spec()["ports"]));
-        let own = ports.iter().find(|own| own["port"] == *port || own["name"] == *port);
+        let own = ports.iter().filter(|own| own["port"] == *port || own["name"] == *port);
+        let own = own.min_by_key(|own| !is_tcp(own));
         let number = own.map_or(port, |own| &own["port"]).as_u64();
         let Some(number) = number.filter(|_| own.is_some() || ports.is_empty()) else {
             return self.fail("BackendNotFound", format!("{namespace}/{name} has no port {port}"));
         };
-        let scheme = match own.and_then(|own| own["appProtocol"].as_str()) {
-            Some("kubernetes.io/h2c") => "h2c",
-            Some("https") => "https",
-            _ => scheme,
+        let own_scheme = match own.and_then(|own| own["appProtocol"].as_str()) {
+            Some("kubernetes.io/h2c") => Some("h2c"),
+            Some("https") => Some("https"),
+            _ => None,
         };
+        let mut identity = format!("{}/{}/{number}", segment(namespace), segment(name));
+        // Targets contain the scheme, so a route that chooses another one needs a pool of its own.
+        if own_scheme.is_none() && scheme != "http" {
+            identity = format!("{identity}/{scheme}");
+        }
+        let scheme = own_scheme.unwrap_or(scheme);
         // The name of a headless Service resolves to its pods, which listen on `targetPort`.
         let is_headless = service.is_some_and(|one| one.spec()["clusterIP"] == json!("None"));
         let of_pods = own.filter(|_| is_headless).and_then(|own| own["targetPort"].as_u64());
         let reached_at = of_pods.unwrap_or(number);
-        let addresses = match cluster.is_live() {
-            true => endpoints(namespace, name, own, cluster),
-            false => vec![format!("{name}.{namespace}.svc.cluster.local:{reached_at}")],
+        let Endpoints { ready, terminating } = if cluster.is_live() {
+            endpoints(namespace, name, own, cluster)
+        } else {
+            let address = format!("{name}.{namespace}.svc.cluster.local:{reached_at}");
+            Endpoints { ready: BTreeSet::from([address]), terminating: BTreeSet::new() }
         };
         let url = |address: &String| json!({ "url": format!("{scheme}://{address}") });
         let group = format!("{name}-{number}");
         let group = group[group.len().saturating_sub(60)..].trim_start_matches('-').to_owned();
-        self.sets.push(Set { name: group, weight, targets: addresses.iter().map(url).collect() });
+        self.sets.push(Set {
+            name: group,
+            service: identity,
+            weight,
+            priority: 0,
+            targets: ready.iter().map(url).collect(),
+            leaving: terminating.difference(&ready).map(url).collect(),
+        });
     }
 
     /// Adds sets whose shares are of another whole.
@@ -117,23 +136,43 @@ impl Backends {
                 "the other services of the rule get its share, or clients a 500 if there is none";
             draft.note(Note::new(format!("backendRefs: {}", failure.message), instead));
         }
-        let has_services = self.sets.iter().any(|set| set.weight > 0);
-        let sets = self.sets.into_iter().filter(|set| set.weight > 0).collect();
-        let targets = targets(sets);
-        match targets.is_empty() {
-            true if has_services => draft.set("respond", json!({ "status": 503 })),
-            true => draft.set("respond", json!({ "status": 500 })),
-            false => draft.set("targets", json!(targets)),
+        let sets: Vec<Set> = self.sets.into_iter().filter(|set| set.weight > 0).collect();
+        if sets.is_empty() {
+            draft.set("respond", json!({ "status": 500 }));
+        } else {
+            draft.set_services(sets);
         }
     }
 }
 
-/// The addresses of the ready endpoints of a port. If there are none, those of the endpoints that
-/// are terminating but still serving, which kube-proxy uses too.
-fn endpoints(namespace: &str, name: &str, port: Option<&Value>, cluster: &Cluster) -> Vec<String> {
+/// Each TCP port of each Service, for the routes of other clusters and for rules that people write.
+pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
+    let mut backends = Backends::new();
+    for service in cluster.of_kind("Service") {
+        let (namespace, name) = (service.namespace(), service.name());
+        for port in list(&service.spec()["ports"]).iter().filter(|port| is_tcp(port)) {
+            let port = &port["port"];
+            backends.add(&Reference { namespace, name, port, weight: 1, scheme: "http" }, cluster);
+        }
+    }
+    backends.sets
+}
+
+fn is_tcp(port: &Value) -> bool {
+    matches!(port["protocol"].as_str(), None | Some("TCP"))
+}
+
+/// The addresses of a port of a Service.
+#[derive(Default)]
+struct Endpoints {
+    ready: BTreeSet<String>,
+    /// Terminating but still serving. Like kube-proxy, rules use them if none is ready.
+    terminating: BTreeSet<String>,
+}
+
+fn endpoints(namespace: &str, name: &str, port: Option<&Value>, cluster: &Cluster) -> Endpoints {
     let port_name = port.and_then(|port| port["name"].as_str()).unwrap_or_default();
-    let mut ready = Vec::new();
-    let mut terminating = Vec::new();
+    let mut found = Endpoints::default();
     for slice in cluster.slices(namespace, name) {
         let ports = list(&slice.body["ports"]).iter();
         let mut ports = ports.filter(|port| port["name"].as_str().unwrap_or_default() == port_name);
@@ -141,11 +180,11 @@ fn endpoints(namespace: &str, name: &str, port: Option<&Value>, cluster: &Cluste
         for endpoint in list(&slice.body["endpoints"]) {
             let conditions = &endpoint["conditions"];
             let addresses = if conditions["ready"] != json!(false) {
-                &mut ready
+                &mut found.ready
             } else if conditions["terminating"] == json!(true)
                 && conditions["serving"] == json!(true)
             {
-                &mut terminating
+                &mut found.terminating
             } else {
                 continue;
             };
@@ -156,10 +195,7 @@ fn endpoints(namespace: &str, name: &str, port: Option<&Value>, cluster: &Cluste
             }));
         }
     }
-    let mut addresses = if ready.is_empty() { terminating } else { ready };
-    addresses.sort();
-    addresses.dedup();
-    addresses
+    found
 }
 
 /// Whether a route or a Gateway may refer to the object of this kind, namespace and name.

@@ -18,6 +18,7 @@ mod objects;
 mod other_controllers;
 mod policies;
 mod precedence;
+mod regions;
 mod route_filters;
 mod routes;
 mod secrets;
@@ -38,5 +39,8 @@ use super::translation::Translation;
 pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
     let states = routes::translate(cluster, all);
     ingress::translate(cluster, all);
+    if all.choices.placement.has_pools() {
+        all.services = backends::all_services(cluster);
+    }
     states
 }

@@ -6,6 +6,8 @@ use super::objects::list;
 use crate::import::draft::Draft;
 use crate::import::filters::HeaderEdit;
 use crate::import::missing::{Missing, Note};
+use crate::import::sticky::Cookie;
+use crate::schema::quantity::parse_duration;
 
 /// Adds the filters of a rule of a route.
 pub(super) fn apply(filters: &[Value], draft: &mut Draft) {
@@ -145,16 +147,36 @@ pub(super) fn policies(rule: &Value, draft: &mut Draft) {
         let what = "retry.backoff: it is not translated";
         draft.note(Note::new(what, "see retry in docs/reference/rules.md"));
     }
-    let session = &rule["sessionPersistence"];
-    if session.is_null() {
-        return;
+    if !rule["sessionPersistence"].is_null() {
+        session_persistence(&rule["sessionPersistence"], draft);
     }
-    let name = session["header"]["name"].as_str().or(session["sessionName"].as_str());
-    let name = name.unwrap_or_default();
-    if session["type"] == json!("Header") && !name.is_empty() {
-        draft.set("balance", json!({ "policy": "hash", "hash": { "header": name } }));
-        return;
+}
+
+/// Reads the fields of both forms of this experimental setting: `sessionName` with `cookieConfig`,
+/// and the later `cookie` and `header`.
+fn session_persistence(session: &Value, draft: &mut Draft) {
+    let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+    let name = |kind: &str| text(&session[kind]["name"]).or_else(|| text(&session["sessionName"]));
+    if session["type"] == "Header" {
+        let Some(name) = name("header") else {
+            let what = "sessionPersistence: the proxy sets no header, and this one has no name";
+            return draft.note(Note::new(what, "name a header that clients send, or use a cookie"));
+        };
+        return draft.set("balance", json!({ "policy": "hash", "hash": { "header": name } }));
     }
-    draft.set("balance", json!({ "policy": "hash", "hash": { "clientIp": true } }));
-    draft.note(Missing::StickyCookie.note("sessionPersistence"));
+    let [absolute, idle] = ["absoluteTimeout", "idleTimeout"]
+        .map(|key| session[key].as_str().and_then(|time| parse_duration(time).ok()));
+    if absolute.is_some() {
+        let what = "sessionPersistence.absoluteTimeout: a session in use keeps its target";
+        draft.note(Note::new(what, "let the application end the session"));
+    }
+    let is_permanent =
+        ["cookieConfig", "cookie"].iter().any(|key| session[*key]["lifetimeType"] == "Permanent");
+    let cookie = Cookie {
+        name: name("cookie"),
+        max_age: absolute.filter(|_| is_permanent).into_iter().chain(idle).min(),
+        path: text(&session["cookie"]["path"]),
+        ..Cookie::default()
+    };
+    cookie.apply("sessionPersistence", draft);
 }

@@ -13,7 +13,7 @@ use super::listeners::{Attachment, Condition, Parent, Surroundings, hostnames, l
 use super::objects::{Cluster, Key, Object, list};
 use super::policies::{Policies, Target};
 use super::precedence::{self, Candidate};
-use super::{grpc_route, http_route, route_filters};
+use super::{grpc_route, http_route, regions, route_filters};
 use crate::import::draft::Draft;
 use crate::import::missing::Note;
 use crate::import::translation::Translation;
@@ -144,6 +144,7 @@ fn read_rule(
         notes.extend(one.notes);
     }
     notes.into_iter().for_each(|note| draft.note(note));
+    regions::read(route, &mut draft);
     add_filters(rule, &mut draft);
     if !draft.data.contains_key("redirect") {
         route_filters::policies(rule, &mut draft);

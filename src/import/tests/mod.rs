@@ -7,5 +7,7 @@ mod gateway;
 mod ingress;
 mod ingress_traefik;
 mod order;
+mod pools;
+mod sticky;
 mod traefik;
 mod unusual_inputs;

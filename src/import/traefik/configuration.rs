@@ -27,6 +27,8 @@ pub(crate) struct Configuration {
     pub(super) static_settings: StaticSettings,
     /// For each file or container, the unknown settings that close all its routers.
     pub(super) unknown: BTreeMap<String, Vec<Note>>,
+    /// Whether services are joined with those of other machines.
+    pub(in crate::import) has_pools: bool,
 }
 
 /// The definitions of one kind, by name and provider. A name with several definitions is in conflict.

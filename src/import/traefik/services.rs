@@ -1,13 +1,18 @@
 //! A service of Traefik as targets, with the settings that rules have beside them.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
-use super::configuration::{Configuration, Part};
+use super::configuration::{Configuration, FILE_PROVIDER, Part};
 use super::middlewares;
 use super::rules::Route;
 use super::settings::Settings;
 use crate::import::missing::{Missing, Note};
-use crate::import::weights::{Set, targets};
+use crate::import::pools::segment;
+use crate::import::sticky::{Cookie, cookie_name};
+use crate::import::weights::Set;
+use crate::model::limits::MAX_PRIORITY;
 
 /// The settings of a `serversTransport` that check or identify a side of the TLS connection.
 const TRANSPORT_TLS: [&str; 7] = [
@@ -27,6 +32,8 @@ struct Reference<'a> {
     /// The provider of the part that names it.
     provider: &'a str,
     weight: u64,
+    /// Above 0 below the `fallback` of a failover service.
+    priority: u8,
     /// How many services lie between it and the router.
     depth: usize,
 }
@@ -34,17 +41,22 @@ struct Reference<'a> {
 /// Gives a route the targets of a service.
 pub(super) fn answer(name: &str, provider: &str, configuration: &Configuration, route: &mut Route) {
     let mut sets = Vec::new();
-    collect(Reference { name, provider, weight: 1, depth: 0 }, configuration, route, &mut sets);
+    let reference = Reference { name, provider, weight: 1, priority: 0, depth: 0 };
+    collect(reference, configuration, route, &mut sets);
     if route.always_redirects() {
         return;
     }
-    let targets = targets(sets);
-    if !targets.is_empty() {
-        route.draft.set("targets", json!(targets));
-    } else if !route.draft.notes.iter().any(|note| note.closes) {
+    if sets.iter().all(|set| set.targets.is_empty()) {
+        if route.draft.notes.iter().any(|note| note.closes) {
+            return;
+        }
         let instead = "name the addresses of its servers in `targets`";
         route.draft.note(Note::new(format!("service {name}: it has no servers"), instead));
+    }
+    if sets.is_empty() {
         route.draft.set("respond", json!({ "status": 503 }));
+    } else {
+        route.draft.set_services(sets);
     }
 }
 
@@ -55,7 +67,7 @@ fn collect(
     route: &mut Route,
     sets: &mut Vec<Set>,
 ) {
-    let Reference { name, provider, weight, depth } = reference;
+    let Reference { name, provider, weight, priority, depth } = reference;
     if !route.may_follow(depth) {
         return;
     }
@@ -74,24 +86,45 @@ fn collect(
         }
     }
     // A service has one kind. Traefik refuses a second one, which remains as an unknown key.
-    if let Some(balancer) = service.section("loadBalancer") {
+    let short_name = name.split('@').next().unwrap_or_default();
+    let identity = identity(short_name, &part.provider);
+    if let Some(mut balancer) = service.section("loadBalancer") {
+        sticky(&mut balancer, &identity, route);
         let targets = servers(balancer, reference, part, configuration, route);
-        let name = group(name.split('@').next().unwrap_or_default());
-        sets.push(Set { name, weight, targets });
-    } else if let Some((kind, settings)) =
+        let name = group(short_name);
+        sets.push(Set { name, service: identity, weight, priority, targets, leaving: Vec::new() });
+    } else if let Some((kind, mut settings)) =
         COMPOSITE_KINDS.into_iter().find_map(|kind| Some((kind, service.section(kind)?)))
     {
-        for (name, share) in children(kind, settings, &format!("{place}, {kind}"), route) {
-            let weight = weight.saturating_mul(share);
-            let child =
-                Reference { name: &name, provider: &part.provider, weight, depth: depth + 1 };
+        sticky(&mut settings, &identity, route);
+        let children = children(kind, settings, &format!("{place}, {kind}"), route);
+        let first = sets.len();
+        for (name, share) in &children {
+            // A fallback comes after all levels of the main service.
+            let lowest = sets[first..].iter().map(|set| set.priority).max();
+            let priority = match lowest {
+                Some(lowest) if kind == "failover" => (lowest + 1).min(MAX_PRIORITY),
+                _ => priority,
+            };
+            let (weight, provider) = (weight.saturating_mul(*share), part.provider.as_str());
+            let child = Reference { name, provider, weight, priority, depth: depth + 1 };
             collect(child, configuration, route, sets);
         }
-        if kind == "failover" && sets.iter().all(|set| set.targets.len() == 1) {
-            route.draft.set_in("balance", "policy", json!("first"));
+        let has_fallback = sets[first..].iter().any(|set| set.priority > priority);
+        if kind != "failover" && children.len() > 1 && has_fallback {
+            let what = format!("{place}: a fallback is used only when all main services are down");
+            route.draft.note(Note::new(what, "put the weighted service inside the failover one"));
         }
     }
     route.close_for_unknown(service, &place);
+}
+
+/// What identifies a service on every machine. Each provider has names of its own.
+fn identity(name: &str, provider: &str) -> String {
+    match provider {
+        "docker" => segment(name),
+        other => format!("{other}/{}", segment(name)),
+    }
 }
 
 /// The names and weights of the services that a service consists of.
@@ -104,9 +137,8 @@ fn children(
     let mut children = Vec::new();
     match kind {
         "failover" => {
-            // The reserve serves when the others are down, and one request in a million.
-            for (key, weight) in [("service", 999_999), ("fallback", 1)] {
-                children.push((settings.text(key).unwrap_or_default(), weight));
+            for key in ["service", "fallback"] {
+                children.push((settings.text(key).unwrap_or_default(), 1));
             }
             route.note_untranslated(&mut settings, &["errors"], place);
         }
@@ -121,7 +153,6 @@ fn children(
                 children.push((name, child.number("weight").unwrap_or(1)));
                 route.close_for_unknown(child, place);
             }
-            sticky(&mut settings, children.len(), route);
             if kind == "highestRandomWeight" {
                 client_address(route);
             }
@@ -171,8 +202,10 @@ fn servers(
         found.push(target);
     }
     if balancer.optional_flag("passHostHeader") == Some(false) {
+        // A pool also has the containers of other machines.
+        let has_others = configuration.has_pools && part.provider != FILE_PROVIDER;
         match &hosts[..] {
-            [host] if depth == 0 => route.host = Some(host.clone()),
+            [host] if depth == 0 && !has_others => route.host = Some(host.clone()),
             _ => {
                 let what =
                     format!("service {name}, passHostHeader: false: there are other servers");
@@ -183,7 +216,6 @@ fn servers(
     if let Some(check) = balancer.section("healthCheck") {
         health_check(check, name, route);
     }
-    sticky(&mut balancer, found.len(), route);
     let transport_name = balancer.text("serversTransport");
     match find_transport(transport_name.as_deref(), &part.provider, configuration) {
         Ok(Some((settings, place))) => transport(settings, &place, &mut found, route),
@@ -232,17 +264,28 @@ fn health_check(mut check: Settings, name: &str, route: &mut Route) {
     route.close_for_unknown(check, &place);
 }
 
-/// A cookie that Traefik sets itself. With one server it says nothing.
-fn sticky(balancer: &mut Settings, servers: usize, route: &mut Route) {
-    if balancer.section("sticky").is_none() || servers < 2 {
+/// The cookie that Traefik sets. One cookie names the target at all levels, so that of the outermost
+/// service is used.
+fn sticky(settings: &mut Settings, service: &str, route: &mut Route) {
+    let cookie = settings.section("sticky").and_then(|mut sticky| sticky.section("cookie"));
+    let Some(mut cookie) = cookie else { return };
+    if route.draft.is_sticky() {
         return;
     }
-    client_address(route);
-    route.draft.note(Missing::StickyCookie.note("sticky"));
+    let cookie = Cookie {
+        name: cookie.text("name").or_else(|| Some(cookie_name(service))),
+        max_age: cookie.number("maxAge").map(Duration::from_secs),
+        path: cookie.text("path"),
+        same_site: cookie.text("sameSite"),
+        has_domain: cookie.is_set("domain"),
+    };
+    cookie.apply("sticky", &mut route.draft);
 }
 
 fn client_address(route: &mut Route) {
-    route.draft.set("balance", json!({ "policy": "hash", "hash": { "clientIp": true } }));
+    if !route.draft.is_sticky() {
+        route.draft.set("balance", json!({ "policy": "hash", "hash": { "clientIp": true } }));
+    }
 }
 
 /// The named transport or else that of the static configuration, and how notes refer to it.
@@ -310,7 +353,7 @@ pub(in crate::import) fn duration(text: &str) -> String {
 
 fn whole_seconds(seconds: f64) -> String {
     use crate::schema::quantity::show_duration;
-    let time = std::time::Duration::try_from_secs_f64(seconds).unwrap_or_default();
+    let time = Duration::try_from_secs_f64(seconds).unwrap_or_default();
     show_duration(time)
 }
 

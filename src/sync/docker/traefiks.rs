@@ -100,7 +100,7 @@ impl Traefiks {
             let rule = json!({ "id": id, "data": { "site": {}, "match": { "hosts": hosts } } });
             let mut rules = rules_from_yaml_or_json(&rule.to_string())
                 .map_err(|problems| Failure::failed(problems.to_string()))?;
-            Ok(Imported { rule: rules.remove(0), source: id, notes: Vec::new() })
+            Ok(Imported::new(rules.remove(0), id, Vec::new()))
         };
         ids.into_iter().map(marker).collect()
     }

@@ -182,7 +182,7 @@ fn terminating_endpoints_are_used_only_if_no_other_is_ready() {
         rules(&cluster, &Choices::default())
     };
     let terminating = |serving| json!({ "ready": false, "terminating": true, "serving": serving });
-    assert!(with_slice("old", "127.0.0.2", terminating(false)).contains("status: 503"));
+    assert!(with_slice("old", "127.0.0.2", terminating(false)).contains("no-endpoints.invalid"));
     assert!(with_slice("old", "127.0.0.2", terminating(true)).contains("127.0.0.2"));
     let both = with_slice("new", "127.0.0.3", json!({ "ready": true }));
     assert!(both.contains("127.0.0.3") && !both.contains("127.0.0.2"), "{both}");

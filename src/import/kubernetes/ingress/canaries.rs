@@ -19,6 +19,7 @@ pub(super) fn split(
     canary: &Canary,
     cluster: &Cluster,
 ) -> Vec<Draft> {
+    draft.regions = draft.regions.max(ingress.annotations.template.regions);
     let scheme = main.annotations.scheme;
     let of_main = || backends(main.object, main_entry, scheme, cluster);
     let of_canary = || backends(ingress.object, entry, scheme, cluster);

@@ -7,6 +7,7 @@ use crate::import::draft::Draft;
 use crate::import::expression::{literal, literal_start, template, whole, with_named_groups};
 use crate::import::kubernetes::nginx::Annotations;
 use crate::import::missing::Note;
+use crate::import::sticky::allows_path;
 
 /// Characters that show that a path is meant as a regular expression.
 const OPERATORS: [char; 10] = ['(', '[', '{', '*', '+', '?', '|', '^', '$', '\\'];
@@ -36,12 +37,27 @@ pub(super) fn apply(
         groups = named.matches("(?<part").count();
         vec![expression(&named, draft)]
     } else {
+        if !annotations.has_cookie_path {
+            limit_cookie(&entry.path, draft);
+        }
         plain(entry, annotations, host_has_expressions, draft)
     };
     let alternative = |condition| Map::from_iter([("path".to_owned(), condition)]);
     draft.alternatives = conditions.into_iter().map(alternative).collect();
     if let Some(target) = target {
         rewrite(target, groups, draft);
+    }
+}
+
+/// Limits a sticky cookie with a chosen name to the path, as ingress-nginx does. Otherwise the
+/// services of one Ingress would overwrite each other's cookie.
+fn limit_cookie(path: &str, draft: &mut Draft) {
+    let path = path.trim_end_matches('/');
+    let sticky = draft.data.get_mut("balance").and_then(|balance| balance.get_mut("sticky"));
+    if let Some(sticky) = sticky
+        && sticky["cookie"].as_str().is_some_and(|name| allows_path(Some(name), path))
+    {
+        sticky["path"] = json!(path);
     }
 }
 

@@ -8,6 +8,7 @@ use super::{access, proxying, redirects, untranslated};
 use crate::import::draft::Draft;
 use crate::import::kubernetes::objects::{Cluster, Object, annotations};
 use crate::import::kubernetes::other_controllers::{Effect, effect};
+use crate::import::kubernetes::regions;
 use crate::import::missing::Note;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
@@ -29,6 +30,7 @@ pub(crate) struct Annotations {
     pub(crate) aliases: Vec<String>,
     pub(crate) app_root: Option<String>,
     pub(crate) www_redirect: bool,
+    pub(crate) has_cookie_path: bool,
     /// Whether its class or its annotations show that it is written for ingress-nginx.
     pub(crate) is_for_nginx: bool,
 }
@@ -59,6 +61,8 @@ impl Annotations {
             template.note(Note::unknown("metadata.annotations"));
         }
         let is_for_nginx = class.contains("nginx") || !settings.values.is_empty();
+        let has_cookie_path = settings.values.contains_key("session-cookie-path");
+        regions::read(ingress, &mut template);
         let canary = Canary::read(&mut settings);
         if canary.is_none() {
             global.apply(&mut settings, &mut template);
@@ -83,6 +87,7 @@ impl Annotations {
             aliases: redirects::aliases(&mut settings, &mut template),
             app_root: settings.text("app-root"),
             www_redirect: settings.flag("from-to-www-redirect") == Some(true),
+            has_cookie_path,
             is_for_nginx,
             template,
         };

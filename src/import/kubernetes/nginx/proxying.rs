@@ -7,7 +7,8 @@ use serde_json::json;
 use super::settings::Settings;
 use crate::import::draft::Draft;
 use crate::import::filters::HeaderEdit;
-use crate::import::missing::{Missing, Note};
+use crate::import::missing::Note;
+use crate::import::sticky::Cookie;
 use crate::schema::quantity::show_duration;
 
 /// The scheme of the targets, from `backend-protocol`.
@@ -95,13 +96,16 @@ pub(super) fn limits_and_timeouts(settings: &mut Settings, draft: &mut Draft) {
 
 /// `affinity` and `upstream-hash-by`.
 pub(super) fn balance(settings: &mut Settings, draft: &mut Draft) {
-    let by_cookie = settings.text("affinity").is_some();
     let key = settings.text("upstream-hash-by");
-    let hash = match key.as_deref() {
-        _ if by_cookie => {
-            draft.note(Missing::StickyCookie.note("affinity"));
-            json!({ "clientIp": true })
+    match settings.text("affinity").as_deref() {
+        Some("cookie") => return session_cookie(settings).apply("affinity", draft),
+        Some(other) => {
+            let what = format!("affinity {other}: it is ignored, as it was by ingress-nginx");
+            draft.note(Note::advice(what, "write affinity: cookie"));
         }
+        None => {}
+    }
+    let hash = match key.as_deref() {
         None => return,
         Some("$remote_addr" | "$binary_remote_addr") => json!({ "clientIp": true }),
         Some(variable) => {
@@ -118,6 +122,19 @@ pub(super) fn balance(settings: &mut Settings, draft: &mut Draft) {
         }
     };
     draft.set("balance", json!({ "policy": "hash", "hash": hash }));
+}
+
+/// The annotations `session-cookie-*`. Like ingress-nginx, it ignores a lifetime that is no number.
+fn session_cookie(settings: &mut Settings) -> Cookie {
+    let [max_age, expires] = ["session-cookie-max-age", "session-cookie-expires"]
+        .map(|name| settings.text(name).and_then(|seconds| seconds.parse().ok()));
+    Cookie {
+        name: settings.text("session-cookie-name"),
+        max_age: max_age.or(expires).map(Duration::from_secs),
+        path: settings.text("session-cookie-path"),
+        same_site: settings.text("session-cookie-samesite"),
+        has_domain: settings.text("session-cookie-domain").is_some(),
+    }
 }
 
 /// A size of nginx as a number and a unit of rules.

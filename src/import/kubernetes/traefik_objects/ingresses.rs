@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::dynamic::LOWEST_PRIORITY;
 use super::services::Services;
 use crate::import::expression::literal;
-use crate::import::fields::text_of;
+use crate::import::fields::{boolean, text_of};
 use crate::import::kubernetes::ingress::spec::{Entry, PathKind, entries};
 use crate::import::kubernetes::objects::{Object, annotations};
 use crate::import::kubernetes::other_controllers::{Effect, effect};
@@ -97,6 +97,8 @@ fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> 
     let Some(service) = &entry.service else { return json!({}) };
     let mut target = json!({ "name": service.name, "port": service.port });
     let object = services.cluster.get("Service", services.namespace, &service.name);
+    let mut is_sticky = None;
+    let mut cookie = json!({});
     for (key, value) in object.into_iter().flat_map(annotations) {
         let Some(name) = key.strip_prefix(PREFIX) else { continue };
         match name.to_ascii_lowercase().as_str() {
@@ -104,13 +106,17 @@ fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> 
             "service.serverstransport" => target["serversTransport"] = value.clone(),
             "service.passhostheader" => target["passHostHeader"] = value.clone(),
             "service.nativelb" | "service.nodeportlb" => {}
+            "service.sticky.cookie" => is_sticky = text_of(value).and_then(|it| boolean(&it)),
             name if name.starts_with("service.sticky.") => {
-                target["sticky"] = json!({ "cookie": {} })
+                cookie[name.trim_start_matches("service.sticky.cookie.")] = value.clone();
             }
             // Traefik reads the annotations for routers only from an Ingress.
             name if name.starts_with("router.") => {}
             _ => unknown.push(key.clone()),
         }
+    }
+    if is_sticky.unwrap_or(cookie != json!({})) {
+        target["sticky"] = json!({ "cookie": cookie });
     }
     target
 }

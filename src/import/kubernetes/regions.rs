@@ -1,0 +1,24 @@
+//! The annotation `tradewind.dev/regions` of a route or an Ingress.
+//!
+//! It can keep requests in a jurisdiction, so a misspelt name or value closes the route.
+
+use super::objects::{Object, annotations};
+use crate::import::draft::Draft;
+use crate::import::missing::Note;
+use crate::import::placement::Regions;
+
+const ANNOTATION: &str = "tradewind.dev/regions";
+
+pub(super) fn read(object: &Object, draft: &mut Draft) {
+    let is_meant = |key: &str| key.to_ascii_lowercase().starts_with("tradewind.dev/region");
+    for (key, value) in annotations(object).filter(|(key, _)| is_meant(key)) {
+        match (key.as_str(), value.as_str().map(str::trim)) {
+            (ANNOTATION, Some("own")) => draft.regions = Regions::Own,
+            (ANNOTATION, Some("own-first")) => draft.regions = Regions::OwnFirst,
+            _ => draft.note(Note::closing(
+                format!("{key}: the annotation or its value {value} is not known"),
+                format!("write {ANNOTATION} with the value own-first or own"),
+            )),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! What `sync` writes in place of sticky cookies, priorities and regions while a fleet has nodes or
+//! an orchestrator of an earlier release.
+//!
+//! Such a node would reject the rule and keep its former endpoints, and the orchestrator refuses
+//! some of these rules together with all others of the commit.
+
+use serde_json::json;
+
+use super::draft::Draft;
+use super::missing::Note;
+use crate::wire::rules::document::ParsedRule;
+
+const WHY: &str = "the fleet has nodes or an orchestrator of an earlier release";
+const INSTEAD: &str = "upgrade them, or `tradewind forget` nodes that are gone";
+/// The weight of a primary target against 1 of its standby.
+const PRIMARY_WEIGHT: u64 = 999_999;
+
+/// A rule without the fields that earlier releases lack.
+#[derive(Debug)]
+pub(crate) struct Substitute {
+    pub(crate) rule: ParsedRule,
+    /// How it differs.
+    pub(crate) notes: Vec<Note>,
+}
+
+/// The substitute for a valid draft; none if it needs none.
+pub(super) fn substitute(draft: &Draft, id: &str) -> Option<Substitute> {
+    let has_regions = draft.data.get("balance").is_some_and(|it| !it["regions"].is_null());
+    let has_standby = draft.sets.iter().any(|set| set.priority > 0);
+    if !draft.has_targets() || !(has_regions || has_standby || draft.is_sticky()) {
+        return None;
+    }
+    let mut older = draft.clone();
+    let mut notes = Vec::new();
+    if has_regions {
+        older.remove_in("balance", "regions");
+        notes.extend(draft.regions.note(WHY, INSTEAD));
+    }
+    if has_standby {
+        for set in &mut older.sets {
+            if std::mem::take(&mut set.priority) == 0 {
+                set.weight = set.weight.saturating_mul(PRIMARY_WEIGHT);
+            }
+        }
+        if older.sets.iter().all(|set| set.targets.len() == 1) {
+            older.set_in("balance", "policy", json!("first"));
+        }
+        let what = format!("failover: the fallback gets one request in a million, because {WHY}");
+        notes.push(Note::new(what, INSTEAD));
+    }
+    if draft.is_sticky() {
+        older.set("balance", json!({ "policy": "hash", "hash": { "clientIp": true } }));
+        let what = format!("sticky cookie: clients keep their target by address, because {WHY}");
+        notes.push(Note::new(what, INSTEAD));
+    }
+    older.write_targets();
+    older.notes.extend(notes.iter().cloned());
+    Some(Substitute { rule: older.check(id).ok()?, notes })
+}

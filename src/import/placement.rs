@@ -1,0 +1,89 @@
+//! Where the targets of a source are, and whether they join those of other sources.
+
+use serde_json::{Value, json};
+
+use super::draft::Draft;
+use super::missing::Note;
+use super::weights::Set;
+
+/// The flags `--pools`, `--region` and `--via` of `sync`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Placement {
+    /// What the names of the pools begin with. Without it, routes list their own targets.
+    pub(crate) pools: Option<String>,
+    pub(crate) region: Option<String>,
+    /// Only the nodes of the region reach the targets. Invariant: only with a region.
+    pub(crate) is_relayed: bool,
+}
+
+/// The regions whose targets may get the requests that arrive at a node. The stricter is greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Regions {
+    #[default]
+    Any,
+    /// Other regions only while the node's own has no available target.
+    OwnFirst,
+    Own,
+}
+
+impl Placement {
+    pub(super) fn has_pools(&self) -> bool {
+        self.pools.is_some()
+    }
+
+    /// Gives the targets of a service their region.
+    pub(super) fn locate(&self, set: &mut Set) {
+        let Some(region) = &self.region else { return };
+        for target in set.targets.iter_mut().chain(&mut set.leaving) {
+            target["region"] = json!(region);
+            if self.is_relayed {
+                target["via"] = json!("region");
+            }
+        }
+    }
+
+    /// Writes what depends on the region into a draft: its targets, `balance.regions` and `home`.
+    pub(super) fn apply(&self, draft: &mut Draft) {
+        if let (true, Some(region)) = (self.has_pools(), &self.region) {
+            draft.set("home", json!(region));
+        }
+        if !draft.has_targets() {
+            return;
+        }
+        if self.region.is_none() {
+            return note_missing_region(draft);
+        }
+        draft.sets.iter_mut().for_each(|set| self.locate(set));
+        draft.write_targets();
+        // Without a pool or a target, no region has anything to allow.
+        if let Some(steps) = draft.regions.steps()
+            && (self.has_pools() || draft.has_endpoints())
+        {
+            draft.set_in("balance", "regions", json!([{ "use": steps }]));
+        }
+    }
+}
+
+impl Regions {
+    fn steps(self) -> Option<Value> {
+        match self {
+            Regions::Any => None,
+            Regions::OwnFirst => Some(json!([["own"], ["any"]])),
+            Regions::Own => Some(json!([["own"]])),
+        }
+    }
+
+    /// The note for a route whose regions cannot be written. Requests that must stay in their region
+    /// are refused.
+    pub(super) fn note(self, why: &str, instead: &str) -> Option<Note> {
+        let note = Note::new(format!("tradewind.dev/regions: {why}"), instead);
+        (self != Regions::Any).then_some(Note { closes: self == Regions::Own, ..note })
+    }
+}
+
+fn note_missing_region(draft: &mut Draft) {
+    let instead = "start sync with --region REGION";
+    if let Some(note) = draft.regions.note("the region of the targets is not known", instead) {
+        draft.note(note);
+    }
+}

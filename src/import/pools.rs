@@ -1,0 +1,119 @@
+//! Moves the targets of routes into one pool rule for each service.
+//!
+//! Invariant: a route then says nothing about endpoints, so it stays the same while they change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::draft::Draft;
+use super::missing::Note;
+use super::translation::Imported;
+use super::weights::{Set, scaled};
+use crate::model::limits::TARGETS_PER_RULE;
+use crate::wire::rules::document::ParsedRule;
+
+/// The longest part of a pool's name that is taken from the name of a service.
+const MAX_SEGMENT_BYTES: usize = 128;
+
+/// The services of one source.
+pub(super) struct Pools<'a> {
+    /// What the names of the pools begin with.
+    name: &'a str,
+    services: BTreeMap<String, Set>,
+}
+
+impl<'a> Pools<'a> {
+    pub(super) fn new(name: &'a str) -> Pools<'a> {
+        Pools { name, services: BTreeMap::new() }
+    }
+
+    pub(super) fn add(&mut self, set: Set) {
+        self.services.entry(set.service.clone()).or_insert(set);
+    }
+
+    /// Replaces the targets of a draft by the pools of its services.
+    pub(super) fn take_targets(&mut self, draft: &mut Draft) {
+        if !draft.has_targets() {
+            return;
+        }
+        // A rule can name a pool only once.
+        let mut shares: BTreeMap<String, (u8, u64)> = BTreeMap::new();
+        draft.sets.sort_by_key(|set| set.priority);
+        for set in std::mem::take(&mut draft.sets) {
+            let (priority, weight) = shares.entry(set.service.clone()).or_insert((set.priority, 0));
+            if *priority == set.priority {
+                *weight = weight.saturating_add(set.weight);
+            }
+            self.add(set);
+        }
+        let highest = shares.values().map(|(_, weight)| *weight).max().unwrap_or_default();
+        let mut entries = Vec::new();
+        for (service, (priority, weight)) in &shares {
+            let mut entry = json!({ "pool": format!("{}/{service}", self.name) });
+            if shares.values().filter(|(other, _)| other == priority).count() > 1 {
+                entry["weight"] = json!(scaled(*weight, highest));
+            }
+            if *priority > 0 {
+                entry["priority"] = json!(priority);
+            }
+            entries.push(entry);
+        }
+        draft.set("targets", json!(entries));
+    }
+
+    /// A rule for each service, also for one without endpoints.
+    pub(super) fn into_rules(self, mut new_id: impl FnMut(&str) -> String) -> Vec<Imported> {
+        let rule = |set: &Set| {
+            let id = new_id(&format!("pool.{}", set.service.replace('/', ".")));
+            pool_rule(&id, &format!("{}/{}", self.name, set.service), set)
+        };
+        self.services.values().filter_map(rule).collect()
+    }
+}
+
+/// A name as one segment of the name of a pool. Different names give different segments.
+pub(super) fn segment(name: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let fitting = |c: char| if is_plain(c) || "-_.".contains(c) { c } else { '-' };
+    let text: String =
+        name.to_ascii_lowercase().chars().map(fitting).take(MAX_SEGMENT_BYTES).collect();
+    let text = text.trim_matches(|c| !is_plain(c));
+    if text == name && !text.is_empty() {
+        return name.to_owned();
+    }
+    let hash = blake3::hash(name.as_bytes()).to_hex();
+    format!("{text}-{}", &hash[..8]).trim_start_matches('-').to_owned()
+}
+
+/// The rule of a pool. An endpoint that no rule can have is left out, and the others stay.
+fn pool_rule(id: &str, name: &str, set: &Set) -> Option<Imported> {
+    let source = format!("pool {name}");
+    let mut targets: Vec<Value> = set.targets.iter().cloned().chain(set.marked_leaving()).collect();
+    let mut urls = BTreeSet::new();
+    targets.retain(|target| urls.insert(target["url"].to_string()));
+    if let Some(rule) = check(id, name, &targets) {
+        return Some(Imported::new(rule, source, Vec::new()));
+    }
+    let count = targets.len();
+    targets.retain(|target| check(id, name, std::slice::from_ref(target)).is_some());
+    targets.truncate(TARGETS_PER_RULE);
+    // Two spellings of one address are valid only one at a time.
+    let rule = check(id, name, &targets).or_else(|| {
+        targets.clear();
+        check(id, name, &targets)
+    })?;
+    let what = format!("{} of its {count} endpoints are left out", count - targets.len());
+    let instead = format!(
+        "give the service at most {TARGETS_PER_RULE} different addresses that rules allow: \
+         docs/reference/rules.md#targets"
+    );
+    Some(Imported::new(rule, source, vec![Note::new(what, instead)]))
+}
+
+fn check(id: &str, name: &str, targets: &[Value]) -> Option<ParsedRule> {
+    let mut draft = Draft::default();
+    draft.set("pool", json!({ "name": name }));
+    draft.set("targets", json!(targets));
+    draft.check(id).ok()
+}

@@ -1,0 +1,85 @@
+//! The sticky cookies of other proxies as `balance.sticky`.
+//!
+//! Invariant: no setting of a cookie closes a route. One that rules cannot have is left out with a
+//! note.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::draft::Draft;
+use super::missing::Note;
+use crate::schema::quantity::show_duration;
+use crate::schema::text;
+
+/// The longest `maxAge` that rules allow.
+const MAX_AGE: Duration = Duration::from_secs(86_400);
+/// Browsers ignore a longer path.
+const MAX_PATH_BYTES: usize = 1_024;
+
+/// The settings of a cookie, as another proxy has them.
+#[derive(Debug, Default)]
+pub(super) struct Cookie {
+    /// Without a name, the cookie gets one that is made from the route's service.
+    pub(super) name: Option<String>,
+    /// None or zero for a cookie that lasts until the browser ends.
+    pub(super) max_age: Option<Duration>,
+    pub(super) path: Option<String>,
+    pub(super) same_site: Option<String>,
+    pub(super) has_domain: bool,
+}
+
+impl Cookie {
+    /// Makes a draft sticky, in place of any hash. `setting` names the source in notes.
+    pub(super) fn apply(self, setting: &str, draft: &mut Draft) {
+        let mut sticky = json!({});
+        let mut ignore = |what: &str, instead: &str| {
+            draft.note(Note::new(format!("{setting}: {what}"), instead));
+        };
+        match &self.name {
+            Some(name) if text::cookie_name(name).is_ok() => sticky["cookie"] = json!(name),
+            Some(_) => ignore("the cookie's name is not valid, so it gets another", "correct it"),
+            None => {}
+        }
+        if let Some(age) = self.max_age.filter(|age| age.as_secs() > 0) {
+            if age > MAX_AGE {
+                let what = "the cookie expires after 24 hours without a request";
+                ignore(what, "keep longer sessions in a store that all targets share");
+            }
+            let seconds = Duration::from_secs(age.min(MAX_AGE).as_secs());
+            sticky["maxAge"] = json!(show_duration(seconds));
+        }
+        match self.path.as_deref() {
+            None | Some("/") => {}
+            Some(path) if allows_path(self.name.as_deref(), path) => sticky["path"] = json!(path),
+            Some(_) => ignore("the cookie's path is not valid, so it is /", "correct it"),
+        }
+        match self.same_site.map(|word| word.to_ascii_lowercase()).as_deref() {
+            None | Some("lax") => {}
+            Some(word @ ("strict" | "none")) => sticky["sameSite"] = json!(word),
+            Some(_) => ignore("SameSite is not known, so it is lax", "write lax, strict or none"),
+        }
+        if self.has_domain {
+            let what = "the cookie has no domain, so each host has its own";
+            ignore(what, "use balance.hash with a cookie of the application");
+        }
+        if draft.data.get("balance").is_some_and(|balance| balance["policy"] == "hash") {
+            draft.data.remove("balance");
+        }
+        draft.set_in("balance", "sticky", sticky);
+    }
+}
+
+/// The name of the cookie of a service. It is the same in every cluster, and differs between the
+/// services of a host, whose cookies would overwrite each other. Visitors do not learn the service.
+pub(super) fn cookie_name(service: &str) -> String {
+    format!("tw-{}", &blake3::hash(service.as_bytes()).to_hex()[..8])
+}
+
+/// Whether a cookie with this name can have a path other than `/`.
+pub(super) fn allows_path(name: Option<&str>, path: &str) -> bool {
+    text::target_path(path).is_ok()
+        && path.len() <= MAX_PATH_BYTES
+        && !path.contains([';', '?'])
+        && !name.is_some_and(|name| name.to_ascii_lowercase().starts_with("__host-"))
+}
