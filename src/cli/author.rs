@@ -62,7 +62,7 @@ impl WriteArguments {
     }
 }
 
-fn headers(note: &CommitNote) -> Vec<(HeaderName, String)> {
+pub(super) fn headers(note: &CommitNote) -> Vec<(HeaderName, String)> {
     let headers = note_headers(note).into_iter();
     headers.map(|(name, value)| (HeaderName::from_static(name), value)).collect()
 }

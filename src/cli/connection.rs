@@ -154,6 +154,20 @@ impl FleetArguments {
         destination.connect().await
     }
 
+    /// A client for the time when an orchestrator answers again. Meanwhile one of these nodes proves
+    /// which login is that of the cluster.
+    pub(super) async fn unconnected(&self, nodes: &[String]) -> Result<Client, Failure> {
+        let destination = self.destination()?;
+        let mut failed = Failure::usage("--node: no URL is given");
+        for node in nodes {
+            match destination.credential.at(node).await {
+                Ok(token) => return Client::unconnected(&destination.urls, token.as_deref()),
+                Err(failure) => failed = failure,
+            }
+        }
+        Err(failed)
+    }
+
     fn destination(&self) -> Result<Destination, Failure> {
         let saved = Clusters::read()?;
         let urls = entries(&self.orchestrator);

@@ -55,6 +55,7 @@ mod sites;
 mod staging;
 mod sync;
 mod sync_ingress;
+mod sync_pools;
 mod tap;
 mod uploads;
 

@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 
-use super::author::WriteArguments;
+use super::author::{WriteArguments, headers};
 use super::connection::FleetArguments;
 use super::entrances::{KubernetesEntrances, TraefikEntrances};
 use super::sync_ingress::IngressArguments;
-use crate::console::client::Client;
+use super::sync_pools::PoolArguments;
 use crate::console::failure::Failure;
 use crate::console::runtime::Signals;
 use crate::import::choices::Choices;
@@ -20,6 +20,7 @@ use crate::sync::docker::daemon::Docker;
 use crate::sync::docker::files::TraefikFiles;
 use crate::sync::heartbeats::Heartbeats;
 use crate::sync::kubernetes::Kubernetes;
+use crate::sync::node_writer::NodeWriter;
 use crate::sync::prefix::{Claim, Prefix, Source};
 use crate::telemetry::logs;
 
@@ -102,6 +103,8 @@ pub(crate) struct SyncArguments {
     )]
     heartbeat_timeout: Duration,
     #[command(flatten)]
+    pools: PoolArguments,
+    #[command(flatten)]
     note: WriteArguments,
     #[command(flatten)]
     client: FleetArguments,
@@ -127,6 +130,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 docker.addressing.published_at.clone_from(published_at);
                 docker.files = TraefikFiles::read(traefik_config.as_deref(), traefik_dynamic)?;
                 docker.choices = entrances.choices();
+                docker.choices.placement = what.pools.placement();
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
                 Err(Heartbeats::new(&prefix).send_during(docker.follow(&mut prefix, &ids)).await)
             }
@@ -134,6 +138,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
                 kubernetes.choices = entrances.added_to(Choices::default());
                 kubernetes.duties = ingress.duties();
+                kubernetes.choices.placement = what.pools.placement();
                 let (mut prefix, ids) = what.prefix(kubernetes.source().await?).await?;
                 kubernetes.duties.check(&prefix)?;
                 let heartbeats = Heartbeats::new(&prefix);
@@ -152,14 +157,17 @@ impl SyncArguments {
         let ids = self.prefix.clone().unwrap_or_else(|| format!("{}-", source.kind.as_str()));
         let source = source.with_timeout(self.heartbeat_timeout);
         let name = source.description();
-        let client: Client = self.client.connect_to_write().await?;
-        let client = client.with_note(self.note.note_or(&format!("sync with {name}")));
+        let client = self.pools.connect(&self.client).await?;
+        let note = self.note.note_or(&format!("sync with {name}"));
+        let nodes = self.pools.node.iter().map(|url| client.node(url)).collect();
+        let nodes = NodeWriter::new(nodes, headers(&note), &ids);
+        let client = client.with_note(note);
         let claim = Claim {
             is_replica: self.replica,
             takes_over: self.take_over,
             sends_heartbeats: !self.heartbeat_timeout.is_zero(),
         };
-        let prefix = Prefix::new(client, &ids, source, claim)?;
+        let prefix = Prefix::new(client, nodes, &ids, source, claim)?;
         tracing::info!("rules that begin with {ids} follow {name}");
         Ok((prefix, ids))
     }

@@ -64,6 +64,11 @@ impl Failure {
         self.kind == Kind::Usage
     }
 
+    /// Whether settings or rules were refused as not valid.
+    pub(crate) fn is_configuration(&self) -> bool {
+        self.kind == Kind::Configuration
+    }
+
     /// The cause in a line, for one of several attempts.
     pub(crate) fn reason(&self) -> &str {
         self.evidence.as_deref().unwrap_or(&self.cause)

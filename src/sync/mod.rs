@@ -7,9 +7,11 @@ pub(crate) mod disk;
 pub(crate) mod docker;
 pub(crate) mod heartbeats;
 pub(crate) mod kubernetes;
+pub(crate) mod node_writer;
 pub(crate) mod prefix;
 
 mod api;
 mod api_tls;
 mod exec_plugin;
 mod health;
+mod releases;

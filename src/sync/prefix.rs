@@ -9,15 +9,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::health::Health;
+use super::node_writer::NodeWriter;
+use super::releases::Releases;
 use crate::console::client::{Client, Stored, Write};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
-use crate::import::translation::Import;
+use crate::import::translation::{Import, Imported};
 use crate::model::ids::RuleId;
 use crate::model::readiness::is_drain_rule_id;
+use crate::model::rule::Action;
 use crate::model::sync_source::{Marker, SourceKind, SyncSource};
-use crate::wire::rules::document::ParsedRule;
+use crate::wire::rules::document::{ParsedRule, decode_rule_data};
 use crate::wire::sync_source::{fingerprint, marker_rule};
 
 /// Where rules come from.
@@ -56,6 +61,9 @@ pub(crate) struct Prefix {
     heartbeat_marker: RuleId,
     takes_over: bool,
     has_started: bool,
+    /// Where pools are written while no orchestrator answers.
+    nodes: Option<NodeWriter>,
+    releases: Releases,
     /// The notes that were logged: each is logged once.
     logged_notes: BTreeSet<String>,
     /// Ends with the process.
@@ -93,10 +101,18 @@ pub(crate) enum NotWritten {
     Failed(Failure),
 }
 
+/// Which rules a commit changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    Pools,
+}
+
 impl Prefix {
     /// Prepares to keep a prefix. Nothing is written yet.
     pub(crate) fn new(
         client: Client,
+        nodes: Option<NodeWriter>,
         prefix: &str,
         source: SyncSource,
         claim: Claim,
@@ -121,6 +137,8 @@ impl Prefix {
             heartbeat_marker,
             takes_over: claim.takes_over,
             has_started: false,
+            nodes,
+            releases: Releases::default(),
             logged_notes: BTreeSet::new(),
             _lock: lock,
         })
@@ -139,17 +157,72 @@ impl Prefix {
             return Err(NotWritten::Refused(failure.next(missing.next_step())));
         }
         self.log_notes(import);
-        for _ in 0..MAX_RETRIES {
-            match self.write(import).await {
-                // Mostly a replica was faster: then there is nothing left to write.
-                Err(NotWritten::Failed(_)) => tokio::time::sleep(RETRY_INTERVAL).await,
-                written => return written,
+        // An earlier process or a replica may have written overrides, too.
+        if let Some(nodes) = &mut self.nodes
+            && (nodes.end_outage() || is_first)
+            && let Err(failure) = nodes.read(&self.mark.id).await
+        {
+            tracing::warn!(why = failure.summary(), "no node of --node can be read");
+        }
+        if !self.is_in_outage() {
+            let client = self.shared.client.clone();
+            let is_watched = self.nodes.is_some();
+            let written = while_answering(&client, is_watched, self.commit(import)).await;
+            match written {
+                Some(Err(NotWritten::Failed(_))) if is_watched && !client.is_answering().await => {}
+                Some(written) => return written,
+                None => {}
             }
         }
-        self.write(import).await
+        Err(NotWritten::Failed(self.write_at_node(import).await))
     }
 
-    async fn write(&mut self, import: &Import) -> Result<(), NotWritten> {
+    /// Whether pools are written at a node, because no orchestrator answers.
+    pub(crate) fn is_in_outage(&self) -> bool {
+        self.nodes.as_ref().is_some_and(NodeWriter::is_in_outage)
+    }
+
+    /// Writes the pools at a node, and returns what remains undone.
+    async fn write_at_node(&mut self, import: &Import) -> Failure {
+        let Some(nodes) = &mut self.nodes else { return Failure::failed(NO_ORCHESTRATOR) };
+        if !nodes.is_in_outage() {
+            nodes.begin_outage(&self.shared.client);
+        }
+        match nodes.write(import, &self.mark).await {
+            Ok(()) => Failure::failed(format!("{NO_ORCHESTRATOR}, so only pools are kept current")),
+            Err(failure) => {
+                let cause = format!("{NO_ORCHESTRATOR}, and pools cannot be written at a node");
+                Failure::failed(cause).evidence(failure.summary())
+            }
+        }
+    }
+
+    /// Writes all rules at the orchestrator.
+    async fn commit(&mut self, import: &Import) -> Result<(), NotWritten> {
+        if import.rules.iter().any(|one| one.substitute.is_some()) {
+            self.releases.update(&self.shared).await.map_err(NotWritten::Failed)?;
+            self.log_notes(import);
+        }
+        let mut written = self.write(import, Scope::All).await;
+        for _ in 0..MAX_RETRIES {
+            // Mostly a replica was faster: then there is nothing left to write.
+            if matches!(written, Err(NotWritten::Failed(_))) {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                written = self.write(import, Scope::All).await;
+            }
+        }
+        match written {
+            Err(NotWritten::Failed(failure)) if import.rules.iter().any(Imported::is_pool) => {
+                // One route that is refused must not freeze the endpoints of all services. If this
+                // fails too, the first failure has the cause.
+                drop(self.write(import, Scope::Pools).await);
+                Err(NotWritten::Failed(self.releases.explain(failure, &self.shared).await))
+            }
+            written => written,
+        }
+    }
+
+    async fn write(&mut self, import: &Import, scope: Scope) -> Result<(), NotWritten> {
         let mut held =
             self.shared.client.list(&self.shared.text).await.map_err(NotWritten::Failed)?;
         // Drains belong to operators, whatever the prefix is.
@@ -158,28 +231,11 @@ impl Prefix {
             held.retain(|rule| rule.id != self.heartbeat_marker.as_str());
         }
         let marked = self.check_mark(&held)?;
-        let held: BTreeMap<&str, &Stored> =
-            held.iter().map(|rule| (rule.id.as_str(), rule)).collect();
-        let rules = import.rules.iter().map(|one| &one.rule);
-        let mut writes: Vec<Write> = rules
-            .clone()
-            .filter_map(|rule| {
-                let known = held.get(rule.id.as_str());
-                let is_same = known.is_some_and(|known| known.data.as_ref() == Some(&rule.data));
-                let expected = Some(known.map_or(0, |known| known.version));
-                let write = Write::new(rule.id.clone(), Some(rule.data.clone()));
-                (!is_same).then_some(Write { expected, ..write })
-            })
-            .collect();
-        let kept: BTreeSet<&str> = rules.map(|rule| rule.id.as_str()).collect();
-        let gone = held
-            .values()
-            .filter(|rule| !kept.contains(rule.id.as_str()) && rule.id != self.mark.id.as_str());
-        writes.extend(gone.filter_map(|rule| {
-            let id = RuleId::parse(&rule.id)?;
-            Some(Write { expected: Some(rule.version), ..Write::new(id, None) })
-        }));
         let is_marked = marked.is_some_and(|mark| mark.data.as_ref() == Some(&self.mark.data));
+        if scope == Scope::Pools && !is_marked {
+            return Ok(());
+        }
+        let mut writes = self.differences(import, &held, scope);
         if writes.is_empty() && is_marked {
             return Ok(());
         }
@@ -194,24 +250,74 @@ impl Prefix {
             }
         }
         self.takes_over = false;
+        // A pool that is new to the ledger gets its version from the orchestrator, and only a second
+        // write can overtake its override.
+        let is_behind = |write: &Write| {
+            let rule = applied.rules.iter().find(|rule| rule.id == write.id.as_str());
+            rule.is_some_and(|rule| self.overtaking_version(&write.id, rule.version).is_some())
+        };
+        if writes.iter().filter(|write| write.expected == Some(0)).any(is_behind) {
+            let cause = "a pool that was written at a node has not been adopted yet";
+            return Err(NotWritten::Failed(Failure::failed(cause)));
+        }
         Ok(())
     }
 
+    /// The writes that make the held rules equal to the import.
+    fn differences(&self, import: &Import, held: &[Stored], scope: Scope) -> Vec<Write> {
+        let mut held: BTreeMap<&str, &Stored> =
+            held.iter().map(|rule| (rule.id.as_str(), rule)).collect();
+        held.remove(self.mark.id.as_str());
+        let mut writes = Vec::new();
+        for one in import.rules.iter().filter(|one| scope == Scope::All || one.is_pool()) {
+            let substitute = one.substitute.as_ref().filter(|_| self.releases.has_older());
+            let rule = substitute.map_or(&one.rule, |substitute| &substitute.rule);
+            let known = held.remove(rule.id.as_str());
+            let version = known.and_then(|known| self.overtaking_version(&rule.id, known.version));
+            let is_same = known.is_some_and(|known| known.data.as_ref() == Some(&rule.data));
+            if !is_same || version.is_some() {
+                let expected = Some(known.map_or(0, |known| known.version));
+                let write = Write::new(rule.id.clone(), Some(rule.data.clone()));
+                writes.push(Write { expected, version, ..write });
+            }
+        }
+        for rule in held.values() {
+            let Some(id) = RuleId::parse(&rule.id) else { continue };
+            let is_pool = |data: &Bytes| {
+                decode_rule_data(data).is_ok_and(|rule| matches!(rule.action, Action::Pool(_)))
+            };
+            if scope == Scope::All || rule.data.as_ref().is_some_and(is_pool) {
+                let version = self.overtaking_version(&id, rule.version);
+                writes.push(Write {
+                    expected: Some(rule.version),
+                    version,
+                    ..Write::new(id, None)
+                });
+            }
+        }
+        writes
+    }
+
+    fn overtaking_version(&self, id: &RuleId, in_ledger: u64) -> Option<u64> {
+        self.nodes.as_ref()?.overtaking_version(id, in_ledger)
+    }
+
     /// The ids of the rules that the prefix has now.
-    pub(crate) async fn ids(&self) -> Result<Vec<String>, Failure> {
-        Ok(self
-            .shared
-            .client
-            .list(&self.shared.text)
-            .await?
-            .into_iter()
-            .map(|rule| rule.id)
-            .collect())
+    pub(crate) async fn ids(&mut self) -> Result<Vec<String>, Failure> {
+        let client = &self.shared.client;
+        if let Some(nodes) = &mut self.nodes
+            && (nodes.is_in_outage() || !client.is_answering().await)
+        {
+            return nodes.read(&self.mark.id).await;
+        }
+        Ok(client.list(&self.shared.text).await?.into_iter().map(|rule| rule.id).collect())
     }
 
     /// Whether all connected nodes have the newest rules in force.
     pub(crate) async fn is_in_force(&self) -> Result<bool, Failure> {
-        let state = self.shared.client.propagation(0, "").await?;
+        let client = &self.shared.client;
+        let state = while_answering(client, self.nodes.is_some(), client.propagation(0, "")).await;
+        let state = state.ok_or_else(|| Failure::failed(NO_ORCHESTRATOR))??;
         Ok(state.connected > 0 && state.reached >= state.connected)
     }
 
@@ -240,7 +346,12 @@ impl Prefix {
     /// Logs what the rules leave out, unless that was logged before.
     fn log_notes(&mut self, import: &Import) {
         let mut now = BTreeSet::new();
-        for (place, note) in import.all_notes() {
+        let substituted = import.rules.iter().filter(|_| self.releases.has_older());
+        let of_substitutes = substituted.flat_map(|one| {
+            let notes = one.substitute.iter().flat_map(|substitute| &substitute.notes);
+            notes.map(|note| (one.source.as_str(), note))
+        });
+        for (place, note) in import.all_notes().chain(of_substitutes) {
             let closed = if note.closes { " (until then the rule refuses everybody)" } else { "" };
             let text = format!("{place}: {}; instead: {}{closed}", note.what, note.instead);
             if !self.logged_notes.contains(&text) && !now.contains(&text) {
@@ -252,6 +363,28 @@ impl Prefix {
     }
 }
 
+/// Runs a call to the orchestrator. If it `is_watched`, gives up once the orchestrator stops
+/// answering: a frozen one would hold up the pools for a minute.
+async fn while_answering<T>(
+    client: &Client,
+    is_watched: bool,
+    call: impl Future<Output = T>,
+) -> Option<T> {
+    let silence = async {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        while client.is_answering().await {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        result = call => Some(result),
+        () = silence, if is_watched => None,
+    }
+}
+
+const NO_ORCHESTRATOR: &str = "no orchestrator answers";
+/// How long a call runs before, and between, the health checks of its orchestrator.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a failed commit is compared and made again at once.
 const MAX_RETRIES: usize = 2;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);

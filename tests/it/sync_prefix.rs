@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::harness::{Fleet, Process, eventually, http, ok};
 
 mod heartbeats;
+mod pools;
 mod traefik;
 
 const TIMEOUT: Duration = Duration::from_secs(20);

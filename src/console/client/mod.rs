@@ -6,6 +6,7 @@ mod fleet;
 mod groups;
 mod heartbeats;
 mod identity;
+mod outage;
 mod rollouts;
 mod rules;
 
@@ -61,10 +62,7 @@ impl Client {
     /// Connects, or fails with the next step.
     pub(crate) async fn connect(url: &str, token: Option<&str>) -> Result<Client, Failure> {
         let url = &without_scheme_of_tls(url, token);
-        check_url(url, "http://HOST:7400")?;
-        let endpoint = Endpoint::from_shared(url.to_string())
-            .map_err(|error| Failure::usage(format!("{url}: {error}")))?
-            .connect_timeout(CONNECT);
+        let endpoint = endpoint(url)?;
         let connecting = endpoint.connect_with_connector(connector(token));
         let channel = connecting.await.map_err(|error| {
             let why = root_cause(&error);
@@ -77,13 +75,17 @@ impl Client {
                 .evidence(why)
                 .next(next)
         })?;
+        Client::on_channel(channel, url.clone(), token)
+    }
+
+    fn on_channel(channel: Channel, url: String, token: Option<&str>) -> Result<Client, Failure> {
         let token = token
             .map(|token| MetadataValue::try_from(format!("Bearer {token}")))
             .transpose()
             .map_err(|_| {
                 Failure::usage("the token contains characters that are not allowed in a header")
             })?;
-        let connection = Connection { channel, url: url.to_string() };
+        let connection = Connection { channel, url };
         Ok(Client {
             connection: Arc::new(ArcSwap::from_pointee(connection)),
             token,
@@ -134,6 +136,10 @@ impl Client {
 
     fn channel(&self) -> Channel {
         self.connection.load().channel.clone()
+    }
+
+    fn token_text(&self) -> Option<&str> {
+        self.token.as_ref()?.to_str().ok()?.strip_prefix("Bearer ")
     }
 
     /// Goes to another orchestrator of this cluster, if there is one that answers.
@@ -213,10 +219,7 @@ impl Client {
             _ if info.is_some_and(|info| info.reason == "NODES_TOO_OLD") => Failure::usage(cause),
             tonic::Code::InvalidArgument => Failure::configuration(cause),
             tonic::Code::Unauthenticated => {
-                let bearer = self.token.as_ref().and_then(|token| token.to_str().ok());
-                let token = bearer.and_then(|bearer| bearer.strip_prefix("Bearer "));
-                let next = after_refusal(token);
-                Failure::failed(cause).next(next)
+                Failure::failed(cause).next(after_refusal(self.token_text()))
             }
             tonic::Code::PermissionDenied => {
                 Failure::failed(format!("{what}: {}", status.message())).next(
@@ -241,6 +244,13 @@ impl Client {
         };
         if lines.is_empty() { failure } else { failure.evidence(output::lines(lines)) }
     }
+}
+
+fn endpoint(url: &str) -> Result<Endpoint, Failure> {
+    check_url(url, "http://HOST:7400")?;
+    let endpoint = Endpoint::from_shared(url.to_owned());
+    let endpoint = endpoint.map_err(|error| Failure::usage(format!("{url}: {error}")))?;
+    Ok(endpoint.connect_timeout(CONNECT))
 }
 
 /// All entries of a list that comes in pages. `page` gets the token of each page, and gives that of the

@@ -23,6 +23,8 @@ pub(crate) struct Write {
     /// None retires the rule.
     pub(crate) data: Option<Bytes>,
     pub(crate) expected: Option<u64>,
+    /// A higher version than the next one.
+    pub(crate) version: Option<u64>,
     /// The former id, whose rule another write deletes.
     pub(crate) renamed_from: Option<RuleId>,
 }
@@ -30,7 +32,7 @@ pub(crate) struct Write {
 impl Write {
     /// Without preconditions.
     pub(crate) fn new(id: RuleId, data: Option<Bytes>) -> Write {
-        Write { id, data, expected: None, renamed_from: None }
+        Write { id, data, expected: None, version: None, renamed_from: None }
     }
 
     /// Writes of all rules in a text, without preconditions.
@@ -364,7 +366,7 @@ pub(super) fn write_messages(
         messages.push(proto::RuleWrite {
             kind: Some(kind),
             expected_version: write.expected,
-            version: None,
+            version: write.version,
             renamed_from: former.unwrap_or_default(),
         });
     }

@@ -104,21 +104,36 @@ impl Docker {
             Ok(events) => events,
             Err(refused) => return refused.into(),
         };
+        let mut logged = String::new();
         loop {
             let import = match self.rules(prefix, ids).await {
                 Ok(import) => import,
                 Err(ended) => return ended,
             };
+            let mut next_comparison = RESYNC_INTERVAL;
             match prefix.keep(&import).await {
                 Ok(()) => {
                     *pause = FIRST_PAUSE;
+                    logged.clear();
                     self.has_started = true;
                     prefix.shared().health.works(Activity::Updating);
                 }
                 Err(NotWritten::Refused(failure)) => return Ended::Refused(failure),
+                // The pools still follow each event.
+                Err(NotWritten::Failed(failure)) if prefix.is_in_outage() => {
+                    self.has_started = true;
+                    prefix.shared().health.fails(Activity::Updating, &failure);
+                    next_comparison = OUTAGE_INTERVAL;
+                    let why = failure.summary();
+                    if why != logged {
+                        tracing::warn!(why, "routes cannot be written yet");
+                        logged = why;
+                    }
+                }
                 Err(NotWritten::Failed(failure)) => return Ended::Failed(failure),
             }
-            if let Err(refused) = wait(&mut events, &mut self.files, &prefix.shared().health).await
+            let health = &prefix.shared().health;
+            if let Err(refused) = wait(&mut events, &mut self.files, health, next_comparison).await
             {
                 return refused.into();
             }
@@ -138,7 +153,7 @@ impl Docker {
     }
 
     /// The rules that the containers and Traefik's files stand for.
-    async fn rules(&mut self, prefix: &Prefix, ids: &str) -> Result<Import, Ended> {
+    async fn rules(&mut self, prefix: &mut Prefix, ids: &str) -> Result<Import, Ended> {
         // Stopped containers are listed too, because Traefik's container may be among them.
         let listed = self.api.get("/containers/json?all=1").await?;
         let listing = Listing::new(&listed, &self.addressing);
@@ -192,9 +207,10 @@ async fn wait(
     events: &mut Lines,
     files: &mut TraefikFiles,
     health: &Health,
+    next_comparison: Duration,
 ) -> Result<(), Refused> {
     let ended = || Refused::lost("the Docker daemon has ended the events");
-    let deadline = Instant::now() + RESYNC_INTERVAL;
+    let deadline = Instant::now() + next_comparison;
     let first = loop {
         let event = tokio::time::timeout(FILE_POLL_INTERVAL, events.next()).await;
         let has_changed = files.reload();
@@ -231,6 +247,8 @@ const BATCH_WINDOW: Duration = Duration::from_millis(50);
 const MAX_BATCH: usize = 10;
 /// How often the rules are compared without an event: somebody may have edited them.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// The same while no orchestrator answers, so that routes are written soon after its return.
+const OUTAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often Traefik's files are read. A change takes effect after two readings.
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const FIRST_PAUSE: Duration = Duration::from_millis(500);

@@ -1,0 +1,57 @@
+//! Lets a process that keeps running notice that its orchestrator is gone, and find one again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
+
+use super::{Client, endpoint};
+use crate::console::credential::connector;
+use crate::console::failure::Failure;
+use crate::console::http::{Http, without_scheme_of_tls};
+
+/// How long an orchestrator may take for a health check. A false alarm costs little, while pods stop
+/// serving within seconds.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// A client of orchestrators that cannot be reached now. Its calls fail until one answers.
+    pub(crate) fn unconnected(urls: &[String], token: Option<&str>) -> Result<Client, Failure> {
+        let first =
+            urls.first().ok_or_else(|| Failure::usage("--orchestrator: no URL is given"))?;
+        let url = without_scheme_of_tls(first, token);
+        let channel = endpoint(&url)?.connect_with_connector_lazy(connector(token));
+        let mut client = Client::on_channel(channel, url, token)?;
+        if urls.len() > 1 {
+            client.others = Arc::new((urls.to_vec(), token.map(str::to_owned)));
+        }
+        Ok(client)
+    }
+
+    /// Whether the current orchestrator answers a health check in time.
+    pub(crate) async fn is_answering(&self) -> bool {
+        let mut health = HealthClient::new(self.channel());
+        let check = health.check(HealthCheckRequest { service: String::new() });
+        matches!(tokio::time::timeout(CHECK_TIMEOUT, check).await, Ok(Ok(_)))
+    }
+
+    /// Moves this client and its clones to a new connection, to the first orchestrator that answers.
+    /// Returns whether there is one.
+    pub(crate) async fn reconnect(&self) -> bool {
+        let only = [self.connection.load().url.clone()];
+        let urls = if self.others.0.is_empty() { &only[..] } else { &self.others.0[..] };
+        for url in urls {
+            if let Ok(other) = Client::connect_answering(url, self.token_text()).await {
+                self.connection.store(other.connection.load_full());
+                return true;
+            }
+        }
+        false
+    }
+
+    /// A client of a node's peer port, with the same token.
+    pub(crate) fn node(&self, url: &str) -> Http {
+        Http::new(url, self.token_text())
+    }
+}

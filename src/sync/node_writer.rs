@@ -1,0 +1,243 @@
+//! Writes pools at a node while no orchestrator answers.
+//!
+//! Routes wait for an orchestrator, which checks them against the whole fleet. Invariant: every write
+//! names a version above the overrides that came before it, also the first one at the orchestrator
+//! after the outage. An override that is adopted late therefore never undoes a newer state.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderName, Method};
+use serde_json::{Map, Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::console::client::Client;
+use crate::console::failure::Failure;
+use crate::console::http::Http;
+use crate::import::translation::Import;
+use crate::model::ids::RuleId;
+use crate::model::limits::VERSION_JUMP;
+use crate::wire::rules::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
+
+const PATH: &str = "/v1/configuration";
+/// How long a node may take to list its rules.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node first tries its orchestrators, and responds when the rules are active.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often the node's rules are read again: a replica or a person may have changed them.
+const READ_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause between attempts to reach an orchestrator.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The nodes of `--node`, and what they hold of one prefix.
+pub(crate) struct NodeWriter {
+    /// The first one is used until it fails. Invariant: never empty.
+    nodes: Vec<Http>,
+    /// The author and the message.
+    headers: Vec<(HeaderName, String)>,
+    prefix: String,
+    /// Has a task while no orchestrator answers.
+    reconnecting: JoinSet<()>,
+    /// The rules of the prefix at the first node.
+    held: Option<Held>,
+    /// The highest known version of each pool that an orchestrator may still have to adopt.
+    overrides: BTreeMap<RuleId, u64>,
+}
+
+struct Held {
+    read_at: Instant,
+    ids: Vec<String>,
+    /// The data of the marker rule that names the owner of the prefix.
+    mark: Option<Bytes>,
+    pools: BTreeMap<RuleId, HeldPool>,
+}
+
+struct HeldPool {
+    /// The field `pool` of its rule.
+    pool: Value,
+    data: Bytes,
+    version: u64,
+}
+
+impl NodeWriter {
+    /// None without nodes.
+    pub(crate) fn new(
+        nodes: Vec<Http>,
+        headers: Vec<(HeaderName, String)>,
+        prefix: &str,
+    ) -> Option<NodeWriter> {
+        (!nodes.is_empty()).then(|| NodeWriter {
+            nodes,
+            headers,
+            prefix: prefix.to_owned(),
+            reconnecting: JoinSet::new(),
+            held: None,
+            overrides: BTreeMap::new(),
+        })
+    }
+
+    /// Uses the nodes until the client has found an orchestrator again.
+    pub(super) fn begin_outage(&mut self, client: &Client) {
+        tracing::warn!("no orchestrator answers, so pools are written at a node, and routes wait");
+        self.held = None;
+        let client = client.clone();
+        self.reconnecting.spawn(async move {
+            while !client.reconnect().await {
+                sleep(RECONNECT_INTERVAL).await;
+            }
+        });
+    }
+
+    /// Ends the outage if an orchestrator has answered, and returns whether it did so.
+    pub(super) fn end_outage(&mut self) -> bool {
+        let has_ended = self.reconnecting.try_join_next().is_some();
+        if has_ended {
+            tracing::info!("an orchestrator answers again");
+        }
+        has_ended
+    }
+
+    pub(super) fn is_in_outage(&self) -> bool {
+        !self.reconnecting.is_empty()
+    }
+
+    /// The version with which a write at the orchestrator overtakes the override of a pool; none if
+    /// the ledger's version is high enough, or too far below for one write.
+    pub(super) fn overtaking_version(&self, id: &RuleId, in_ledger: u64) -> Option<u64> {
+        let version = self.overrides.get(id)? + 1;
+        (2..=VERSION_JUMP).contains(&version.saturating_sub(in_ledger)).then_some(version)
+    }
+
+    /// Reads the rules of the prefix from the first node that answers, and returns their ids.
+    pub(super) async fn read(&mut self, mark: &RuleId) -> Result<Vec<String>, Failure> {
+        let mut remaining = self.nodes.len();
+        loop {
+            remaining -= 1;
+            match self.read_first(mark).await {
+                Ok(held) => return Ok(self.held.insert(held).ids.clone()),
+                Err(failure) => {
+                    self.change_node();
+                    if remaining == 0 {
+                        return Err(failure);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Makes the pools at a node equal to those of the import.
+    pub(super) async fn write(
+        &mut self,
+        import: &Import,
+        mark: &ParsedRule,
+    ) -> Result<(), Failure> {
+        // One more attempt than nodes, because a replica may have raised a version.
+        let mut remaining = self.nodes.len();
+        loop {
+            if self.held.as_ref().is_none_or(|held| held.read_at.elapsed() > READ_INTERVAL) {
+                self.read(&mark.id).await?;
+            }
+            let Err(failure) = self.write_first(import, mark).await else { return Ok(()) };
+            self.change_node();
+            if remaining == 0 {
+                return Err(failure);
+            }
+            remaining -= 1;
+        }
+    }
+
+    fn change_node(&mut self) {
+        self.nodes.rotate_left(1);
+        self.held = None;
+    }
+
+    async fn read_first(&mut self, mark: &RuleId) -> Result<Held, Failure> {
+        let rules = in_time(READ_TIMEOUT, self.nodes[0].get(PATH)).await?;
+        let mut held =
+            Held { read_at: Instant::now(), ids: Vec::new(), mark: None, pools: BTreeMap::new() };
+        let entries = rules.as_object().into_iter().flatten();
+        for (id, entry) in entries.filter(|(id, _)| id.starts_with(&self.prefix)) {
+            held.ids.push(id.clone());
+            let pool = &entry["data"]["pool"];
+            if pool.is_null() && id != mark.as_str() {
+                continue;
+            }
+            let Ok(rule) = rule_data_from_json(id, &entry["data"]) else { continue };
+            if rule.id == *mark {
+                held.mark = Some(rule.data);
+                continue;
+            }
+            let version = entry["version"].as_u64().unwrap_or_default();
+            if entry["origin"].as_str().is_some_and(|origin| origin.starts_with("override")) {
+                let known = self.overrides.entry(rule.id.clone()).or_default();
+                *known = version.max(*known);
+            }
+            held.pools.insert(rule.id, HeldPool { pool: pool.clone(), data: rule.data, version });
+        }
+        Ok(held)
+    }
+
+    async fn write_first(&mut self, import: &Import, mark: &ParsedRule) -> Result<(), Failure> {
+        let is_owned = |held: &&mut Held| held.mark.as_ref() == Some(&mark.data);
+        let Some(held) = self.held.as_mut().filter(is_owned) else {
+            return Err(Failure::failed(format!(
+                "this source does not own the prefix {}, and can claim it only at an orchestrator",
+                self.prefix
+            )));
+        };
+        let changed = held.changed_pools(import);
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let mut body = Map::new();
+        for rule in &changed {
+            let data = rule_data_to_json(&rule.data)
+                .map_err(|problems| Failure::configuration(problems.to_string()))?;
+            let mut entry = json!({ "data": data });
+            if let Some(pool) = held.pools.get(&rule.id) {
+                let version = pool.version.max(self.overrides.get(&rule.id).copied().unwrap_or(0));
+                entry["version"] = json!(version + 1);
+            }
+            body.insert(rule.id.to_string(), entry);
+        }
+        let body = Value::Object(body);
+        let sent = self.nodes[0].json_with(Method::POST, PATH, Some(&body), self.headers.clone());
+        let response = in_time(WRITE_TIMEOUT, sent).await?;
+        for ParsedRule { id, data, .. } in changed {
+            let version = response["results"][id.as_str()]["version"].as_u64().unwrap_or_default();
+            tracing::info!(rule = id.as_str(), version, "a pool was written at a node");
+            let pool = body[id.as_str()]["data"]["pool"].clone();
+            self.overrides.insert(id.clone(), version);
+            held.pools.insert(id, HeldPool { pool, data, version });
+        }
+        Ok(())
+    }
+}
+
+impl Held {
+    /// The pools that differ at the node. That of a service that is gone becomes empty, because one
+    /// request cannot both write and delete rules.
+    fn changed_pools(&self, import: &Import) -> Vec<ParsedRule> {
+        let pools = import.rules.iter().filter(|one| one.is_pool());
+        let wanted: BTreeMap<&RuleId, &ParsedRule> =
+            pools.map(|one| (&one.rule.id, &one.rule)).collect();
+        let differs =
+            |rule: &ParsedRule| self.pools.get(&rule.id).is_none_or(|pool| pool.data != rule.data);
+        let gone = self.pools.iter().filter(|(id, _)| !wanted.contains_key(id));
+        let emptied = gone.filter_map(|(id, held)| {
+            rule_data_from_json(id.as_str(), &json!({ "pool": held.pool })).ok()
+        });
+        let changed = wanted.values().copied().filter(|rule| differs(rule)).cloned();
+        changed.chain(emptied.filter(differs)).collect()
+    }
+}
+
+async fn in_time(
+    limit: Duration,
+    request: impl Future<Output = Result<Value, Failure>>,
+) -> Result<Value, Failure> {
+    let response = timeout(limit, request).await;
+    response.unwrap_or_else(|_| Err(Failure::failed("the node did not respond in time")))
+}
