@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::arguments::ExplainArguments;
 use super::inspect::{encode, list, word};
+use super::pools;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
@@ -46,6 +47,8 @@ fn text(value: &Value, status: &Value) -> String {
     };
     if is_forwarded && !list(&value["targets"]).is_empty() {
         paragraphs.push(targets_text(value));
+    } else if is_forwarded && !list(&value["poolTargets"]).is_empty() {
+        paragraphs.push(pools::targets_table(list(&value["poolTargets"])));
     }
     let mut remarks = if is_forwarded { site_settings(value) } else { Vec::new() };
     remarks.extend(other_remarks(value, status));
@@ -150,6 +153,7 @@ fn targets_text(value: &Value) -> String {
     });
     let heading = ["TARGET", "REGION", "SET", "SHARE", "STATE", "COST", "NETWORK"];
     let mut text = output::table(&heading, rows.collect());
+    text.push_str(&pools::origins_text(list(&value["targets"])));
     for target in list(&value["targets"]) {
         if let Some(why) = target["handicap"].as_str() {
             let (url, why) = (word(target, "url"), one_line(why));

@@ -68,6 +68,10 @@ pub(crate) struct TokenArguments {
     /// can use any host that no rule outside the prefix names
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
+    /// The token can add to and use only these pools, such as prod/shop or 'prod/*' (repeatable).
+    /// With --prefix or --host and without this flag, the token has no pools
+    #[arg(long, value_name = "POOL")]
+    pool: Vec<String>,
     /// How long the token is valid, up to a year
     #[arg(long, default_value = "90d")]
     valid: String,
@@ -76,7 +80,7 @@ pub(crate) struct TokenArguments {
     #[arg(long)]
     out: Option<PathBuf>,
     /// Print the token that commands use here, for curl, grpcurl or the dashboard
-    #[arg(long, conflicts_with_all = ["name", "out", "role", "prefix", "host", "valid"])]
+    #[arg(long, conflicts_with_all = ["name", "out", "role", "prefix", "host", "pool", "valid"])]
     show: bool,
     #[command(flatten)]
     client: FleetArguments,
@@ -129,13 +133,14 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
     }
     let valid = duration(valid.as_deref().unwrap_or("1h"))?;
     let (name, role, hosts) = (id.unwrap_or_default(), "node".into(), Vec::new());
-    let request = TokenRequest { name, role, region, write, hosts, valid, replace };
+    let request =
+        TokenRequest { name, role, region, write, hosts, pools: Vec::new(), valid, replace };
     create(request, &client, None).await
 }
 
 /// `tradewind token`.
 pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
-    let TokenArguments { name, role, prefix, host, valid, out, show, client } = arguments;
+    let TokenArguments { name, role, prefix, host, pool, valid, out, show, client } = arguments;
     if show {
         let missing = || Failure::failed("commands use no token here").next(GET_A_TOKEN);
         let token = client.token()?.ok_or_else(missing)?;
@@ -149,8 +154,16 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
         }
         (Some(name), out) => {
             let (region, replace, valid) = (String::new(), false, duration(&valid)?);
-            let (write, hosts) = (prefix, host);
-            let request = TokenRequest { name, role, region, write, hosts, valid, replace };
+            let request = TokenRequest {
+                name,
+                role,
+                region,
+                write: prefix,
+                hosts: host,
+                pools: pool,
+                valid,
+                replace,
+            };
             create(request, &client, out.as_deref()).await
         }
         (None, None) => Err(Failure::usage(

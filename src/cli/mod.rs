@@ -23,6 +23,7 @@ mod values;
 mod node;
 mod orchestrator;
 mod password;
+mod pools;
 mod recovery;
 mod serve;
 

@@ -19,6 +19,7 @@ use crate::console::confirm::confirm;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::model::readiness::is_drain_rule_id;
+use crate::wire::rules::pools::is_pool;
 
 /// `tradewind rollback REVISION`.
 #[derive(Debug, Args)]
@@ -26,7 +27,7 @@ pub(crate) struct RollbackArguments {
     /// Undo what this revision changed; `rule history` lists them
     #[arg(required_unless_present = "to", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
-    /// Return all rules to what they were after this revision
+    /// Return all rules except pools to what they were after this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "revision")]
     to: Option<u64>,
     /// Only rules whose id starts with this
@@ -61,6 +62,8 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
     changed.retain(|rule| next_only || !is_drain_rule_id(&rule.id));
     let held = client.list(prefix).await?.into_iter().map(|rule| (rule.id.clone(), rule));
     let held: BTreeMap<String, Stored> = held.collect();
+    // The targets of pools are where the servers are now, and the earlier ones may be gone.
+    changed.retain(|rule| next_only || !is_only_a_pool(rule, held.get(&rule.id)));
     if let Some(revision) = revision {
         check_undone(&changed, *revision)?;
     }
@@ -95,6 +98,13 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
         return Ok(());
     }
     output::print(arguments.client.output, &json!({ "differences": differences }), String::new)
+}
+
+/// Whether a rule is a pool now or was one then, and was no other kind of rule at either time.
+fn is_only_a_pool(earlier: &Earlier, current: Option<&Stored>) -> bool {
+    let versions = earlier.then.iter().chain(current).filter_map(|rule| rule.data.as_ref());
+    let kinds: Vec<bool> = versions.map(|data| is_pool(data)).collect();
+    !kinds.is_empty() && !kinds.contains(&false)
 }
 
 /// A commit can be undone while nothing was built on it.

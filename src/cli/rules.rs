@@ -1,5 +1,6 @@
 //! `rule get | list | delete | rename | conflicts | watch`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::Method;
@@ -12,6 +13,7 @@ use super::commit::print_applied;
 use super::connection::FleetArguments;
 use super::history::{self, shown};
 use super::inspect::list;
+use super::pools;
 use super::recovery;
 use super::sites;
 use super::values::rule_id;
@@ -23,6 +25,7 @@ use crate::model::moment::WallTime;
 use crate::model::rollout::Rollout;
 use crate::routing::table::{Route, Table};
 use crate::wire::rules::document::{decode_rule_data, rule_data_to_json, rule_to_yaml};
+use crate::wire::rules::pools::is_same_route;
 use crate::wire::rules::yaml::to_yaml;
 
 /// `tradewind rule …`.
@@ -152,7 +155,8 @@ fn summary(data: &Value) -> (String, String) {
         [one] => one["path"].as_object().and_then(|path| path.values().next()?.as_str()),
         _ => None,
     };
-    let targets = list(&data["targets"]).iter().filter_map(|target| target["url"].as_str());
+    let targets: Vec<String> = list(&data["targets"]).iter().map(pools::target_name).collect();
+    let targets = targets.iter().map(String::as_str);
     let status = |action: &str| match data[action]["status"].as_u64() {
         Some(status) => format!("{action} {status}"),
         None => action.to_owned(),
@@ -160,7 +164,11 @@ fn summary(data: &Value) -> (String, String) {
     let own = ["redirect", "respond", "maintenance", "site", "ready", "drain"]
         .into_iter()
         .find(|it| !data[it].is_null());
-    let requests = format!("{}{}", first(hosts), path.unwrap_or_default());
+    let requests = match (data["pool"]["name"].as_str(), data["home"].as_str()) {
+        (Some(pool), _) => format!("pool {pool}"),
+        (None, Some(home)) => format!("{}{} (home {home})", first(hosts), path.unwrap_or_default()),
+        (None, None) => format!("{}{}", first(hosts), path.unwrap_or_default()),
+    };
     (requests, own.map_or_else(|| first(targets.collect()), status))
 }
 
@@ -203,7 +211,7 @@ async fn rename(
     print_applied(&applied, arguments.output)
 }
 
-/// Pairs of rules that only age and id order, sorted by id.
+/// Pairs of rules that only age and id order, sorted by id. Copies of one route are no such pair.
 fn conflicts(rules: &[Stored]) -> Vec<(RuleId, RuleId)> {
     let mut table = Table::new(rand::random());
     for stored in rules {
@@ -217,7 +225,11 @@ fn conflicts(rules: &[Stored]) -> Vec<(RuleId, RuleId)> {
             table.insert(Arc::new(route));
         }
     }
-    table.conflicts()
+    let data: BTreeMap<&str, _> =
+        rules.iter().filter_map(|rule| Some((rule.id.as_str(), rule.data.as_ref()?))).collect();
+    let mut pairs = table.conflicts();
+    pairs.retain(|(one, other)| !is_same_route(data[one.as_str()], data[other.as_str()]));
+    pairs
 }
 
 /// A line per change; JSON on one line each, YAML as a stream of documents.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::inspect::word;
+use super::pools;
 use crate::console::client::{Client, Stored};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
@@ -24,9 +25,14 @@ pub(super) async fn show_effective(
     format: Format,
 ) -> Result<(), Failure> {
     let rule = client.get(id).await?;
-    let sites = site_table(&client.list("").await?);
+    let all = client.list("").await?;
+    let sites = site_table(&all);
     let decoded = rule.data.as_ref().and_then(|data| decode_rule_data(data).ok());
     let decoded = decoded.ok_or_else(|| Failure::failed(format!("{id} cannot be read")))?;
+    let targets = pools::effective_targets(&decoded, &all);
+    if let Action::Pool(_) = decoded.action {
+        return pools::show_pool(&targets, format);
+    }
     let own = level(&rule).into_iter();
     let own: Vec<Level> = own.filter(|_| decoded.action != Action::Site).collect();
     let mut groups: Vec<(Vec<String>, Value)> = Vec::new();
@@ -38,16 +44,20 @@ pub(super) async fn show_effective(
             None => groups.push((vec![name], settings)),
         }
     }
-    let shown: Vec<Value> = groups
+    let mut shown: Vec<Value> = groups
         .iter()
         .map(|(hosts, settings)| json!({ "hosts": hosts, "settings": settings }))
         .collect();
+    if decoded.pools.is_some() {
+        shown.iter_mut().for_each(|group| group["poolTargets"] = json!(targets));
+    }
     output::print(format, &json!(shown), || {
         let text = |(hosts, settings): &(Vec<String>, Value)| {
             let settings = settings.as_array().map(Vec::as_slice).unwrap_or_default();
             format!("{}\n{}", hosts.join(", "), settings_table(settings))
         };
-        groups.iter().map(text).collect::<Vec<_>>().join("\n\n")
+        let pooled = decoded.pools.is_some().then(|| pools::targets_table(&targets));
+        groups.iter().map(text).chain(pooled).collect::<Vec<_>>().join("\n\n")
     })
 }
 

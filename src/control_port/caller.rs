@@ -101,10 +101,14 @@ impl Caller {
         }
     }
 
-    /// What its token says, if that limits its hosts.
+    /// What its token says, if that limits its hosts or its pools. Prefixes limit the pools of all but
+    /// nodes, which serve all hosts and pools anyway.
     pub(crate) fn limited_to_hosts(&self) -> Option<&Identity> {
         match self {
             Caller::Known(identity) if !identity.hosts.is_empty() => Some(identity),
+            Caller::Known(identity) if identity.is_limited() && identity.role != Role::Node => {
+                Some(identity)
+            }
             _ => None,
         }
     }

@@ -73,7 +73,7 @@ fn why(found: &Explanation) -> String {
         (_, None) => "no rule matches this request: 404",
         ("maintenance", _) => "maintenance takes precedence over all other rules of the host",
         ("rejected", _) => "it would protect the request, and this node rejects it",
-        _ => "the first match by host, path, method, scheme, headers, query and age",
+        _ => "the first match by host, path, method, scheme, headers, query, home and age",
     };
     text.to_owned()
 }

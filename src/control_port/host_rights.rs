@@ -4,6 +4,9 @@
 //! So a token either lists its hosts, or has those that no rule beyond its prefixes names. Orchestrators
 //! and nodes decide with the same functions, each from the rules that it has. These functions may read
 //! all rules: call them where blocking is allowed.
+//!
+//! A rule that adds to a pool gets its traffic, and one that uses a pool reaches its targets. So a token
+//! with any limit needs the pool for both.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +18,9 @@ use crate::identity::name::Identity;
 use crate::model::ids::RuleId;
 use crate::model::rule::HostPattern;
 use crate::wire::rules::named_hosts::NamedHosts;
+use crate::wire::rules::pools::{is_pool, named_pools};
+use crate::wire::rules::protection::newest;
+use crate::wire::rules::rollout_proto::versions;
 
 /// The id of a rule and its new data; without data the rule is deleted, or its rollout is controlled.
 pub(crate) type RuleChange = (RuleId, Option<Bytes>);
@@ -25,11 +31,19 @@ pub(crate) fn refuse_changes(
     changes: &[RuleChange],
     mut rules: impl Iterator<Item = (RuleId, Bytes)>,
 ) -> Option<String> {
-    if identity.hosts.is_empty() {
+    let written = changes.iter().filter_map(|(_, data)| data.as_ref());
+    let mut pools = written.clone().flat_map(|data| named_pools(&newest(data)));
+    if let Some(pool) = pools.find(|pool| !identity.has_pool(pool)) {
+        return Some(format!(
+            "{identity} may neither add to the pool {pool} nor use it: a token with --pool {pool} \
+             allows that"
+        ));
+    }
+    if identity.has_all_hosts() {
         return None;
     }
     let mut hosts = Vec::new();
-    for data in changes.iter().filter_map(|(_, data)| data.as_ref()) {
+    for data in written.filter(|data| !is_pool(&newest(data))) {
         // The old version of a rollout is in force already.
         let newest = NamedHosts::of_versions(data).pop().unwrap_or_default();
         if newest.patterns.is_empty() || newest.takes_precedence {
@@ -45,9 +59,9 @@ pub(crate) fn refuse_changes(
         let foreign =
             rules.find(|(id, data)| changed.contains(id) && !has_hosts_of(identity, data));
         if let Some((id, _)) = foreign {
-            let own = identity.hosts.join(", ");
+            let own = identity.own_hosts().join(", ");
             return Some(format!(
-                "{identity} may not change rule {id}, which is for other hosts than {own}: use \
+                "{identity} may not change rule {id}, which is for another pool or other hosts than {own}: use \
                  another id, or a token with its hosts"
             ));
         }
@@ -65,11 +79,14 @@ pub(crate) fn refuse_hosts(
 ) -> Option<String> {
     let unlisted = hosts.iter().filter(|host| !identity.lists_host(host));
     let unlisted: Vec<HostPattern> = unlisted.cloned().collect();
-    if identity.hosts.is_empty() || unlisted.is_empty() {
+    if identity.has_all_hosts() || unlisted.is_empty() {
         return None;
     }
     if !identity.has_unclaimed_hosts() {
-        return Some(format!("{identity} may {action} for {} only", identity.hosts.join(", ")));
+        return Some(format!(
+            "{identity} may {action} for {} only",
+            identity.own_hosts().join(", ")
+        ));
     }
     let (own, foreign): (Vec<_>, Vec<_>) =
         rules.partition(|(id, _)| identity.may_write(id.as_str()));
@@ -84,8 +101,11 @@ pub(crate) fn refuse_hosts(
 /// Whether the hosts of an existing rule allow a token to change it. A token that lists no hosts owns
 /// its rules by their ids alone.
 pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
-    if identity.hosts.is_empty() || identity.has_unclaimed_hosts() {
+    if identity.has_all_hosts() || identity.has_unclaimed_hosts() {
         return true;
+    }
+    if versions(data).iter().all(|version| is_pool(version)) {
+        return named_pools(&newest(data)).iter().all(|pool| identity.has_pool(pool));
     }
     NamedHosts::of_versions(data).iter().all(|NamedHosts { patterns, .. }| {
         !patterns.is_empty() && patterns.iter().all(|host| identity.lists_host(host))
@@ -106,6 +126,7 @@ mod tests {
     use super::*;
     use crate::identity::hosts::UNCLAIMED;
     use crate::identity::name::Role;
+    use crate::identity::pools::with_pools;
     use crate::model::ids::ClusterId;
     use crate::model::moment::WallTime;
     use crate::wire::rules::document::rules_from_yaml_or_json;
@@ -139,6 +160,7 @@ mod tests {
             rule("shop-eu", &for_host("eu.shop.example")),
             rule("shop-mail", &for_host("mail2.test")),
             rule("shop-all", "respond: {}"),
+            rule("shop-pool", "pool: { name: bank/web }"),
         ];
         let change = (RuleId::parse(id).unwrap(), data.map(|data| rule(id, data).1));
         refuse_changes(&identity, &[change], rules.into_iter()).is_some()
@@ -169,6 +191,36 @@ mod tests {
         ] {
             assert_eq!(is_refused(hosts, "shop-a", Some(&rule)), expected, "{hosts:?}: {rule}");
         }
+    }
+
+    #[test]
+    fn a_limited_token_needs_a_pool_to_add_to_it_and_to_use_it() {
+        let adding = "pool: { name: prod/shop }, targets: [{ url: 'http://10.0.0.1' }]";
+        let using = "match: { hosts: [shop.example] }, targets: [{ pool: prod/shop }]";
+        for hosts in [&[][..], &[UNCLAIMED], &["shop.example"]] {
+            for (pools, expected) in [
+                (&[][..], true),
+                (&["prod/shop-next", "prod", "test/*"], true),
+                (&["prod/shop"], false),
+                (&["test/*", "prod/*"], false),
+                (&["*"], false),
+            ] {
+                let texts = |all: &[&str]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
+                let stored = with_pools(texts(hosts), &texts(pools));
+                let stored: Vec<&str> = stored.iter().map(String::as_str).collect();
+                for rule in [adding, using] {
+                    assert_eq!(
+                        is_refused(&stored, "shop-a", Some(rule)),
+                        expected,
+                        "{stored:?}: {rule}"
+                    );
+                }
+            }
+        }
+        let other_host = "match: { hosts: [bank.example] }, targets: [{ pool: prod/shop }]";
+        assert!(is_refused(&["shop.example", "pool:*"], "shop-a", Some(other_host)));
+        assert!(is_refused(&["shop.example", "pool:prod/*"], "shop-pool", None));
+        assert!(!is_refused(&["shop.example", "pool:bank/*"], "shop-pool", None));
     }
 
     #[test]

@@ -257,8 +257,10 @@ fn known_targets(rules: &Rules) -> BTreeMap<TargetAddress, TargetOverview> {
 fn find<'a>(rules: &'a Rules, place: &TargetPlace) -> Option<&'a TargetAddress> {
     let (version, rule) = rules.get(&place.rule)?;
     // Another version may have other targets at its places.
-    let index = usize::try_from(place.place).ok().filter(|_| place.version == Some(*version))?;
-    rule.targets().get(index).map(|target| &target.address)
+    if place.version != Some(*version) {
+        return None;
+    }
+    rule.target_at(place.place).map(|target| &target.address)
 }
 
 /// A target is slow at so many times its usual latency, and so many milliseconds more.

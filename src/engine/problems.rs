@@ -156,7 +156,7 @@ fn names(nodes: &[&Follower]) -> String {
 }
 
 /// `fra1`, or `9 nodes (fra1, fra2, fra3 and 6 more)`.
-pub(super) fn named(all: &[&str], what: &str) -> String {
+pub(crate) fn named(all: &[&str], what: &str) -> String {
     let first = || all.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
     match (all.len(), all.len().saturating_sub(NAMED)) {
         (1, _) => first(),

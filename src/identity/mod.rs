@@ -12,6 +12,7 @@ pub(crate) mod group_token;
 pub(crate) mod host_expression;
 pub(crate) mod hosts;
 pub(crate) mod name;
+pub(crate) mod pools;
 pub(crate) mod sealing;
 pub(crate) mod stream;
 pub(crate) mod tls;

@@ -22,7 +22,7 @@ pub(crate) struct Identity {
     /// Beginnings of the ids of rules that it may write; none means any. For a node of a group the
     /// first one names the group instead (`model::group`).
     pub(crate) writes: Vec<String>,
-    /// Hosts that its rules may be for; none means any (`hosts`).
+    /// Hosts that its rules may be for; none means any (`hosts`). Its pools are here, too (`pools`).
     pub(crate) hosts: Vec<String>,
     /// After which record of the ledger the certificate or token was made: a time just above that of
     /// the record, so that clocks decide nothing. A revocation is such a record.
@@ -92,7 +92,7 @@ impl Identity {
         may_write(&self.writes, id)
     }
 
-    /// Whether it is limited to some prefixes or hosts.
+    /// Whether it is limited to some prefixes, hosts or pools.
     pub(crate) fn is_limited(&self) -> bool {
         !self.writes.is_empty() || !self.hosts.is_empty()
     }

@@ -5,13 +5,23 @@
 use std::sync::Arc;
 
 use super::ids::RuleId;
-use super::rule::Target;
+use super::rule::{Rule, Target};
 
 /// The longest name of a pool, in bytes. It has room for the names of a Kubernetes service.
 pub const POOL_NAME_BYTES: usize = 253;
 
 /// The pools that one rule can use.
 pub const POOLS_PER_RULE: usize = 64;
+
+/// The first rule format with pools and `home`.
+pub const POOLS_FORMAT: u32 = 6;
+
+/// The host of the only target of a service without endpoints. With weight 0 it is never contacted, and
+/// nodes of all releases count the 503 of its rule as a failure.
+pub const NO_ENDPOINTS_HOST: &str = "no-endpoints.invalid";
+
+/// Begins the group of a pool's targets. The groups that rules name have no spaces.
+const GROUP_PREFIX: &str = "pool ";
 
 /// The name of a pool. Invariant: lower-case letters, digits and, inside, any of `-_./`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,7 +55,7 @@ pub struct PoolEntry {
     pub name: PoolName,
     /// The share of all of its targets together; 0 means none.
     pub weight: u32,
-    /// Added to the priority of each of its targets.
+    /// The priority of its targets, unless they have a higher number themselves.
     pub priority: u8,
     /// How many targets with a `url` the rule has before this entry.
     pub position: usize,
@@ -84,6 +94,57 @@ impl PoolName {
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The group that its targets have in a joined rule.
+    pub fn group(&self) -> Arc<str> {
+        format!("{GROUP_PREFIX}{self}").into()
+    }
+}
+
+impl Target {
+    /// Whether it has come into its rule through a pool.
+    pub fn is_from_pool(&self) -> bool {
+        self.group.as_ref().is_some_and(|group| group.starts_with(GROUP_PREFIX))
+    }
+}
+
+impl Rule {
+    /// The pools that it uses.
+    pub fn pool_names(&self) -> impl Iterator<Item = &PoolName> {
+        self.pools.iter().flat_map(|pools| &pools.entries).map(|entry| &entry.name)
+    }
+
+    /// The pool of the target at this index and the rule that added it, if it is from a pool.
+    pub fn added_by(&self, index: usize) -> Option<&(PoolName, RuleId)> {
+        self.pools.as_ref()?.origins.get(index)?.added_by.as_ref()
+    }
+
+    /// The number by which traffic summaries name the target at this index.
+    pub fn place_of(&self, index: usize) -> u32 {
+        let origin = self.pools.as_ref().and_then(|pools| pools.origins.get(index));
+        origin.map_or_else(|| u32::try_from(index).unwrap_or(u32::MAX), |origin| origin.place)
+    }
+
+    /// The target that a traffic summary means by this number.
+    pub fn target_at(&self, place: u32) -> Option<&Target> {
+        let index = match &self.pools {
+            Some(pools) => pools.origins.iter().position(|origin| origin.place == place)?,
+            None => usize::try_from(place).ok()?,
+        };
+        self.targets().get(index)
+    }
+
+    /// Notes whether its `home` is the region of the node that activates it.
+    pub fn locate_home(&mut self, region: &str) {
+        if let Some(home) = &mut self.home {
+            home.is_here = home.region.eq_ignore_ascii_case(region);
+        }
+    }
+
+    /// Whether the node that has activated it is in its `home`.
+    pub fn is_at_home(&self) -> bool {
+        self.home.as_ref().is_some_and(|home| home.is_here)
     }
 }
 

@@ -96,7 +96,7 @@ pub struct RuleTraffic {
 /// The attempts at one target of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetTraffic {
-    /// Its place among the targets of this version of the rule.
+    /// Its place among the targets of this version of the rule (`Rule::place_of`).
     pub place: u32,
     /// How many attempts ended how.
     pub attempts: Attempts,

@@ -13,6 +13,7 @@ use crate::model::follow::{Hello, Settled};
 use crate::model::head::{Head, Position, SignedHead};
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::overrides::Override;
+use crate::orchestrator::indexes::pools::PoolsUnknown;
 use crate::wire::rules::readiness::NoHealthCheck;
 
 /// What the driver is asked for.
@@ -93,6 +94,9 @@ pub(crate) enum DriverError {
     /// Known nodes do not understand a protecting rule; nothing was touched.
     #[error("{0}")]
     NodesTooOld(NodesTooOld),
+    /// Known nodes do not understand pools or `home`; nothing was touched.
+    #[error("{0}")]
+    PoolsUnknown(PoolsUnknown),
     /// A `ready` rule would name a rule without health checks; nothing was touched.
     #[error("{0}")]
     NoHealthCheck(NoHealthCheck),

@@ -26,7 +26,7 @@ pub(crate) fn text(shared: &Shared) -> Bytes {
 
 fn make(shared: &Shared, now: Moment) -> Value {
     let view = shared.records.view();
-    let (overview, rules) = shared.fleet.overview(&view.ledger, now);
+    let (overview, rules) = shared.overview(&view.ledger, now);
     let problems = problems_with(shared, &overview, &rules, now);
     let (nodes, changes) = {
         let followers = shared.fleet.followers();

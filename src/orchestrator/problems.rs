@@ -38,7 +38,7 @@ use crate::wire::rules::readiness::required_rule;
 /// Everything that needs attention now, the worst first; at most `PROBLEMS`.
 pub(crate) fn problems(shared: &Shared) -> Vec<Problem> {
     let now = shared.clock.now();
-    let (overview, rules) = shared.fleet.overview(&shared.records.view().ledger, now);
+    let (overview, rules) = shared.overview(&shared.records.view().ledger, now);
     problems_with(shared, &overview, &rules, now)
 }
 
@@ -61,6 +61,7 @@ pub(crate) fn problems_with(
     problems.extend(shared.dependencies.full_disk().map(full_disk));
     problems.extend(shared.others.colleagues().problems(now));
     problems.extend(shared.fleet.clocks().problem(now));
+    problems.extend(shared.records.pools.problems(&view.ledger, shared.clock.wall()));
     {
         let protection = shared.records.protection.of(&view.ledger);
         problems.extend(protection.protected_auth_services(&view.ledger));

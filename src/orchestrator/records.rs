@@ -9,6 +9,7 @@ use super::command::{Command, DriverError};
 use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, HeldUploads};
 use super::indexes::maintenance::Maintenance;
 use super::indexes::never_matching::NeverMatching;
+use super::indexes::pools::PoolIndex;
 use super::indexes::protection::ProtectionIndex;
 use super::indexes::readiness::ReadinessIndex;
 use super::indexes::sites::SitesIndex;
@@ -31,6 +32,7 @@ pub(crate) struct Records {
     pub(crate) maintenance: Maintenance,
     pub(crate) certificate_records: CertificateRecords,
     pub(crate) never_matching: Arc<NeverMatching>,
+    pub(crate) pools: PoolIndex,
     pub(crate) protection: ProtectionIndex,
     pub(crate) readiness: ReadinessIndex,
     pub(crate) sites: SitesIndex,

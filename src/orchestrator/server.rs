@@ -32,6 +32,7 @@ use super::http::router;
 use super::identity::{self, ClusterIdentity, OwnIdentity, Verifier};
 use super::indexes::certificate_records::CertificateRecords;
 use super::indexes::maintenance::Maintenance;
+use super::indexes::pools::PoolIndex;
 use super::indexes::protection::ProtectionIndex;
 use super::indexes::readiness::ReadinessIndex;
 use super::indexes::rollout_settings::RolloutSetting;
@@ -340,6 +341,7 @@ fn share(
         never_matching: Arc::default(),
         protection: ProtectionIndex::default(),
         readiness: ReadinessIndex::default(),
+        pools: PoolIndex::default(),
         sites: SitesIndex::default(),
         trouble: Mutex::default(),
         clock,

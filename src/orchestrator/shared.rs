@@ -15,6 +15,9 @@ use super::fleet::state::FleetState;
 use super::identity::ClusterIdentity;
 use super::metrics::Metrics;
 use super::records::Records;
+use crate::engine::overview::{Overview, Rules};
+use crate::model::ledger::Ledger;
+use crate::model::moment::Moment;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::tracer::Tracer;
 
@@ -32,4 +35,11 @@ pub(crate) struct Shared {
     pub(crate) acme_status: Arc<AcmeStatus>,
     pub(crate) clock: Clock,
     pub(crate) stopping: CancellationToken,
+}
+
+impl Shared {
+    /// The rules that the dashboard lists now, and their traffic.
+    pub(crate) fn overview(&self, ledger: &Ledger, now: Moment) -> (Overview, Rules) {
+        self.fleet.overview(ledger, &self.records.pools.of(ledger), now)
+    }
 }

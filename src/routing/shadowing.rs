@@ -6,6 +6,7 @@
 //! others share; conditions are kept as hashes, 16 bytes each.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
@@ -34,6 +35,8 @@ struct Holder {
     partial: bool,
     created: WallTime,
     id: RuleId,
+    /// In this region it takes precedence over older rules of other regions.
+    home: Option<Arc<str>>,
 }
 
 /// One host pattern and one alternative of a rule.
@@ -68,7 +71,8 @@ impl Shadowing {
             |alternative| hosts.iter().map(move |host| Condition::of(*host, alternative));
         let conditions: Vec<Condition> = rule.alternatives.iter().flat_map(each_host).collect();
         let partial = rule.nodes != NodeSelector::default();
-        let holder = Holder { partial, created, id: id.clone() };
+        let home = rule.home.as_ref().map(|home| home.region.clone());
+        let holder = Holder { partial, created, id: id.clone(), home };
         for condition in &conditions {
             self.same.entry(condition.hash).or_default().insert(holder.clone());
         }
@@ -97,8 +101,9 @@ impl Shadowing {
         let is_older = |by: &&Holder| (by.created, &by.id) < (holder.created, id);
         let mut first = None;
         for condition in conditions {
-            let older = self.first(condition.hash, id).filter(is_older);
-            let by = older.or_else(|| condition.before.iter().find_map(|it| self.first(*it, id)));
+            let older = self.first(condition.hash, id, holder.home.as_ref()).filter(is_older);
+            let by =
+                older.or_else(|| condition.before.iter().find_map(|it| self.first(*it, id, None)));
             first = first.or(Some(&by?.id));
         }
         first
@@ -115,9 +120,12 @@ impl Shadowing {
         found.map(|(id, by)| (id.clone(), by.clone())).collect()
     }
 
-    /// The first rule that has this condition at all nodes, apart from `id`.
-    fn first(&self, hash: ConditionHash, id: &RuleId) -> Option<&Holder> {
-        self.same.get(&hash)?.iter().find(|other| other.id != *id).filter(|other| !other.partial)
+    /// The first rule that has this condition at all nodes, apart from `id`. With `home`, the first
+    /// one that has this home.
+    fn first(&self, hash: ConditionHash, id: &RuleId, home: Option<&Arc<str>>) -> Option<&Holder> {
+        let is_wanted =
+            |other: &&Holder| other.id != *id && (home.is_none() || other.home.as_ref() == home);
+        self.same.get(&hash)?.iter().find(is_wanted).filter(|other| !other.partial)
     }
 }
 

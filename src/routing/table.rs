@@ -145,6 +145,11 @@ impl<T> Route<T> {
         Route { id, rule, created: *created, regexes, payload }
     }
 
+    /// The same route for a rule that differs only in its targets. Nothing is compiled again.
+    pub fn with_targets_of(&self, rule: Arc<Rule>, payload: T) -> Route<T> {
+        Route { rule, ..self.with_payload(payload) }
+    }
+
     /// What its expressions take, as `expression::compiled_bytes` estimates it.
     fn regex_bytes(&self) -> usize {
         self.regexes.as_ref().map_or(0, |regexes| regexes.bytes)
@@ -284,7 +289,7 @@ impl<T> Table<T> {
     }
 
     /// The rule that takes a request: a `ready` rule, one for maintenance, then the first in the order of
-    /// host, path, method, scheme, headers, query, age and id (Gateway API, HTTPRoute precedence).
+    /// host, path, method, scheme, headers, query, home, age and id (Gateway API, HTTPRoute precedence).
     pub fn find<'t, 'h>(
         &'t self,
         request: &MatchInput<'_>,

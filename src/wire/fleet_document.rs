@@ -366,6 +366,7 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
         ] {
             row.insert(name.to_owned(), value);
         }
+        super::fleet_pools::add_to_row(&mut row, rule);
         if let Action::Redirect(redirect) = &rule.action {
             let to = json!({ "status": redirect.status, "to": destination(redirect) });
             row.insert("redirect".to_owned(), to);

@@ -12,6 +12,7 @@ mod fleet_cache;
 pub(crate) mod fleet_document;
 mod fleet_figures;
 pub(crate) mod fleet_inventory;
+mod fleet_pools;
 pub(crate) mod fleet_protection;
 pub(crate) mod fleet_proto;
 mod fleet_refusals;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Client;
 use crate::console::failure::Failure;
+use crate::identity::grant::Grant;
 use crate::wire::proto;
 use crate::wire::proto::identity_service_client::IdentityServiceClient;
 
@@ -14,6 +15,7 @@ pub(crate) struct TokenRequest {
     pub(crate) region: String,
     pub(crate) write: Vec<String>,
     pub(crate) hosts: Vec<String>,
+    pub(crate) pools: Vec<String>,
     pub(crate) valid: Duration,
     pub(crate) replace: bool,
 }
@@ -21,13 +23,30 @@ pub(crate) struct TokenRequest {
 impl Client {
     /// A new token, and when it expires, in milliseconds since 1970.
     pub(crate) async fn create_token(&self, token: TokenRequest) -> Result<(String, u64), Failure> {
-        let TokenRequest { name, role, region, write, hosts, valid, replace } = token;
+        let TokenRequest { name, role, region, write, hosts, pools, valid, replace } = token;
+        let has_pools = !pools.is_empty();
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
-        let request =
-            proto::CreateTokenRequest { name, role, region, write, valid_ms, replace, hosts };
+        let request = proto::CreateTokenRequest {
+            name,
+            role,
+            region,
+            write,
+            valid_ms,
+            replace,
+            hosts,
+            pools,
+        };
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.create_token(self.request(request));
         let answer = self.ask("no token was made", answer).await?;
+        // An earlier release ignores the pools, so its token may have fewer limits than were asked for.
+        let lacks_pools = |grant: Grant| grant.identity.pools().next().is_none();
+        if has_pools && Grant::parse(&answer.token).is_none_or(lacks_pools) {
+            let cause = "no token was made: the orchestrator's release does not know pools";
+            return Err(
+                Failure::failed(cause).next("update the orchestrators, or leave out --pool")
+            );
+        }
         Ok((answer.token, answer.expires_ms))
     }
 

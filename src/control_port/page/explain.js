@@ -43,7 +43,7 @@ function answer(found) {
     h("p", { class: isRefused ? "answer bad" : "answer" }, sentence(verdict.text)),
     verdict.next ? h("p", { class: "note" }, "Next: ", next(verdict.next)) : null,
     stepList(steps.filter((step) => step.result !== "skipped")),
-    verdict.forwarded ? [destinations(found), targetProblems(found)] : null,
+    verdict.forwarded ? [destinations(found), poolSources(found), targetProblems(found)] : null,
     found.notes.map((note) => h("p", { class: "note" }, sentence(note))),
     skipped.length === 0 ? null : [h("h3", {}, "Filters that do not apply"), stepList(skipped)],
     rejected.length === 0 ? null : [
@@ -63,6 +63,19 @@ function stepList(steps) {
       step.from ? h("div", { class: "off" }, `${step.fromKind} `, name(visible(step.from))) : null),
     h("dd", { class: TONES[step.result] }, withCode(step.text)),
   ]));
+}
+
+/** The targets that come from pools, by the rule that added them. */
+function poolSources(found) {
+  const urls = new Map();
+  for (const { url, pool, addedBy } of found.poolTargets ?? found.targets ?? []) {
+    if (!addedBy) continue;
+    const source = `Rule ${addedBy} adds to pool ${pool}`;
+    if (!urls.has(source)) urls.set(source, []);
+    urls.get(source).push(shortUrl(url));
+  }
+  return [...urls].map(([source, added]) =>
+    h("p", { class: "note" }, visible(`${source}: ${added.join(", ")}.`)));
 }
 
 /** What is wrong with the targets and with the relays that lead to them. */

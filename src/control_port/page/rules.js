@@ -37,7 +37,8 @@ export function rules(fleet, ui) {
       h("h2", {}, `What ${plural(total, "rule does", "rules do")}`),
       all.length > 5 || ui.filters.rules ? filterField("rules", "host, path, target, site") : null),
     table("rules", columns(fleet, isOpen), [...shown, ...opened], {
-      key: (rule) => rule.id, below: (rule) => isOpen(rule) && versionList(rule, fleet, ui),
+      key: (rule) => rule.id,
+      below: (rule) => isOpen(rule) && [poolSources(rule, fleet), versionList(rule, fleet, ui)],
     }),
     found.length === 0 ? h("p", { class: "note" }, "No listed rule contains that.") : null,
     more,
@@ -52,6 +53,7 @@ const targetsOf = (rule, fleet) =>
 
 const textOf = (rule, fleet) => [rule.id, rule.hosts, rule.paths, rule.action, rule.redirect?.to,
   rule.sites, rule.tls?.state, targetsOf(rule, fleet).map((target) => target.url),
+  rule.pool?.name, rule.pools?.map((pool) => pool.name),
   rule.protection?.map((filter) => `${filter.kind} ${filter.text}`)];
 
 function columns(fleet, isOpen) {
@@ -66,7 +68,8 @@ function columns(fleet, isOpen) {
       h("small", {}, ` ${rule.version ?? ""}`),
     ] },
     { title: "matches", kind: "matches", cell: (rule) =>
-      [rule.action !== "drain" && matches(rule), hasTls && tlsOfRule(rule, fleet)] },
+      [!["drain", "pool"].includes(rule.action) && matches(rule),
+        hasTls && tlsOfRule(rule, fleet)] },
     { title: "sites and protection", kind: "protection", cell: (rule) => protection(rule, fleet) },
     { title: "does", kind: "does", cell: (rule) => [does(rule, fleet), labels(rule, fleet)] },
     { title: "req/s", kind: "number", cell: (rule) => count(rule.requestsPerSecond) },
@@ -101,13 +104,14 @@ function labels(rule, fleet) {
       labelText(label, fleet)));
 }
 
-function matches({ hosts, paths }) {
+function matches({ hosts, paths, home }) {
   const host = hosts?.length ? hosts : ["any host"];
   const lines = [host.slice(0, 3).join(", ") + (host.length > 3 ? ` and ${host.length - 3} more` : "")];
   if (paths?.length) {
     lines.push(paths.slice(0, 3).join(", ")
       + (paths.length > 3 ? ` and ${paths.length - 3} more` : ""));
   }
+  if (home) lines.push(`preferred in ${home}`);
   return lines.map((line, at) => h("span", { class: at ? "path" : "host" },
     h("bdi", {}, visible(line))));
 }
@@ -122,6 +126,10 @@ function does(rule, fleet) {
   if (rule.action === "drain") return "drains a region";
   if (rule.action === "ready") return "answers readiness checks";
   if (rule.action === "maintenance") return "responds that the host is in maintenance";
+  if (rule.pool) {
+    return [`adds ${plural(rule.pool.targetsTotal, "target")} to pool `, name(visible(rule.pool.name))];
+  }
+  if (rule.pools) return rule.pools.map(poolSize);
   if (rule.action && rule.action !== "forward") return words(rule.action);
   const targets = targetsOf(rule, fleet);
   const total = rule.targets?.length ?? 0;
@@ -130,6 +138,17 @@ function does(rule, fleet) {
   const named = targets.slice(0, shown).map((target) => shortUrl(target.url)).join(", ");
   if (!named) return plural(total, "target");
   return total > shown ? `${named} and ${total - shown} more` : named;
+}
+
+const poolSize = (pool) => h("div", { class: pool.targetsTotal === 0 ? "warn" : null },
+  "pool ", name(visible(pool.name)), `: ${plural(pool.targetsTotal, "target")}`);
+
+/** The targets of a rule's pools, by the rule that added them. */
+function poolSources({ pools }, fleet) {
+  return (pools ?? []).flatMap((pool) => pool.sources.map(({ rule, urls, targetsTotal }) =>
+    h("p", { class: "note" }, ruleLink(rule, fleet), " adds to pool ", name(visible(pool.name)),
+      `: ${urls.map((url) => visible(shortUrl(url))).join(", ")}`,
+      targetsTotal > urls.length ? ` and ${count(targetsTotal - urls.length)} more` : null)));
 }
 
 function siteReach({ hosts, rulesAffected }) {

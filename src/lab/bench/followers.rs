@@ -305,6 +305,7 @@ mod tests {
             region: "fra".to_string(),
             write: Vec::new(),
             hosts: Vec::new(),
+            pools: Vec::new(),
             valid: Duration::from_secs(60),
             replace: false,
         };

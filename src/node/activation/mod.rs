@@ -110,8 +110,8 @@ impl Activator {
     pub(crate) fn activate(&self, set: &RuleSet, changed: Changed) -> Option<Activated> {
         if self.in_progress.load(Ordering::Acquire) == 0 && is_small(set, &changed) {
             let mut worker = lock(&self.worker);
-            // Trying refused rules again may take long.
-            if worker.refused.is_empty() {
+            // Trying refused rules again may take long, and so may a pool that many rules use.
+            if worker.refused.is_empty() && !lock(&worker.routes).has_pool_users() {
                 return Some(worker.activate(set, changed, 0));
             }
         }

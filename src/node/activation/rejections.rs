@@ -15,6 +15,7 @@ use crate::model::ids::{RuleId, Version};
 use crate::model::rule::NodeSelector;
 use crate::model::rule_set::{RuleSet, Serving};
 use crate::proxy::routes::protection::RejectedVersion;
+use crate::wire::rules::pools::is_pool;
 use crate::wire::rules::protection::StoredRules;
 
 /// The rules of one activation as they were before it.
@@ -68,6 +69,8 @@ impl Worker {
             }
             // A person who may not write a rule for some hosts must not be able to close them.
             let data = refused_hosts(set, serving).is_none().then_some(&serving.data);
+            // A pool matches no request, although it has no hosts.
+            let data = data.filter(|data| !is_pool(data));
             match data.and_then(|data| self.node.readable_part(data)) {
                 Some(readable) => {
                     let is_here = readable.rule.nodes.selects(&self.node.region, &self.node.labels);
@@ -129,7 +132,8 @@ impl Worker {
     }
 
     fn outline(&self, data: &Bytes) -> Option<Outline> {
-        let outline = StoredRules.outline(&self.node.meant_version(data)?)?;
+        let version = self.node.meant_version(data).filter(|version| !is_pool(version))?;
+        let outline = StoredRules.outline(&version)?;
         // Other nodes do not matter here.
         Some(Outline { nodes: NodeSelector::default(), ..outline })
     }

@@ -46,7 +46,8 @@ impl Worker {
 }
 
 impl LocalNode {
-    /// A version with only the targets that this node may serve as a relay; `None` if there are none.
+    /// A version with only the targets that this node may serve as a relay; `None` if there are none
+    /// and it uses no pool.
     fn relayed(&self, data: &[u8]) -> Option<Rule> {
         // The reason for a rejection may have been a panic.
         let mut rule = catch_unwind(|| decode_rule_data(data).ok()).ok()??;
@@ -63,6 +64,6 @@ impl LocalNode {
             }
             is_allowed
         });
-        (!targets.is_empty()).then_some(rule)
+        (!targets.is_empty() || rule.pools.is_some()).then_some(rule)
     }
 }

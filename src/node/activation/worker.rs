@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -19,12 +19,13 @@ use crate::model::follow::RejectedRule;
 use crate::model::head::Position;
 use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::moment::WallTime;
-use crate::model::rule::{Action, Rule, Target, TargetAddress};
+use crate::model::rule::{Action, Rule, TargetAddress};
 use crate::model::rule_set::{RuleSet, Serving};
 use crate::model::traffic::Figures;
 use crate::node::disk::Disk;
 use crate::proxy::routes::table::{RouteChange, RoutesState};
 use crate::proxy::upstream::resolve::AddressPolicy;
+use crate::routing::distance_hints::expect_distances;
 use crate::telemetry::histogram::Histogram;
 use crate::wire::rules::document::decode_rule_data;
 use crate::wire::rules::rollout_proto::old_version;
@@ -288,9 +289,13 @@ impl LocalNode {
         if !rule.nodes.selects(&self.region, &self.labels) {
             return Ok(None);
         }
-        let mut usable = rule.targets().is_empty();
+        let targets = match &rule.action {
+            Action::Pool(pool) => &pool.targets[..],
+            _ => rule.targets(),
+        };
+        let mut usable = targets.is_empty() || rule.pools.is_some();
         let mut control_port = None;
-        for address in rule.targets().iter().map(|target| &target.address) {
+        for address in targets.iter().map(|target| &target.address) {
             match self.refused_address(address) {
                 None => usable = true,
                 // The known addresses of a fleet change: the other targets must not depend on them.
@@ -310,7 +315,7 @@ impl LocalNode {
             None => {}
         }
         if let Action::Forward(targets) = &mut rule.action {
-            self.expect_distances(targets);
+            expect_distances(targets, &self.region);
         }
         Ok(Some(Arc::new(rule)))
     }
@@ -320,18 +325,6 @@ impl LocalNode {
     pub(super) fn refused_address(&self, target: &TargetAddress) -> Option<SocketAddr> {
         let address = SocketAddr::new(target.literal()?.to_canonical(), target.port);
         (target.is_reached_from(&self.region) && !self.policy.allows(address)).then_some(address)
-    }
-
-    /// Where there is a target in this node's region, those in others count as far away until they
-    /// are measured: the first requests do not have to find that out.
-    fn expect_distances(&self, targets: &mut [Target]) {
-        let is_here = |target: &Target| target.region.eq_ignore_ascii_case(&self.region);
-        if self.region.is_empty() || !targets.iter().any(is_here) {
-            return;
-        }
-        for target in targets.iter_mut().filter(|it| !it.region.is_empty() && !is_here(it)) {
-            target.latency_hint.get_or_insert(REMOTE_ROUND_TRIP);
-        }
     }
 
     /// Why the address policy does not allow a target at this address.
@@ -363,8 +356,5 @@ pub(super) fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
     what.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The expected round trip to another region: more than most, so that a target at home that is slow
-/// to answer at first is not left for it.
-const REMOTE_ROUND_TRIP: Duration = Duration::from_millis(250);
 /// Refused rules that are tried again with each change.
 const RETRIED: usize = 8;

@@ -160,6 +160,10 @@ fn target_json(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> V
             json["relaysDisagree"] = json!(text);
         }
     }
+    if let Some((pool, added_by)) = &target.added_by {
+        json["pool"] = json!(pool.as_str());
+        json["addedBy"] = json!(added_by.as_str());
+    }
     if let Some(handicap) = target.handicap {
         json["handicap"] = json!(handicap.to_string());
     }

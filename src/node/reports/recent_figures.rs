@@ -84,7 +84,7 @@ impl Readings {
                 readings.is_partial = true;
                 break;
             }
-            readings.rules.insert(route.id.clone(), Reading::of(&route.payload.figures()));
+            readings.rules.insert(route.id.clone(), Reading::of(&route.figures()));
         }
         readings
     }

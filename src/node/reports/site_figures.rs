@@ -152,7 +152,7 @@ impl StagedSite {
         // Rules share the state of a target.
         let mut waiting = BTreeMap::new();
         for (rule, route) in rules {
-            let figures = route.payload.figures();
+            let figures = route.figures();
             now.add(&figures.since(self.from.entry((*rule).clone()).or_insert(figures)));
             let targets = route.payload.upstreams.iter().map(|upstream| &upstream.known);
             waiting.extend(targets.map(|known| (Arc::as_ptr(known), known.cell.in_flight())));

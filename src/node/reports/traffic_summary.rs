@@ -28,12 +28,12 @@ use crate::node::activation::Activator;
 use crate::node::message::Message;
 use crate::node::view::View;
 use crate::proxy::phases::rate_limit::limiter::RateLimiter;
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule, Upstream};
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
 use crate::proxy::routes::auth_sources::AuthSources;
 use crate::proxy::routes::sites::Routes;
 use crate::routing::cell::Standing;
 use crate::telemetry::clock::Clock;
-use crate::telemetry::request_metrics::{RequestMetrics, RuleCounters};
+use crate::telemetry::request_metrics::RequestMetrics;
 
 /// Makes the summaries.
 pub(crate) struct Summarizer {
@@ -59,6 +59,8 @@ pub(crate) struct Summarizer {
 /// The counters of one target of a rule at a time.
 #[derive(Clone)]
 struct Reading {
+    /// Its index in the rule when it was read.
+    index: usize,
     target: Arc<TargetAddress>,
     attempts: Attempts,
     latencies: Latencies,
@@ -142,7 +144,7 @@ impl Summarizer {
         for route in routes.routes() {
             let counters = &route.payload.stats.counters;
             let mut new = counters.newly_answered();
-            if route.payload.upstreams.is_empty() {
+            if !route.forwards() {
                 // The rule itself responds so.
                 new.failed = 0;
                 sites.extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
@@ -163,12 +165,12 @@ impl Summarizer {
         let mut rules = Vec::new();
         for (requests, route) in busy {
             let counters = &route.payload.stats.counters;
-            let readings = readings(counters, &route.payload.upstreams, &self.relay_problems);
+            let readings = readings(route, &self.relay_problems);
             // A busy rule whose counters were not read before has no news yet but its requests.
             let earlier = before
                 .remove(&route.id)
                 .unwrap_or_else(|| if is_small { Vec::new() } else { readings.clone() });
-            let targets = targets(&readings, &earlier, &route.payload.upstreams, now);
+            let targets = targets(&readings, &earlier, route, now);
             targets.iter().for_each(|target| latencies += &target.latencies);
             self.before.insert(route.id.clone(), readings);
             if rules.len() < SHOWN && (requests.answered > 0 || !targets.is_empty()) {
@@ -228,7 +230,7 @@ impl Summarizer {
                 rule: rule.clone(),
                 version: staged.version,
                 uses_new: staged.uses_new,
-                now: route.payload.figures().since(&staged.from),
+                now: route.figures().since(&staged.from),
                 before: self.recent.before(rule, staged),
                 waiting,
             })
@@ -253,28 +255,32 @@ impl Summarizer {
     }
 }
 
-fn readings(
-    counters: &RuleCounters,
-    upstreams: &[Upstream],
-    relays: &RelayProblems,
-) -> Vec<Reading> {
-    let read = |upstream: &Upstream| {
-        let (attempts, latencies) = counters.readings(&upstream.counted_at);
+fn readings(route: &ActiveRoute, relays: &RelayProblems) -> Vec<Reading> {
+    let ActiveRule { upstreams, stats, .. } = &route.payload;
+    let mut indexes: Vec<usize> = (0..upstreams.len()).collect();
+    if indexes.len() > TARGETS && route.rule.pools.is_some() {
+        // The targets of the node's own region have no hint of distance, and get most requests.
+        indexes.sort_by_key(|index| route.rule.targets()[*index].latency_hint);
+    }
+    let read = |index: usize| {
+        let upstream = &upstreams[index];
+        let (attempts, latencies) = stats.counters.readings(&upstream.counted_at);
         let target = upstream.known.endpoint.address.clone();
-        Reading { target, attempts, latencies, is_hidden: relays.hides(&upstream.known) }
+        Reading { index, target, attempts, latencies, is_hidden: relays.hides(&upstream.known) }
     };
-    upstreams.iter().take(TARGETS).map(read).collect()
+    indexes.into_iter().take(TARGETS).map(read).collect()
 }
 
 /// The targets with news or in trouble, those in trouble first.
 fn targets(
     readings: &[Reading],
     earlier: &[Reading],
-    upstreams: &[Upstream],
+    route: &ActiveRoute,
     now: Moment,
 ) -> Vec<TargetTraffic> {
     let mut found: Vec<TargetTraffic> = Vec::new();
-    for (place, (reading, upstream)) in (0..).zip(readings.iter().zip(upstreams)) {
+    for reading in readings {
+        let upstream = &route.payload.upstreams[reading.index];
         let same = earlier.iter().find(|earlier| earlier.target == reading.target);
         let mut attempts =
             same.map_or(reading.attempts, |same| reading.attempts.since(same.attempts));
@@ -294,6 +300,7 @@ fn targets(
             _ => TargetCondition::Used,
         };
         if attempts.total() > 0 || state != TargetCondition::Used {
+            let place = route.rule.place_of(reading.index);
             found.push(TargetTraffic { place, attempts, latencies, state });
         }
     }

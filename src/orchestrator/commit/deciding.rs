@@ -22,6 +22,7 @@ use crate::model::ledger::Ledger;
 use crate::model::limits;
 use crate::orchestrator::command::{Command, DriverError, Outcome, Reply, Request};
 use crate::orchestrator::expressions::Expressions;
+use crate::orchestrator::indexes::pools;
 use crate::orchestrator::indexes::protection::ProtectionChanges;
 use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
@@ -211,6 +212,8 @@ impl State {
         shared: &Shared,
     ) -> Result<Expressions, DriverError> {
         if !write.note.is_forced() {
+            let checked = pools::check_formats(before, &write.intents, &shared.fleet.followers());
+            checked.map_err(DriverError::PoolsUnknown)?;
             let changes = ProtectionChanges::of(before, &write.intents);
             changes.check_formats(&shared.fleet.followers()).map_err(DriverError::NodesTooOld)?;
             if changes.has_sites() && has_older_nodes(&shared.fleet.followers()) {

@@ -26,6 +26,7 @@ use crate::model::moment::Moment;
 use crate::model::rule::NodeSelector;
 use crate::model::traffic::TrafficSummary;
 use crate::orchestrator::indexes::certificate_records::OlderNodes;
+use crate::routing::pools::Pools;
 use crate::schema::problems::closest;
 use crate::telemetry::clock::Clock;
 
@@ -105,12 +106,22 @@ impl FleetState {
         self.traffic().heard(node, region, summary, now);
     }
 
-    /// The rules that the dashboard lists now, and their traffic.
-    pub(crate) fn overview(&self, ledger: &Ledger, now: Moment) -> (Overview, Rules) {
+    /// The rules that the dashboard lists now with the targets of their pools, and their traffic.
+    pub(crate) fn overview(
+        &self,
+        ledger: &Ledger,
+        pools: &Pools,
+        now: Moment,
+    ) -> (Overview, Rules) {
         let mut kept = self.document.rules();
         *kept = choose_rules(ledger, &self.traffic(), &kept, now);
-        let rules = kept.clone();
+        let mut rules = kept.clone();
         drop(kept);
+        for (_, rule) in rules.values_mut() {
+            if let Some(joined) = pools.join(rule, "") {
+                *rule = Arc::new(joined);
+            }
+        }
         let overview = Overview::new(&self.traffic(), &rules, now);
         (overview, rules)
     }

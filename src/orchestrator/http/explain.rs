@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::mem::discriminant;
 use std::sync::Arc;
 
 use axum::extract::{RawQuery, State};
@@ -31,10 +32,13 @@ use crate::orchestrator::fleet::state::{FleetState, relay_regions};
 use crate::orchestrator::records::Records;
 use crate::proxy::phases::explain::explanation::Explanation;
 use crate::proxy::phases::explain::{self, request::host_of};
+use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::routes::table::{RouteChange, RoutesState};
+use crate::routing::pools::Pools;
 use crate::wire::rules::combined_settings::Level;
 use crate::wire::rules::document::{decode_rule_data, may_be_for_host};
+use crate::wire::rules::pools::{is_pool, pool_targets_json};
 use crate::wire::rules::protection::StoredRules;
 use crate::wire::rules::rollout_proto::rollout_of;
 
@@ -76,7 +80,8 @@ pub(crate) async fn explain(
 /// The rule of a request, with what the nodes do with it.
 fn from_fleet(records: &Records, fleet: &FleetState, request: &Request<()>) -> Value {
     let ledger = records.view().ledger.clone();
-    let routes = routes_for(&ledger, &host_of(request).unwrap_or_default());
+    let pools = records.pools.of(&ledger);
+    let routes = routes_for(&ledger, &pools, &host_of(request).unwrap_or_default());
     let mut found = explain::explain(&routes, request, None);
     let mut notes = Vec::new();
     for id in involved(&found) {
@@ -91,6 +96,7 @@ fn from_fleet(records: &Records, fleet: &FleetState, request: &Request<()>) -> V
     found.trace.notes.extend(notes);
     let mut explained =
         explanation_json(&found, |id| Level::of(id, ledger.record(id)?.body.data()?));
+    let route = found.rule.as_ref().and_then(|id| routes.route(id));
     let rule = found.rule;
     let rejecting = rule.as_ref().map_or(0, |rule| rejecting(records, fleet, rule));
     if let (Some(why), 1..) = (explained["why"].as_str(), rejecting) {
@@ -98,10 +104,12 @@ fn from_fleet(records: &Records, fleet: &FleetState, request: &Request<()>) -> V
         let why = format!("{why}; but this version is rejected by {nodes}: see `tradewind status`");
         explained["why"] = why.into();
     }
-    let relays = rule.as_ref().map_or_else(Vec::new, |rule| relay_problems(&ledger, fleet, rule));
+    let relays = route.map_or_else(Vec::new, |route| relay_problems(fleet, route));
     let shown = |it: &Problem| json!({ "region": it.region, "text": it.text, "next": it.next });
     explained["relayProblems"] = relays.iter().map(shown).collect();
-    explained["regions"] = rule.map_or_else(|| json!([]), |rule| regions(records, fleet, &rule));
+    explained["regions"] = route.map_or_else(|| json!([]), |route| regions(fleet, route));
+    explained["poolTargets"] =
+        route.map_or_else(|| json!([]), |route| pool_targets_json(&route.rule));
     explained
 }
 
@@ -116,18 +124,31 @@ fn differences_between_nodes(ledger: &Ledger, routes: &Routes, id: &RuleId) -> O
         "is in a rollout, so nodes use different versions of it"
     } else if routes.route(id)?.rule.nodes != NodeSelector::default() {
         "applies only at the nodes that its `nodes` selects"
+    } else if has_rivals_at_home(routes, id) {
+        "is not used in the regions that are the `home` of another rule with the same match"
     } else {
         return None;
     };
     Some(format!("`{id}` {why}. Ask one node with `tradewind explain URL --node NAME`"))
 }
 
+/// Whether another rule has the same match, and takes precedence in its own region.
+fn has_rivals_at_home(routes: &Routes, id: &RuleId) -> bool {
+    let Some(own) = routes.route(id).map(|route| &route.rule) else { return false };
+    routes.routes().map(|route| &route.rule).any(|other| {
+        other.home.is_some()
+            && other.home != own.home
+            && other.hosts == own.hosts
+            && other.alternatives == own.alternatives
+            && discriminant(&other.action) == discriminant(&own.action)
+    })
+}
+
 /// What nodes report about the relays that lead to the targets of a rule.
-fn relay_problems(ledger: &Ledger, fleet: &FleetState, id: &RuleId) -> Vec<Problem> {
-    let rule = ledger.record(id).and_then(|record| decode_rule_data(record.body.data()?).ok());
-    let Some(rule) = rule else { return Vec::new() };
+fn relay_problems(fleet: &FleetState, route: &ActiveRoute) -> Vec<Problem> {
+    let ActiveRoute { id, rule, .. } = route;
     let (traffic, followers) = (fleet.traffic(), fleet.followers());
-    relay_problems_of_rule(&traffic, &relay_regions(&followers), id, &rule, fleet.clock.now())
+    relay_problems_of_rule(&traffic, &relay_regions(&followers), id, rule, fleet.clock.now())
 }
 
 /// How many nodes do not have the newest version of a rule in force.
@@ -145,21 +166,16 @@ fn rejecting(records: &Records, fleet: &FleetState, rule: &RuleId) -> usize {
 type Flow<'a> = (&'a TargetAddress, u64, Option<f64>);
 
 /// Where requests of a rule go, by the region of the nodes.
-fn regions(records: &Records, fleet: &FleetState, rule: &RuleId) -> Value {
-    let view = records.view();
-    let record = view.ledger.record(rule);
-    let decoded = record.and_then(|record| decode_rule_data(record.body.data()?).ok());
-    let (Some(record), Some(decoded)) = (record, decoded) else { return json!([]) };
-    let (sums, _) = fleet.traffic().recent(records.clock.now());
+fn regions(fleet: &FleetState, route: &ActiveRoute) -> Value {
+    let (sums, _) = fleet.traffic().recent(fleet.clock.now());
     // The sums are in the order of the regions.
     let mut regions: Vec<(String, Vec<Flow<'_>>)> = Vec::new();
     let flows = sums
         .flows
         .into_iter()
-        .filter(|((_, place), _)| place.rule == *rule && place.version == Some(record.version));
+        .filter(|((_, place), _)| place.rule == route.id && place.version == route.payload.version);
     for ((region, place), (attempts, latencies)) in flows {
-        let place = usize::try_from(place.place).unwrap_or(usize::MAX);
-        if let Some(target) = decoded.targets().get(place) {
+        if let Some(target) = route.rule.target_at(place.place) {
             let flow = (&target.address, attempts.total(), latencies.quantile(0.5));
             match regions.last_mut().filter(|(last, _)| *last == region) {
                 Some((_, flows)) => flows.push(flow),
@@ -182,12 +198,14 @@ fn regions(records: &Records, fleet: &FleetState, rule: &RuleId) -> Value {
     listed.collect()
 }
 
-/// The rules that may be for a host and those of their auth services, as a node activates them.
-/// Nothing probes their targets or loads their password files.
-fn routes_for(ledger: &Ledger, host: &str) -> Arc<Routes> {
+/// The rules that may be for a host, those of their auth services and their pools, as a node activates
+/// them. Nothing probes their targets or loads their password files.
+fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
     let mut ids = BTreeSet::new();
     for record in ledger.records().filter(|record| record.is_live_rule()) {
-        let Some(data) = record.body.data().filter(|data| may_be_for_host(data, host)) else {
+        let Some(data) =
+            record.body.data().filter(|data| !is_pool(data) && may_be_for_host(data, host))
+        else {
             continue;
         };
         ids.insert(record.id.clone());
@@ -200,9 +218,17 @@ fn routes_for(ledger: &Ledger, host: &str) -> Arc<Routes> {
         let (id, created) = (record.id.clone(), record.created);
         Some(RouteChange { id, version: Some(record.version), rule, created })
     };
+    let mut changes: Vec<RouteChange> =
+        ids.iter().filter_map(|id| change(ledger.record(id)?)).collect();
+    let used = changes.iter().flat_map(|change| &change.rule).flat_map(|rule| rule.pool_names());
+    let adding: BTreeSet<&RuleId> =
+        used.flat_map(|name| pools.sources(name)).map(|(id, _)| id).collect();
+    let adding: Vec<RouteChange> =
+        adding.into_iter().filter_map(|id| change(ledger.record(id)?)).collect();
+    changes.extend(adding);
     let mut state = RoutesState::new(Arc::default());
     // Nodes reject a rule whose expressions cannot be compiled, too.
-    state.apply(ids.iter().filter_map(|id| change(ledger.record(id)?)).collect());
+    state.apply(changes);
     state.publish();
     state.published().load_full()
 }

@@ -5,6 +5,7 @@ pub(super) mod certificate_records;
 pub(super) mod ledger_index;
 pub(super) mod maintenance;
 pub(super) mod never_matching;
+pub(super) mod pools;
 pub(super) mod protection;
 pub(super) mod readiness;
 pub(super) mod rollout_settings;

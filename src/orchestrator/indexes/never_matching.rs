@@ -21,6 +21,7 @@ use crate::model::record::Record;
 use crate::orchestrator::view::Published;
 use crate::routing::shadowing::Shadowing;
 use crate::wire::rules::document::decode_rule_data;
+use crate::wire::rules::pools::is_same_route;
 use crate::wire::rules::protection::StoredRules;
 
 /// Rules that can never match, each with the one that takes its requests.
@@ -113,7 +114,12 @@ impl NeverMatching {
             }
         }
         state.at = Some(position);
-        let found = state.shadowing.all();
+        let mut found = state.shadowing.all();
+        let data = |id: &RuleId| ledger.record(id)?.body.data();
+        // Two sources may write the same route, which then stays when one of them is gone.
+        found.retain(|(rule, by)| {
+            !data(rule).zip(data(by)).is_some_and(|(a, b)| is_same_route(a, b))
+        });
         self.unenforced.store(Arc::new(unenforced(ledger, &found)));
         self.found.store(Arc::new(found));
         self.found()

@@ -3,7 +3,8 @@
 //! Invariant: a change that requires a change in a rollout (`engine/protection/order.rs`) is in that
 //! same rollout, so every node has both or neither. Rules join a rollout for this, whatever their
 //! prefix. `ready` rules and drains are the exception: they have no traffic figures by which a stage
-//! could pass, and serve nothing that needs protection.
+//! could pass, and serve nothing that needs protection. The same holds for pools, whose targets must
+//! reach all nodes at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use crate::model::ledger::Ledger;
 use crate::model::record::Body;
 use crate::model::rollout::Rollout;
 use crate::orchestrator::indexes::staged_rules::Group;
+use crate::wire::rules::pools::is_pool;
 use crate::wire::rules::protection::StoredRules;
 use crate::wire::rules::readiness::{drain, ready_rule};
 use crate::wire::rules::rollout_proto::decode;
@@ -114,7 +116,7 @@ fn keep_together(rules: &mut [Placed]) -> Result<(), Unplaceable> {
 /// Puts a rule into the rollout of one that it requires; returns whether a rule was moved.
 fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplaceable> {
     let (rule, place) = (&rules[at], rules[required].place.clone());
-    if place == Place::Everywhere || place == rule.place || rule.is_only_readiness() {
+    if place == Place::Everywhere || place == rule.place || rule.never_has_stages() {
         return Ok(false);
     }
     if rule.intent.body.is_retired() {
@@ -130,9 +132,9 @@ fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplac
     Ok(true)
 }
 
-/// Whether this version of a rule is a `ready` rule or a drain.
-fn is_readiness(id: &RuleId, data: &Bytes) -> bool {
-    drain(id, data).is_some() || ready_rule(id, data).is_some()
+/// Whether this version of a rule is a `ready` rule, a drain or a pool.
+fn is_unstaged(id: &RuleId, data: &Bytes) -> bool {
+    drain(id, data).is_some() || ready_rule(id, data).is_some() || is_pool(data)
 }
 
 impl Placed {
@@ -144,7 +146,7 @@ impl Placed {
             None => (held.cloned(), None),
         };
         let mut rule = Placed { intent, old, running, place: Place::Everywhere };
-        let has_stages = |data: &Bytes| !is_readiness(&rule.intent.id, data);
+        let has_stages = |data: &Bytes| !is_unstaged(&rule.intent.id, data);
         if is_chosen && rule.is_changed() && rule.intent.body.data().is_some_and(has_stages) {
             rule.place = rule.unchanged_rollout().unwrap_or(Place::New);
         }
@@ -162,10 +164,10 @@ impl Placed {
         is_deleted || self.old.as_ref() != self.intent.body.data()
     }
 
-    /// Whether it is a `ready` rule or a drain, and replaces no other kind of rule.
-    fn is_only_readiness(&self) -> bool {
+    /// Whether it is a `ready` rule, a drain or a pool, and replaces no other kind of rule.
+    fn never_has_stages(&self) -> bool {
         let mut versions = self.before().into_iter().chain(self.intent.body.data());
-        versions.all(|data| is_readiness(&self.intent.id, data))
+        versions.all(|data| is_unstaged(&self.intent.id, data))
     }
 
     fn protects(&self) -> bool {

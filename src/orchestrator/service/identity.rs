@@ -22,6 +22,7 @@ use crate::identity::grant::Grant;
 use crate::identity::group_token::JoinToken;
 use crate::identity::hosts::{UNCLAIMED, covers};
 use crate::identity::name::{Identity, Role, revocation};
+use crate::identity::pools::{is_pool_pattern, with_pools};
 use crate::model::commit_note::CommitNote;
 use crate::model::group::GROUP_PREFIX;
 use crate::model::ids::{NodeId, RuleId};
@@ -35,6 +36,7 @@ use crate::orchestrator::command::DriverError;
 use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::identity::{ClusterIdentity, LOCAL};
 use crate::orchestrator::records::Records;
+use crate::schema::problems::quoted;
 use crate::schema::section::Normal;
 use crate::schema::text;
 use crate::wire::proto::identity_service_server::IdentityService;
@@ -236,9 +238,10 @@ impl IdentityService for Identities {
         }
         check_lengths(&request.get_ref().region, write)?;
         check_prefixes(caller, write)?;
-        let hosts = hosts(caller, request.get_ref())?;
+        let hosts =
+            with_pools(hosts(caller, request.get_ref())?, &pools(caller, request.get_ref())?);
         check_holder(caller, request.get_ref())?;
-        let CreateTokenRequest { name, role, region, write, valid_ms, replace, hosts: _ } =
+        let CreateTokenRequest { name, role, region, write, valid_ms, replace, .. } =
             request.into_inner();
         let role = Role::parse(&role).filter(|role| *role != Role::Orchestrator);
         let role = role.ok_or_else(|| {
@@ -387,8 +390,8 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
         wanted.push(pattern.map_err(|flaw| Status::invalid_argument(flaw.detail))?);
     }
     let limited = match caller {
-        Some(Caller::Known(identity)) => &identity.hosts[..],
-        _ => &[],
+        Some(Caller::Known(identity)) => identity.own_hosts(),
+        _ => Vec::new(),
     };
     let own: Vec<HostPattern> =
         limited.iter().filter_map(|host| text::host_pattern(host).ok()).collect();
@@ -402,11 +405,39 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
     } else if !wanted.is_empty() {
         wanted.iter().map(|host| host.normal().into_owned()).collect()
     } else if !limited.is_empty() {
-        limited.to_vec()
+        limited
     } else if !write.is_empty() && role != Role::Node.as_str() {
         vec![UNCLAIMED.to_owned()]
     } else {
         Vec::new()
+    })
+}
+
+/// The pools of a new token: those that are asked for if the caller has them, or else the caller's own.
+fn pools(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
+    let wanted = &request.pools;
+    if wanted.len() > limits::WRITE_PREFIXES {
+        let detail = format!("a token names at most {} pools", limits::WRITE_PREFIXES);
+        return Err(Status::invalid_argument(detail));
+    }
+    if !wanted.is_empty() && request.role == Role::Node.as_str() {
+        return Err(Status::invalid_argument("a node serves all pools, so its token names none"));
+    }
+    if let Some(invalid) = wanted.iter().find(|pattern| !is_pool_pattern(pattern)) {
+        return Err(Status::invalid_argument(format!(
+            "{} is neither the name of a pool nor a pattern such as 'prod/*'",
+            quoted(invalid)
+        )));
+    }
+    let Some(Caller::Known(identity)) = caller else { return Ok(wanted.clone()) };
+    if let Some(foreign) = wanted.iter().find(|pattern| !identity.has_pool(pattern)) {
+        let detail = format!("{identity} cannot grant the pool {foreign}, which it does not have");
+        return Err(Status::permission_denied(detail));
+    }
+    Ok(if wanted.is_empty() {
+        identity.pools().map(str::to_owned).collect()
+    } else {
+        wanted.clone()
     })
 }
 

@@ -18,6 +18,8 @@ use crate::model::rule::HostPattern;
 use crate::orchestrator::records::Records;
 use crate::wire::proto;
 use crate::wire::rules::named_hosts::NamedHosts;
+use crate::wire::rules::pools::named_pools;
+use crate::wire::rules::protection::newest;
 use crate::wire::rules::secrets::hide;
 
 /// The caller of one call.
@@ -59,7 +61,7 @@ impl Rights {
     }
 
     /// The same for a return to an earlier version of a rule. It takes no host if the rule has the same
-    /// hosts now, even if the caller could not have written them.
+    /// hosts now, even if the caller could not have written them. Pools are always checked.
     pub(in crate::orchestrator) async fn check_rollback(
         &self,
         records: &Arc<Records>,
@@ -68,7 +70,9 @@ impl Rights {
     ) -> Result<(), Status> {
         let hosts = |body: &Body| body.data().and_then(|data| NamedHosts::of_versions(data).pop());
         let current = records.view().ledger.record(id).and_then(|record| hosts(&record.body));
-        let data = if current == hosts(earlier) { None } else { earlier.data().cloned() };
+        let has_pools = earlier.data().is_some_and(|data| !named_pools(&newest(data)).is_empty());
+        let data =
+            if current == hosts(earlier) && !has_pools { None } else { earlier.data().cloned() };
         self.check_changes(records, vec![(id.clone(), data)]).await
     }
 

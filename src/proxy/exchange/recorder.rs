@@ -229,16 +229,16 @@ impl RequestRecorder {
         let counters = rule.unwrap_or(&self.worker.metrics.unrouted);
         counters.request(record.protocol, self.method.as_str(), record.status);
         self.worker.tally.answered(record.status);
-        let Some(rule) = self.route.get().map(|route| &route.payload) else { return };
+        let Some(rule) = self.route.get() else { return };
         if let Some(cache) = record.cache {
             counters.cache().count(cache, record.status);
             if let Some(reason) = cache.unstored {
                 self.worker.metrics.unstored.count(reason);
             }
         }
-        for site in rule.policy.levels.iter().filter(|level| level.is_site) {
+        for site in rule.payload.policy.levels.iter().filter(|level| level.is_site) {
             // A rule without targets responds with its status on purpose.
-            let has_failed = status.is_server_error() && !rule.upstreams.is_empty();
+            let has_failed = status.is_server_error() && rule.forwards();
             site.stats.counters.site().count(has_failed, record.refusal.is_some());
         }
     }

@@ -32,7 +32,7 @@ pub(super) fn is_last_hop(parts: &request::Parts) -> bool {
 /// Answers for a rule that redirects, has a fixed response or reports readiness.
 pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
     let Some(route) = &exchange.route else { return Ok(()) };
-    if !route.payload.upstreams.is_empty() {
+    if route.forwards() {
         return Ok(());
     }
     Err(match &route.rule.action {
@@ -48,8 +48,8 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
         }
         Action::Respond(respond) | Action::Maintenance(respond) => reply::fixed(respond).into(),
         Action::Ready(_) => ready::respond(exchange, route).into(),
-        // The pools of a rule that forwards are empty. `route` has refused a site, and drains and
-        // pools match nothing.
+        // `wire` rejects a rule that forwards without targets or pools, `route` has refused a site, and
+        // drains and pools match nothing.
         Action::Forward(_) | Action::Site | Action::Drain(_) | Action::Pool(_) => {
             Failure::NoTarget.into()
         }

@@ -26,7 +26,7 @@ pub(super) struct Rewriting<'r> {
 /// Sets the URL for the targets of the rule, if it has any.
 pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
     let Some(route) = &exchange.route else { return Ok(()) };
-    if route.payload.upstreams.is_empty() {
+    if !route.forwards() {
         return Ok(());
     }
     let filters = &route.payload.policy.filters;

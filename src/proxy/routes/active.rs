@@ -30,7 +30,7 @@ pub(crate) type ActiveRoute = Route<ActiveRule>;
 /// The run-time state of a rule. The order of the fields puts all but the last in one cache line.
 #[repr(C)]
 pub(crate) struct ActiveRule {
-    /// Empty where the rule responds or redirects.
+    /// Empty where the rule responds or redirects, or its pools are empty.
     pub(crate) upstreams: Upstreams,
     pub(crate) stats: Arc<RuleStats>,
     pub(crate) policy: Arc<RulePolicy>,
@@ -109,25 +109,32 @@ impl FromIterator<Upstream> for Upstreams {
     }
 }
 
-impl ActiveRule {
+impl ActiveRoute {
+    /// Whether its requests are for targets, even if its pools have none at present.
+    pub(crate) fn forwards(&self) -> bool {
+        !self.payload.upstreams.is_empty() || self.rule.pools.is_some()
+    }
+
     /// What its requests were like so far: the latencies are those of its present targets.
     pub(crate) fn figures(&self) -> Figures {
-        let counters = &self.stats.counters;
+        let counters = &self.payload.stats.counters;
         let mut figures = Figures { requests: counters.answered(), ..Figures::default() };
-        if self.upstreams.is_empty() {
+        if !self.forwards() {
             // The rule itself responds so.
             figures.requests.failed = 0;
         }
         if let Some(cache) = counters.used_cache() {
             figures.requests = cache.at_targets(figures.requests);
         }
-        for upstream in self.upstreams.iter() {
+        for upstream in self.payload.upstreams.iter() {
             figures.latencies += &counters.readings(&upstream.counted_at).1;
             figures.responses += &counters.responses(&upstream.counted_at);
         }
         figures
     }
+}
 
+impl ActiveRule {
     /// The limits of requests at once that apply, with how many there are: its own and those of its
     /// sites.
     pub(crate) fn limits(&self) -> impl Iterator<Item = (u32, &AtomicU32)> {

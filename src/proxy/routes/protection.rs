@@ -193,7 +193,7 @@ impl Protection {
             return true;
         }
         // Only a target reads a path in another way.
-        let Some(taken) = taken.filter(|taken| !taken.payload.upstreams.is_empty()) else {
+        let Some(taken) = taken.filter(|taken| taken.forwards()) else {
             return false;
         };
         match protecting.rule.action {

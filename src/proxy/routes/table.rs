@@ -5,6 +5,8 @@
 //! name: results for one name say nothing about another. It is kept when rules change, and dropped
 //! with the last rule that has the target.
 
+mod pools;
+
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
@@ -13,6 +15,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 
+use self::pools::PoolState;
 use crate::model::ids::{RuleId, Version};
 use crate::model::latency::{AddressLatency, LatencyInfoRow};
 use crate::model::moment::{Moment, WallTime};
@@ -53,6 +56,7 @@ pub(crate) struct RoutesState {
     table: Table<ActiveRule>,
     protection: Protection,
     former: FormerRulesState,
+    pools: PoolState,
     targets: BTreeMap<TargetKey, Weak<TargetState>>,
     policies: RecentPolicies,
     checks: Checks,
@@ -93,6 +97,7 @@ impl RoutesState {
             table,
             protection,
             former,
+            pools: PoolState::default(),
             metrics,
             region: Arc::default(),
             relay_routes: None,
@@ -136,7 +141,8 @@ impl RoutesState {
 
     /// Changes the next snapshot; returns the rules that could not be activated, with the reasons.
     /// Their last versions stay active.
-    pub(crate) fn apply(&mut self, changes: Vec<RouteChange>) -> Vec<(RuleId, String)> {
+    pub(crate) fn apply(&mut self, mut changes: Vec<RouteChange>) -> Vec<(RuleId, String)> {
+        self.pools.take_pools(&mut changes);
         let mut rejected = Vec::new();
         for change in changes {
             match change.rule {
@@ -162,6 +168,7 @@ impl RoutesState {
                 }
             }
         }
+        self.join_changed_pools();
         if self.targets.len() >= self.sweep_at {
             self.targets.retain(|_, known| known.strong_count() > 0);
             self.sweep_at = SWEEP_MIN.max(self.targets.len() * 2);
@@ -178,6 +185,7 @@ impl RoutesState {
         rules: &[Rule],
     ) {
         let Some(relay_routes) = self.relay_routes() else { return };
+        let rules = self.pools.set_relayed(id, version, rules, &self.region);
         let route = |rule: &Rule| {
             // The sender has matched and filtered the request: a relay needs no expressions or keys.
             let alternatives = vec![Alternative::default()];
@@ -193,7 +201,10 @@ impl RoutesState {
 
     /// Records in the next snapshot that the newest version of a rule is rejected, so that the requests
     /// that it would protect are refused.
-    pub(crate) fn set_rejected(&mut self, id: &RuleId, newest: RejectedVersion) {
+    pub(crate) fn set_rejected(&mut self, id: &RuleId, mut newest: RejectedVersion) {
+        if let Some(readable) = &mut newest.readable {
+            readable.rule.locate_home(&self.region);
+        }
         let active = self.table.route(id).map(|route| &*route.rule);
         self.protection.set_rejected(id, newest, active);
     }
@@ -205,7 +216,7 @@ impl RoutesState {
 
     /// What the requests of a rule were like so far; nothing where there is no such rule.
     pub(crate) fn figures(&self, id: &RuleId) -> Figures {
-        self.table.route(id).map_or_else(Figures::default, |route| route.payload.figures())
+        self.table.route(id).map_or_else(Figures::default, |route| route.figures())
     }
 
     /// Publishes the snapshot to the traffic threads: one swap.
@@ -225,9 +236,10 @@ impl RoutesState {
         &mut self,
         id: &RuleId,
         version: Option<Version>,
-        rule: Arc<Rule>,
+        written: Arc<Rule>,
         created: WallTime,
     ) -> Result<(), RegexRefused> {
+        let rule = self.pools.localized(&written, &self.region);
         let activate = |rule: &Rule| self.activate(id, version, rule);
         let route = Arc::new(Route::compile(id.clone(), rule, created, activate)?);
         let replaced = self.table.route(id).cloned();
@@ -235,11 +247,17 @@ impl RoutesState {
         if let Some(replaced) = replaced {
             self.former.replaced(&replaced, has_requests(&replaced), Some(&route.rule));
         }
-        self.protection.set_active(&route.id, Some(&route));
-        if let Some(relay_routes) = &self.relay_routes {
-            relay_routes.set_active(id, Some(&route), Instant::now());
-        }
+        self.pools.set_active(id, written);
+        self.announce(&route);
         Ok(())
+    }
+
+    /// Passes a route that was put into the table to the indexes beside the table.
+    fn announce(&mut self, route: &Arc<ActiveRoute>) {
+        self.protection.set_active(&route.id, Some(route));
+        if let Some(relay_routes) = &self.relay_routes {
+            relay_routes.set_active(&route.id, Some(route), Instant::now());
+        }
     }
 
     fn activate(&mut self, id: &RuleId, version: Option<Version>, rule: &Rule) -> ActiveRule {

@@ -51,6 +51,7 @@ impl<T> Entry<T> {
         let index = self.alternative as usize;
         let conditions = &self.route.rule.alternatives[index];
         Rank::of(conditions, index, self.route.created, &self.route.id)
+            .with_home_of(&self.route.rule)
     }
 
     fn takes(&self, meets: &impl Fn(&Route<T>, usize) -> bool) -> bool {

@@ -95,8 +95,10 @@ impl<T> Guard<T> {
             Ordering::Greater => true,
             Ordering::Less => false,
             Ordering::Equal => {
-                let own_rank = Rank::of(own, alternative, created, &self.id);
-                let rank = Rank::of(theirs, other.alternative, route.created, &route.id);
+                let own_rank =
+                    Rank::of(own, alternative, created, &self.id).with_home_of(&self.rule);
+                let rank = Rank::of(theirs, other.alternative, route.created, &route.id)
+                    .with_home_of(&route.rule);
                 // Age does not decide between `/admin` and `/Admin`: the table never compares them.
                 let is_other_spelling = literal(own.path.as_ref()) != literal(theirs.path.as_ref());
                 rank < own_rank && !(is_other_spelling && rank.ties_with(&own_rank))

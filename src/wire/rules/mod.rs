@@ -10,6 +10,7 @@ pub(crate) mod json_schema;
 pub(crate) mod lines;
 pub(crate) mod named_hosts;
 pub(crate) mod other_proxies;
+pub(crate) mod pools;
 pub(crate) mod protection;
 pub(crate) mod readable_part;
 pub(crate) mod readiness;

@@ -57,6 +57,7 @@ impl ReadablePart {
         };
         let nodes = stored.part(&["nodes"]).and_then(read_part);
         rule.nodes = nodes.map_or_else(NodeSelector::default, |read| read.nodes);
+        rule.home = stored.part(&["home"]).and_then(read_part).and_then(|read| read.home);
         let entries = (0..stored.list("/filters").len()).map(|index| format!("/filters/{index}"));
         let protecting: Vec<String> = entries.filter(|at| stored.may_protect(at)).collect();
         let refusable = protecting.iter().flat_map(|at| stored.refusable(at)).collect();

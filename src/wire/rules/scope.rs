@@ -18,10 +18,12 @@ pub(crate) fn site_scope(data: &[u8]) -> Option<Scope> {
     decode(data).filter(|rule| rule.site.is_some()).map(scope)
 }
 
-/// The scope of a rule that sites can protect; `None` for a site, maintenance, `ready` and a drain.
+/// The scope of a rule that sites can protect; `None` for a site, maintenance, `ready`, a drain and
+/// a pool.
 pub(crate) fn rule_scope(data: &[u8]) -> Option<Scope> {
     let rule = decode(data).filter(|rule| rule.site.is_none() && rule.maintenance.is_none());
-    rule.filter(|rule| rule.ready.is_none() && rule.drain.is_none()).map(scope)
+    rule.filter(|rule| rule.ready.is_none() && rule.drain.is_none() && rule.pool.is_none())
+        .map(scope)
 }
 
 /// The hosts that have rules before and after a write. A rule in `written` without data is deleted.

@@ -9,6 +9,7 @@ use super::response::edit_headers;
 use super::routed::Routed;
 use super::targets::{self, ExplainedTarget};
 use crate::model::plural::plural;
+use crate::model::pool::PoolName;
 use crate::model::readiness::NotReady;
 use crate::model::rule::{Action, Balance, Respond};
 use crate::proxy::phases::rewrite::{Rewriting, rewritten_within_protection};
@@ -19,7 +20,7 @@ use crate::schema::quantity::show_size;
 
 /// The first `rewrite` that applies.
 pub(super) fn rewrite(request: &Routed<'_>, trace: &mut Trace) -> Flow {
-    if request.route.payload.upstreams.is_empty() {
+    if !request.route.forwards() {
         return Ok(());
     }
     let filters = request.filters();
@@ -128,6 +129,12 @@ pub(super) fn prepare_attempts(request: &Routed<'_>, trace: &mut Trace) -> Flow 
 pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> Box<Verdict> {
     let step = |text: String| Step::new(TARGETS, Some(request.route), text);
     let rule = &request.route.rule;
+    if rule.targets().is_empty() {
+        let pools: Vec<&str> = rule.pool_names().map(PoolName::as_str).collect();
+        let text =
+            format!("no target is available: no rule adds one to pool {}", pools.join(" or "));
+        return step(text).refuses(TARGETS, Failure::NoTarget).with_next("tradewind check");
+    }
     let is_available = match request.node {
         Some(_) => targets::is_any_available(known),
         None => rule.targets().iter().any(|target| target.weight > 0),

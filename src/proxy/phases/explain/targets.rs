@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::model::ids::RuleId;
 use crate::model::latency::AddressLatency;
 use crate::model::moment::Moment;
+use crate::model::pool::PoolName;
 use crate::model::rule::{Balance, TargetAddress};
 use crate::proxy::routes::active::{ActiveRoute, Upstream};
 use crate::routing::explain::{self, Explained};
@@ -18,6 +20,8 @@ pub(crate) struct ExplainedTarget {
     /// The name of its set, where the rule has several.
     pub(crate) set: Option<String>,
     pub(crate) region: String,
+    /// Its pool and the rule that added it, if it is from a pool.
+    pub(crate) added_by: Option<(PoolName, RuleId)>,
     pub(crate) now: Explained,
     /// Why its traffic goes to a farther target.
     pub(crate) handicap: Option<Handicap>,
@@ -52,11 +56,13 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
         .iter()
         .zip(route.rule.targets())
         .zip(explained.into_iter().zip(handicaps))
-        .map(|((upstream, target), (explained, handicap))| ExplainedTarget {
+        .enumerate()
+        .map(|(index, ((upstream, target), (explained, handicap)))| ExplainedTarget {
             address: upstream.known.endpoint.address.clone(),
             weight: upstream.weight,
             set: has_sets(upstream).then(|| SetName::of(target).to_string()),
             region: target.region.clone(),
+            added_by: route.rule.added_by(index).cloned(),
             now: explained,
             handicap,
             behind_relay_ms: upstream.known.endpoint.learned.behind_relay.milliseconds(),

@@ -1,0 +1,233 @@
+//! The pools of the ledger, the rules that use them and the rules with `home`, and their problems.
+//!
+//! The index follows the changes of the ledger. Finding the problems costs O(rules that use pools).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::engine::followers::Followers;
+use crate::engine::node_state::Severity;
+use crate::engine::problems::{Problem, named};
+use crate::engine::write::Intent;
+use crate::model::head::Position;
+use crate::model::ids::RuleId;
+use crate::model::ledger::Ledger;
+use crate::model::limits::TARGETS_PER_RULE;
+use crate::model::moment::{WallTime, millis};
+use crate::model::pool::{POOLS_FORMAT, PoolName};
+use crate::model::record::Record;
+use crate::model::record_kind::RecordKind;
+use crate::routing::pools::Pools;
+use crate::wire::rules::pools::{HomeRule, PoolUse, home_rule, pool, pool_field, pool_use};
+
+/// How long the rules of different regions may differ without a warning: a change that goes from
+/// cluster to cluster takes a while.
+const MAX_DIFFERENCE_AGE: Duration = Duration::from_secs(3_600);
+/// Problems of one kind that are listed.
+const MAX_LISTED: usize = 20;
+
+/// The index of pools.
+#[derive(Default)]
+pub(crate) struct PoolIndex(Mutex<State>);
+
+/// A rule has a field for pools, which some nodes do not know. Nothing was written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "rule {rule} has `{field}`, and cannot be put in force at {nodes}, whose release is too old for \
+     it; update these nodes, or `tradewind forget` those that are gone; --force writes it all the same"
+)]
+pub(crate) struct PoolsUnknown {
+    rule: RuleId,
+    field: &'static str,
+    nodes: String,
+}
+
+#[derive(Default)]
+struct State {
+    seen: Option<Position>,
+    pools: Pools,
+    users: BTreeMap<RuleId, PoolUse>,
+    /// The rules with `home`, and when each was last changed.
+    homes: BTreeMap<RuleId, (HomeRule, WallTime)>,
+}
+
+/// What is wrong with the pools of a rule. Rules with the same fault are one problem.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Fault<'a> {
+    /// The rule has no target at all. These are its pools; none for a service without endpoints.
+    NoTargets(Vec<&'a PoolName>),
+    /// The rule has other targets, but no rule adds to this pool.
+    Unknown(&'a PoolName),
+    /// These pools have this many targets together with those of the rule.
+    TooLarge(Vec<&'a PoolName>, usize),
+}
+
+impl PoolIndex {
+    /// The pools of this ledger, or of a newer one.
+    pub(crate) fn of(&self, ledger: &Ledger) -> Pools {
+        self.follow(ledger).pools.clone()
+    }
+
+    /// Rules without targets or with too many, and rules of different regions that differ for long.
+    pub(crate) fn problems(&self, ledger: &Ledger, now: WallTime) -> Vec<Problem> {
+        let state = self.follow(ledger);
+        let mut faults: BTreeMap<Fault<'_>, Vec<&RuleId>> = BTreeMap::new();
+        for (id, used) in &state.users {
+            for fault in Fault::of(used, &state.pools) {
+                faults.entry(fault).or_default().push(id);
+            }
+        }
+        let listed = faults.iter().take(MAX_LISTED);
+        let mut problems: Vec<Problem> =
+            listed.map(|(it, ids)| it.problem(ids, &state.pools)).collect();
+        problems.extend(state.differing_homes(now));
+        problems
+    }
+
+    fn follow(&self, ledger: &Ledger) -> MutexGuard<'_, State> {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let position = ledger.position();
+        match state.seen {
+            // A reader may come with an older view than the last one.
+            Some(seen) if seen >= position => return state,
+            // Deletions that the ledger has forgotten are no longer among its changes.
+            Some(seen) if seen.epoch == position.epoch && seen.revision >= ledger.head().floor => {
+                ledger.changed_after(seen.revision).iter().for_each(|record| state.take(record));
+            }
+            _ => {
+                *state = State::default();
+                ledger.records().for_each(|record| state.take(record));
+            }
+        }
+        state.seen = Some(position);
+        state
+    }
+}
+
+/// Checks that all known nodes understand the pools and `home` in the rules that a write changes.
+pub(crate) fn check_formats(
+    ledger: &Ledger,
+    intents: &[Intent],
+    followers: &Followers,
+) -> Result<(), PoolsUnknown> {
+    let changed = intents.iter().filter(|intent| {
+        let held = ledger.record(&intent.id).map(|record| &record.body);
+        intent.id.kind() == RecordKind::Rule && held != Some(&intent.body)
+    });
+    let mut fields = changed.filter_map(|it| Some((&it.id, pool_field(it.body.data()?)?)));
+    let Some((rule, field)) = fields.next() else { return Ok(()) };
+    // `nodes` does not help: a node rejects a rule before it reads whether the rule is for it.
+    let older = followers.iter().filter(|follower| follower.hello.rule_format < POOLS_FORMAT);
+    let older: Vec<&str> = older.map(|follower| follower.hello.node.as_str()).collect();
+    if older.is_empty() {
+        return Ok(());
+    }
+    Err(PoolsUnknown { rule: rule.clone(), field, nodes: named(&older, "nodes") })
+}
+
+impl State {
+    fn take(&mut self, record: &Record) {
+        let (id, data) = (&record.id, record.body.data().filter(|_| record.is_live_rule()));
+        self.pools.set(id, data.and_then(|data| pool(data)).as_ref());
+        match data.and_then(pool_use) {
+            Some(used) => self.users.insert(id.clone(), used),
+            None => self.users.remove(id),
+        };
+        match data.and_then(home_rule) {
+            Some(rule) => self.homes.insert(id.clone(), (rule, record.changed)),
+            None => self.homes.remove(id),
+        };
+    }
+
+    /// Rules of different regions for the same requests that have differed for `MAX_DIFFERENCE_AGE`.
+    fn differing_homes(&self, now: WallTime) -> Vec<Problem> {
+        let mut first: BTreeMap<[u8; 32], (&RuleId, &HomeRule)> = BTreeMap::new();
+        let mut reported = BTreeSet::new();
+        let mut problems = Vec::new();
+        let is_settled = |changed: &WallTime| now.0 >= changed.0 + millis(MAX_DIFFERENCE_AGE);
+        for (id, (rule, _)) in self.homes.iter().filter(|(_, (_, changed))| is_settled(changed)) {
+            let (other_id, other) = *first.entry(rule.requests).or_insert((id, rule));
+            let differs = other.region != rule.region && other.settings != rule.settings;
+            if !differs || !reported.insert(rule.requests) || problems.len() >= MAX_LISTED {
+                continue;
+            }
+            let text = format!(
+                "rules {other_id} (home {}) and {id} (home {}) match the same requests, and have \
+                 differed in other settings for more than an hour",
+                other.region, rule.region
+            );
+            let next = format!(
+                "make their sources equal; compare `tradewind rule get {other_id}` with `tradewind \
+                 rule get {id}`"
+            );
+            let problem = Problem::new(Severity::Warning, "homes_differ", text, next);
+            problems.push(Problem { rule: Some(id.clone()), ..problem });
+        }
+        problems
+    }
+}
+
+impl<'a> Fault<'a> {
+    fn of(used: &'a PoolUse, pools: &Pools) -> Vec<Fault<'a>> {
+        let weighted =
+            used.pools.iter().filter(|(_, has_weight)| *has_weight).map(|(name, _)| name);
+        let targets = |name: &'a PoolName| pools.sources(name).flat_map(|(_, targets)| targets);
+        if !used.has_own_weight && !weighted.clone().flat_map(targets).any(|it| it.weight > 0) {
+            let empty: Vec<&PoolName> = weighted.collect();
+            // A rule whose pools all have weight 0 is meant to get no requests.
+            let is_meant = empty.is_empty() && !used.pools.is_empty();
+            return if is_meant { Vec::new() } else { vec![Fault::NoTargets(empty)] };
+        }
+        let unknown = weighted.filter(|name| pools.sources(name).next().is_none());
+        let mut faults: Vec<Fault<'a>> = unknown.map(Fault::Unknown).collect();
+        let all = used.pools.iter().map(|(name, _)| name);
+        if used.own + all.clone().flat_map(targets).count() > TARGETS_PER_RULE {
+            let distinct: BTreeSet<_> =
+                all.clone().flat_map(targets).map(|it| &it.address).collect();
+            let count = used.own + distinct.len();
+            faults
+                .extend((count > TARGETS_PER_RULE).then(|| Fault::TooLarge(all.collect(), count)));
+        }
+        faults
+    }
+
+    fn problem(&self, ids: &[&RuleId], pools: &Pools) -> Problem {
+        let rules = named(&ids.iter().map(|id| id.as_str()).collect::<Vec<_>>(), "rules");
+        let listed = |names: &[&PoolName]| {
+            named(&names.iter().map(|name| name.as_str()).collect::<Vec<_>>(), "pools")
+        };
+        let compare = || "compare the name with the pools in `tradewind rule list`".to_owned();
+        let problem = match self {
+            Fault::NoTargets(names) if names.is_empty() => {
+                let text = format!("{rules}: the service has no endpoints, so requests get a 503");
+                let next = "check why the service has no ready pod or container".to_owned();
+                Problem::new(Severity::Error, "no_targets", text, next)
+            }
+            Fault::NoTargets(names) => {
+                let text =
+                    format!("{rules}: no target in pool {}, so requests get a 503", listed(names));
+                let source = names.iter().find_map(|name| pools.sources(name).next());
+                let next = source.map_or_else(compare, |(id, _)| {
+                    format!("check that the service has ready servers: tradewind rule history {id}")
+                });
+                Problem::new(Severity::Error, "no_targets", text, next)
+            }
+            Fault::Unknown(name) => {
+                let text =
+                    format!("{rules}: no rule adds to pool {name}, so other targets get its share");
+                Problem::new(Severity::Warning, "pool_unknown", text, compare())
+            }
+            Fault::TooLarge(names, count) => {
+                let text = format!(
+                    "{rules}: {count} targets with pool {}; each node uses only {TARGETS_PER_RULE}, \
+                     those of its own region first",
+                    listed(names)
+                );
+                let next = "put a load balancer in front of some targets, or divide the pool";
+                Problem::new(Severity::Warning, "pool_too_large", text, next.to_owned())
+            }
+        };
+        Problem { rule: ids.first().map(|id| (*id).clone()), ..problem }
+    }
+}

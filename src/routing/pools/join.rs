@@ -1,0 +1,148 @@
+//! Joins a rule with the targets of its pools, so that selection sees only ordinary targets.
+//!
+//! A set of targets has the share that its weights add up to. A pool must have the share of its entry
+//! however many targets it has, so that weight is divided among them, after all weights of the rule
+//! were multiplied by the same factor. The cost is O(n log n) in the number of targets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::members::Pools;
+use crate::model::ids::RuleId;
+use crate::model::limits::TARGETS_PER_RULE;
+use crate::model::pool::{PoolEntry, TargetOrigin, UsedPools};
+use crate::model::rule::{Action, Rule, Target};
+use crate::routing::hash;
+use crate::routing::sets::SetName;
+
+/// The largest weight after scaling.
+const MAX_WEIGHT: u64 = 1 << 30;
+/// Set in the places of joined targets, so that they differ from every position in a list.
+const JOINED_PLACE: u32 = 1 << 31;
+
+/// A target of a pool, as one rule uses it.
+struct Member<'p> {
+    /// The index of the pool's entry in the rule.
+    entry: usize,
+    added_by: &'p RuleId,
+    /// Its index in the rule that added it.
+    index: usize,
+    target: &'p Target,
+    priority: u8,
+    /// Whether both the entry and the target have a weight.
+    is_used: bool,
+}
+
+/// The sum of the members' own weights, by the index of the entry and the priority.
+type Totals = BTreeMap<(usize, u8), u64>;
+
+impl Pools {
+    /// The rule with the targets of its pools, for a node in `region`; `None` if it uses no pool.
+    pub fn join(&self, rule: &Rule, region: &str) -> Option<Rule> {
+        let entries = &rule.pools.as_ref()?.entries;
+        let own = rule.targets();
+        let mut members = self.distinct_members(entries, own);
+        let room = TARGETS_PER_RULE.saturating_sub(own.len());
+        let omitted = members.len().saturating_sub(room);
+        if omitted > 0 {
+            // Ordered by index, every rule that adds targets keeps about as many as the others.
+            let is_remote = |it: &Member<'_>| !it.target.region.eq_ignore_ascii_case(region);
+            members.sort_by_key(|it| (!it.is_used, is_remote(it), it.index));
+            members.truncate(room);
+        }
+        members.sort_by_key(|it| (it.entry, it.added_by, it.index));
+        let totals = totals(&members);
+        let factor = scale_factor(entries, own, &totals);
+
+        // A pool's targets stand where its entry does, because the policy `first` goes by order.
+        let mut joined = Vec::with_capacity(own.len() + members.len());
+        for member in &members {
+            let entry = &entries[member.entry];
+            let weight = member.weight(entry, &totals, factor);
+            let group = Some(entry.name.group());
+            let target =
+                Target { weight, group, priority: member.priority, ..member.target.clone() };
+            let added_by = Some((entry.name.clone(), member.added_by.clone()));
+            joined.push((entry.position, target, added_by));
+        }
+        let scaled = own.iter().map(|target| scaled(target, factor));
+        joined.extend(scaled.enumerate().map(|(position, target)| (position, target, None)));
+        joined.sort_by_key(|(position, ..)| *position);
+
+        let (mut targets, mut origins) = (Vec::new(), Vec::new());
+        for (_, target, added_by) in joined {
+            let place = hash::identity(target.address.to_string().as_bytes()) as u32 | JOINED_PLACE;
+            origins.push(TargetOrigin { added_by, place });
+            targets.push(target);
+        }
+        let pools = Some(Box::new(UsedPools { entries: entries.clone(), origins, omitted }));
+        Some(Rule { action: Action::Forward(targets), pools, ..rule.clone() })
+    }
+
+    /// The targets of the pools, each address once. The rule's own targets take precedence, and then
+    /// the occurrence that gets requests soonest.
+    fn distinct_members(&self, entries: &[PoolEntry], own: &[Target]) -> Vec<Member<'_>> {
+        let mut members = Vec::new();
+        for (at, entry) in entries.iter().enumerate() {
+            for (added_by, targets) in self.sources(&entry.name) {
+                members.extend(targets.iter().enumerate().map(|(index, target)| Member {
+                    entry: at,
+                    added_by,
+                    index,
+                    target,
+                    priority: entry.priority.max(target.priority),
+                    is_used: entry.weight > 0 && target.weight > 0,
+                }));
+            }
+        }
+        members.sort_by_key(|it| (!it.is_used, it.target.leaving, it.priority));
+        let mut seen: BTreeSet<_> = own.iter().map(|target| &target.address).collect();
+        members.retain(|it| seen.insert(&it.target.address));
+        members
+    }
+}
+
+impl Member<'_> {
+    fn weight(&self, entry: &PoolEntry, totals: &Totals, factor: Option<u64>) -> u32 {
+        let total = totals.get(&(self.entry, self.priority)).filter(|_| self.is_used);
+        let Some(total) = total else { return 0 };
+        let Some(factor) = factor else { return self.target.weight };
+        let part = u64::from(entry.weight) * factor * u64::from(self.target.weight);
+        u32::try_from((part + total / 2) / total).unwrap_or(u32::MAX).max(1)
+    }
+}
+
+fn totals(members: &[Member<'_>]) -> Totals {
+    let mut totals = Totals::new();
+    for member in members.iter().filter(|member| member.is_used) {
+        *totals.entry((member.entry, member.priority)).or_default() +=
+            u64::from(member.target.weight);
+    }
+    totals
+}
+
+/// The factor for all weights of the rule: the smallest one that needs no rounding, or else the largest
+/// that fits. It is `None` if one pool has all requests, or none has any: then weights stay as written.
+fn scale_factor(entries: &[PoolEntry], own: &[Target], totals: &Totals) -> Option<u64> {
+    let used: BTreeSet<usize> = totals.keys().map(|(entry, _)| *entry).collect();
+    let heaviest_own = own.iter().map(|target| target.weight).max().unwrap_or(0);
+    if used.is_empty() || used.len() == 1 && heaviest_own == 0 {
+        return None;
+    }
+    let heaviest = used.iter().map(|entry| entries[*entry].weight).fold(heaviest_own, u32::max);
+    let largest = MAX_WEIGHT / u64::from(heaviest);
+    let exact = totals.values().try_fold(1, |factor, total| {
+        (factor / gcd(factor, *total)).checked_mul(*total).filter(|factor| *factor <= largest)
+    });
+    Some(exact.unwrap_or(largest))
+}
+
+/// One of the rule's own targets. Its set keeps the name that it has with the written weight.
+fn scaled(target: &Target, factor: Option<u64>) -> Target {
+    let Some(factor) = factor else { return target.clone() };
+    let weight = u32::try_from(u64::from(target.weight) * factor).unwrap_or(u32::MAX);
+    Target { weight, group: Some(SetName::of(target).to_string().into()), ..target.clone() }
+}
+
+fn gcd(a: u64, b: u64) -> u64 {
+    if b == 0 { a } else { gcd(b, a % b) }
+}

@@ -1,0 +1,58 @@
+//! The rules that use each pool, so that a change of a pool touches only those.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::ids::RuleId;
+use crate::model::pool::PoolName;
+
+/// The rules that use pools, each with the `T` from which it is compiled again.
+#[derive(Debug)]
+pub struct PoolUsers<T> {
+    by_pool: BTreeMap<PoolName, BTreeSet<RuleId>>,
+    rules: BTreeMap<RuleId, (Vec<PoolName>, T)>,
+}
+
+impl<T> PoolUsers<T> {
+    /// Records the pools that a rule uses now. A rule without pools is not kept.
+    pub fn set(&mut self, id: &RuleId, pools: Vec<PoolName>, source: impl FnOnce() -> T) {
+        self.remove(id);
+        for name in &pools {
+            self.by_pool.entry(name.clone()).or_default().insert(id.clone());
+        }
+        if !pools.is_empty() {
+            self.rules.insert(id.clone(), (pools, source()));
+        }
+    }
+
+    /// Removes a rule.
+    pub fn remove(&mut self, id: &RuleId) {
+        for name in self.rules.remove(id).into_iter().flat_map(|(pools, _)| pools) {
+            let Some(users) = self.by_pool.get_mut(&name) else { continue };
+            users.remove(id);
+            if users.is_empty() {
+                self.by_pool.remove(&name);
+            }
+        }
+    }
+
+    /// The rules that use a pool.
+    pub fn of(&self, name: &PoolName) -> impl Iterator<Item = &RuleId> {
+        self.by_pool.get(name).into_iter().flatten()
+    }
+
+    /// What was recorded with a rule.
+    pub fn source(&self, id: &RuleId) -> Option<&T> {
+        self.rules.get(id).map(|(_, source)| source)
+    }
+
+    /// Whether no rule uses a pool.
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+}
+
+impl<T> Default for PoolUsers<T> {
+    fn default() -> PoolUsers<T> {
+        PoolUsers { by_pool: BTreeMap::new(), rules: BTreeMap::new() }
+    }
+}
