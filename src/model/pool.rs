@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::ids::RuleId;
-use super::rule::{Rule, Target};
+use super::rule::{Action, Rule, Target};
 
 /// The longest name of a pool, in bytes. It has room for the names of a Kubernetes service.
 pub const POOL_NAME_BYTES: usize = 253;
@@ -110,6 +110,14 @@ impl Target {
 }
 
 impl Rule {
+    /// The targets that are written in it: its own, or those that it adds to a pool.
+    pub fn written_targets(&self) -> &[Target] {
+        match &self.action {
+            Action::Pool(pool) => &pool.targets,
+            _ => self.targets(),
+        }
+    }
+
     /// The pools that it uses.
     pub fn pool_names(&self) -> impl Iterator<Item = &PoolName> {
         self.pools.iter().flat_map(|pools| &pools.entries).map(|entry| &entry.name)

@@ -9,7 +9,7 @@ use crate::harness::{eventually, free_ports, http_with};
 use crate::identity::Cluster;
 
 /// A token, and the cluster that it is for.
-struct Holder<'c> {
+pub struct Holder<'c> {
     cluster: &'c Cluster,
     token: String,
     file: String,
@@ -17,16 +17,16 @@ struct Holder<'c> {
 
 impl Holder<'_> {
     /// An operator with these limits.
-    fn new<'c>(cluster: &'c Cluster, name: &str, limits: &[&str]) -> Holder<'c> {
+    pub fn new<'c>(cluster: &'c Cluster, name: &str, limits: &[&str]) -> Holder<'c> {
         let token = cluster.ok(&[&["token", name, "--role", "operator"], limits].concat());
         Holder { cluster, file: cluster.file(name, &token), token }
     }
 
-    fn may(&self, arguments: &[&str]) {
+    pub fn may(&self, arguments: &[&str]) {
         self.cluster.ok(&[arguments, &["--token-file", &self.file]].concat());
     }
 
-    fn may_not(&self, arguments: &[&str], cause: &str) {
+    pub fn may_not(&self, arguments: &[&str], cause: &str) {
         let output = self.cluster.run(&[arguments, &["--token-file", &self.file]].concat());
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && said.contains(cause), "{arguments:?}: {said}");

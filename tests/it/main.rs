@@ -32,6 +32,7 @@ mod manual;
 mod node_states;
 mod observability;
 mod peer_auth;
+mod pools;
 mod priors;
 mod protected_writes;
 mod proxy;

@@ -97,7 +97,7 @@ impl RuleSource {
 /// The targets of a rule that are written as an address on the loopback, or as `localhost`.
 pub(super) fn loopback_targets(rule: &Rule) -> Vec<SocketAddr> {
     let mut found = Vec::new();
-    for address in rule.targets().iter().map(|target| &target.address) {
+    for address in rule.written_targets().iter().map(|target| &target.address) {
         let ips: Vec<IpAddr> = match address.literal() {
             Some(ip) => vec![ip.to_canonical()],
             None if address.host == "localhost" => {

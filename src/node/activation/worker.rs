@@ -289,10 +289,7 @@ impl LocalNode {
         if !rule.nodes.selects(&self.region, &self.labels) {
             return Ok(None);
         }
-        let targets = match &rule.action {
-            Action::Pool(pool) => &pool.targets[..],
-            _ => rule.targets(),
-        };
+        let targets = rule.written_targets();
         let mut usable = targets.is_empty() || rule.pools.is_some();
         let mut control_port = None;
         for address in targets.iter().map(|target| &target.address) {

@@ -8,6 +8,7 @@ mod following;
 mod groups;
 mod keeping;
 mod mending;
+mod pools;
 mod ports;
 mod protection;
 mod rollouts;

@@ -39,13 +39,16 @@ fn request(by_id: &Value) -> proto::ApplyRulesRequest {
 }
 
 /// Writes everywhere at once, and returns the warnings.
-async fn apply(orchestrator: &Orchestrator, by_id: Value) -> Result<String, Status> {
+pub(super) async fn apply(orchestrator: &Orchestrator, by_id: Value) -> Result<String, Status> {
     let applied = rules(orchestrator).await.apply_rules(request(&by_id)).await?.into_inner();
     Ok(applied.results.into_iter().flat_map(|one| one.warnings).collect::<Vec<_>>().join("\n"))
 }
 
 /// Writes as the prefixes say, and returns the rules of the rollout that begins.
-async fn stage(orchestrator: &Orchestrator, by_id: Value) -> Result<Vec<String>, Status> {
+pub(super) async fn stage(
+    orchestrator: &Orchestrator,
+    by_id: Value,
+) -> Result<Vec<String>, Status> {
     let apply = Some(request(&by_id));
     let request = proto::StageRulesRequest { apply, by_prefix: true, ..Default::default() };
     let mut client = RolloutServiceClient::new(channel(orchestrator).await);
@@ -54,13 +57,13 @@ async fn stage(orchestrator: &Orchestrator, by_id: Value) -> Result<Vec<String>,
     Ok(started)
 }
 
-async fn rolling_out_shop(home: &std::path::Path) -> Orchestrator {
+pub(super) async fn rolling_out_shop(home: &std::path::Path) -> Orchestrator {
     let rollouts = vec!["shop-".parse().unwrap()];
     let options = OrchestratorOptions { rollouts, ..OrchestratorOptions::local(home) };
     Orchestrator::start(options).await.unwrap()
 }
 
-fn rollout(orchestrator: &Orchestrator, id: &str) -> Option<String> {
+pub(super) fn rollout(orchestrator: &Orchestrator, id: &str) -> Option<String> {
     let view = orchestrator.shared().records.view();
     Some(rollout_of(view.ledger.record(&RuleId::parse(id)?)?.body.data()?)?.id)
 }

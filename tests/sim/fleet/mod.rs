@@ -14,6 +14,7 @@ mod convergence;
 mod membership;
 mod merging;
 mod overlay;
+mod pools;
 mod protection;
 mod scripted;
 

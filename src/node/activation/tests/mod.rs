@@ -1,5 +1,6 @@
 //! Tests of activation: order, rejections, and earlier versions of rejected rules.
 
+mod pools;
 mod protection;
 mod relayed;
 

@@ -1,0 +1,240 @@
+//! How a node joins rules with their pools, and which rule it prefers by `home`. No test here opens a
+//! connection.
+
+use std::time::Instant;
+
+use super::*;
+use crate::model::limits::TARGETS_PER_RULE;
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::routes::relay_routes::GRACE_PERIOD;
+use crate::proxy::routes::sites::Routes;
+use crate::routing::matcher::MatchInput;
+
+/// The relay `n1`, and its rules.
+struct Node {
+    worker: Worker,
+    set: RuleSet,
+    version: u64,
+    _directory: tempfile::TempDir,
+}
+
+impl Node {
+    fn new(region: &str) -> Node {
+        let directory = tempfile::tempdir().unwrap();
+        let mut worker = worker(directory.path(), BTreeMap::new());
+        worker.node.region = region.to_owned();
+        lock(&worker.routes).set_region(region);
+        lock(&worker.routes).serve_as_relay();
+        Node { worker, set: RuleSet::default(), version: 0, _directory: directory }
+    }
+
+    /// Activates one rule, and returns how many rules are rejected. Empty data deletes the rule.
+    fn write(&mut self, name: &str, data: &str) -> usize {
+        let text = format!("id: a\ndata: {{ {data} }}");
+        let parsed = (!data.is_empty()).then(|| rules_from_yaml_or_json(&text).unwrap().remove(0));
+        self.write_bytes(name, parsed.map(|parsed| parsed.data))
+    }
+
+    fn write_bytes(&mut self, name: &str, data: Option<Bytes>) -> usize {
+        self.version += 1;
+        self.set.file.remove(&id(name));
+        data.iter().for_each(|data| file_rule(&mut self.set, &id(name), self.version, data));
+        self.worker.update_routes(&self.set, Changed::Rules(vec![id(name)])).len()
+    }
+
+    fn routes(&self) -> Arc<Routes> {
+        lock(&self.worker.routes).published().load_full()
+    }
+
+    fn route(&self, name: &str) -> Arc<ActiveRoute> {
+        self.routes().route(&id(name)).unwrap().clone()
+    }
+
+    /// The last number of the address of each target of a rule, and its weight.
+    fn targets(&self, name: &str) -> Vec<(u32, u32)> {
+        let number = |host: &str| host.rsplit('.').next().unwrap().parse().unwrap();
+        let route = self.route(name);
+        route.rule.targets().iter().map(|it| (number(&it.address.host), it.weight)).collect()
+    }
+
+    fn rule_for(&self, host: &str) -> String {
+        let request = MatchInput { host, path: "/", method: "GET", ..MatchInput::default() };
+        self.routes().find(&request, &|_| None).unwrap().route.id.to_string()
+    }
+}
+
+fn id(name: &str) -> RuleId {
+    RuleId::parse(name).unwrap()
+}
+
+/// A rule that adds the targets `10.0.0.N` to a pool, each with these further fields.
+fn pool_with(name: &str, numbers: &[u32], more: &str) -> String {
+    let target = |number: &u32| format!("{{ url: 'http://10.0.0.{number}', {more} }}");
+    let targets: Vec<String> = numbers.iter().map(target).collect();
+    format!("pool: {{ name: {name} }}, targets: [{}]", targets.join(", "))
+}
+
+fn pool(name: &str, numbers: &[u32]) -> String {
+    pool_with(name, numbers, "")
+}
+
+#[test]
+fn a_change_of_a_pool_compiles_only_the_rules_that_use_it_and_keeps_their_state() {
+    let mut node = Node::new("fra");
+    node.write("shop", "targets: [{ pool: shop }], filters: [{ rateLimit: { rate: 1/s } }]");
+    node.write("blog", "targets: [{ pool: blog }]");
+    node.write("plain", "targets: [{ url: 'http://10.0.0.1' }]");
+    node.write("fra-shop", &pool("shop", &[1, 2]));
+    node.write("fra-blog", &pool("blog", &[7]));
+    let [shop, blog, plain] = ["shop", "blog", "plain"].map(|name| node.route(name));
+
+    node.write("fra-shop", &pool("shop", &[2, 3]));
+    assert!(Arc::ptr_eq(&blog, &node.route("blog")) && Arc::ptr_eq(&plain, &node.route("plain")));
+    assert_eq!(node.targets("shop"), [(2, 1), (3, 1)]);
+    let (before, after) = (&shop.payload, &node.route("shop").payload);
+    assert_eq!(before.version, after.version);
+    assert!(Arc::ptr_eq(&before.stats, &after.stats) && Arc::ptr_eq(&before.policy, &after.policy));
+    assert!(Arc::ptr_eq(&before.upstreams[1].known, &after.upstreams[0].known));
+    assert_eq!(shop.rule.place_of(1), node.route("shop").rule.place_of(0));
+    assert_eq!(node.routes().len(), 3, "pools are no routes");
+
+    node.write("shop", "respond: {}");
+    let shop = node.route("shop");
+    node.write("fra-shop", &pool("shop", &[4]));
+    assert!(Arc::ptr_eq(&shop, &node.route("shop")), "it no longer uses the pool");
+}
+
+#[test]
+fn targets_leave_a_pool_with_the_rule_that_added_them() {
+    let mut node = Node::new("fra");
+    node.write("iad", &pool("shop", &[2, 3]));
+    node.write("shop", "targets: [{ pool: shop }]");
+    node.write("fra", &pool("shop", &[1, 2]));
+    assert_eq!(node.targets("shop"), [(1, 1), (2, 1), (3, 1)], "an address counts once");
+    assert_eq!(node.route("shop").rule.added_by(2).unwrap().1, id("iad"));
+    for replacement in ["", "respond: {}", &pool("other", &[1, 2])] {
+        node.write("fra", replacement);
+        assert_eq!(node.targets("shop"), [(2, 1), (3, 1)], "{replacement}");
+        node.write("fra", &pool("shop", &[1, 2]));
+        assert!(node.routes().route(&id("fra")).is_none());
+    }
+    node.write("fra", "");
+    node.write("iad", &pool("shop", &[]));
+    assert!(node.targets("shop").is_empty() && node.route("shop").forwards());
+}
+
+#[test]
+fn a_pool_has_the_share_of_its_entry_however_many_targets_it_has() {
+    let mut node = Node::new("fra");
+    let own = "{ url: 'http://10.0.0.9', weight: 10 }";
+    node.write(
+        "shop",
+        &format!("targets: [{{ pool: a, weight: 85 }}, {own}, {{ pool: b, weight: 5 }}]"),
+    );
+    node.write("a", &pool("a", &[1, 2]));
+    assert_eq!(node.targets("shop"), [(1, 85), (2, 85), (9, 20)], "the empty pool has no share");
+    node.write("b", &pool("b", &[3, 4, 5]));
+    assert_eq!(node.targets("shop"), [(1, 255), (2, 255), (9, 60), (3, 10), (4, 10), (5, 10)]);
+
+    // These weights are too large for an exact factor.
+    node.write("shop", "targets: [{ pool: a, weight: 1000000 }, { pool: b, weight: 250000 }]");
+    node.write("a", &pool_with("a", &[1, 2], "weight: 999983"));
+    let weights = node.targets("shop");
+    let sum = |part: &[(u32, u32)]| part.iter().map(|(_, it)| f64::from(*it)).sum::<f64>();
+    assert!((sum(&weights[..2]) / sum(&weights[2..]) - 4.0).abs() < 1e-6, "{weights:?}");
+}
+
+#[test]
+fn an_address_in_two_pools_belongs_to_the_one_that_gets_requests() {
+    let mut node = Node::new("fra");
+    node.write("a", &pool("a", &[1, 2]));
+    node.write("b", &pool("b", &[2]));
+    node.write("shop", "targets: [{ pool: a, weight: 0 }, { pool: b }]");
+    assert_eq!(node.targets("shop"), [(1, 0), (2, 1)]);
+    node.write("shop", "targets: [{ pool: a, priority: 1 }, { pool: b }]");
+    let route = node.route("shop");
+    assert_eq!(route.rule.targets().iter().map(|it| it.priority).collect::<Vec<_>>(), [1, 0]);
+}
+
+#[test]
+fn beyond_the_limit_a_node_keeps_the_targets_of_its_region_and_some_of_every_other() {
+    let large = |region: &str, net: usize, count: usize| {
+        let target =
+            |n| format!("{{ url: 'http://10.{net}.{}.{}', region: {region} }}", n / 256, n % 256);
+        let targets: Vec<String> = (0..count).map(target).collect();
+        format!("pool: {{ name: shop }}, targets: [{}]", targets.join(","))
+    };
+    let mut node = Node::new("sin");
+    node.write("fra", &large("fra", 1, 1_000));
+    node.write("iad", &large("iad", 2, 1_000));
+    node.write("sin", &large("sin", 3, TARGETS_PER_RULE - 2_000));
+    node.write("shop", "targets: [{ pool: shop }]");
+    let counts = |node: &Node| {
+        let rule = node.route("shop").rule.clone();
+        let count = |region| rule.targets().iter().filter(|it| it.region == region).count();
+        (["fra", "iad", "sin"].map(count), rule.pools.as_ref().unwrap().omitted)
+    };
+    assert_eq!(counts(&node), ([1_000, 1_000, 2_096], 0));
+    node.write("sin-more", &large("sin", 4, 2));
+    assert_eq!(counts(&node), ([999, 999, 2_098], 2));
+}
+
+#[test]
+fn a_rejected_pool_keeps_its_targets_and_a_rejected_rule_follows_its_pool() {
+    let mut node = Node::new("fra");
+    node.write("shop", "targets: [{ pool: shop }]");
+    node.write("fra", &pool("shop", &[1]));
+    // Loopback targets are not allowed at this node.
+    let refused = "targets: [{ url: 'http://127.0.0.1:1' }]";
+    assert_eq!(node.write("fra", &format!("pool: {{ name: shop }}, {refused}")), 1);
+    assert_eq!(node.targets("shop"), [(1, 1)]);
+
+    // A rejected pool has no hosts, and must not be taken for a rule of all hosts that lost protection.
+    node.write("site", "site: {}, filters: [{ access: { allow: [{ methods: [GET] }] } }]");
+    node.write("site", "");
+    assert!(node.worker.exposed.is_empty());
+
+    assert_eq!(node.write("shop", refused), 2);
+    assert_eq!(node.write("fra", &pool("shop", &[2])), 1);
+    assert_eq!(node.targets("shop"), [(2, 1)]);
+}
+
+#[test]
+fn a_relay_serves_the_pool_targets_of_both_versions_of_a_rollout() {
+    let mut node = Node::new("sin");
+    let [old, new] = ["old", "new"].map(|name| format!("{{ targets: [{{ pool: {name} }}] }}"));
+    node.write_bytes("shop", Some(staged_data(Some(&old), &new, &["n7"])));
+    let via = "region: sin, via: region";
+    node.write("old", &pool_with("old", &[1], via));
+    node.write("new", &pool_with("new", &[2], via));
+    node.write("unused", &pool_with("unused", &[3], via));
+    let relay = lock(&node.worker.routes).relay_routes().unwrap();
+    let served = || {
+        let url = |number| format!("http://10.0.0.{number}:80 via sin");
+        [1, 2, 3, 4].map(|number| relay.find(&id("shop"), &url(number), None).is_some())
+    };
+    assert_eq!(served(), [true, true, false, false]);
+    assert_eq!(node.targets("shop"), [(1, 1)]);
+
+    node.write("new", &pool_with("new", &[4], via));
+    assert_eq!(served(), [true, true, false, true], "other nodes may be behind");
+    relay.expire(Instant::now() + GRACE_PERIOD);
+    assert_eq!(served(), [true, false, false, true]);
+}
+
+#[test]
+fn a_node_takes_the_rule_of_its_own_region_or_else_the_oldest() {
+    for (region, expected) in [("fra", "a-fra"), ("IAD", "b-iad"), ("sin", "a-fra"), ("", "a-fra")]
+    {
+        let mut node = Node::new(region);
+        let matching = "match: { hosts: [shop.test] }, respond: {}";
+        node.write("a-fra", &format!("{matching}, home: fra"));
+        node.write("b-iad", &format!("{matching}, home: iad"));
+        assert_eq!(node.rule_for("shop.test"), expected, "{region}");
+        node.write(
+            "c-get",
+            "match: { hosts: [shop.test], any: [{ methods: [GET] }] }, respond: {}",
+        );
+        assert_eq!(node.rule_for("shop.test"), "c-get", "a more specific rule takes precedence");
+    }
+}

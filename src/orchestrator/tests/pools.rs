@@ -1,0 +1,117 @@
+//! Pools at the orchestrator: nodes of earlier releases, rollouts, and problems.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::bed::{Node, start};
+use super::protection::{apply, rolling_out_shop, rollout, stage};
+use crate::model::moment::{WallTime, millis};
+use crate::model::pool::{NO_ENDPOINTS_HOST, POOLS_FORMAT};
+use crate::orchestrator::Orchestrator;
+
+fn pool(name: &str, net: usize, count: usize) -> Value {
+    let target = |n: usize| json!({ "url": format!("http://10.{net}.{}.{}", n / 256, n % 256) });
+    json!({ "pool": { "name": name }, "targets": (0..count).map(target).collect::<Value>() })
+}
+
+fn route(pools: &[&str]) -> Value {
+    let targets: Value = pools.iter().map(|name| json!({ "pool": name })).collect();
+    json!({ "match": { "hosts": ["shop.example"] }, "targets": targets })
+}
+
+fn at_home(region: &str, mut rule: Value) -> Value {
+    rule["home"] = region.into();
+    rule
+}
+
+/// The kinds of the problems with pools after this time.
+fn kinds(orchestrator: &Orchestrator, after: Duration) -> Vec<&'static str> {
+    let shared = orchestrator.shared();
+    let now = WallTime(shared.clock.wall().0 + millis(after));
+    let problems = shared.records.pools.problems(&shared.records.view().ledger, now);
+    problems.into_iter().map(|problem| problem.kind).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pools_and_home_are_refused_while_a_known_node_is_too_old() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let _new = Node::join_with_format(&orchestrator, "new", POOLS_FORMAT).await;
+    apply(&orchestrator, json!({ "held": pool("shop", 1, 1) })).await.unwrap();
+    let _old = Node::join_with_format(&orchestrator, "old", POOLS_FORMAT - 1).await;
+    for (rule, field) in [
+        (pool("shop", 1, 1), "`pool`"),
+        (route(&["shop"]), "`targets[].pool`"),
+        (at_home("fra", json!({ "respond": {} })), "`home`"),
+    ] {
+        let refused = apply(&orchestrator, json!({ "a": rule })).await.unwrap_err();
+        assert!(refused.message().contains(field), "{refused}");
+        assert!(refused.message().contains("at old,"), "{refused}");
+    }
+    let others = json!({ "held": pool("shop", 1, 1), "a": { "respond": {} } });
+    apply(&orchestrator, others).await.unwrap();
+    apply(&orchestrator, json!({ "held": null })).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pool_is_never_rolled_out_and_ends_no_rollout() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = rolling_out_shop(home.path()).await;
+    let both = json!({ "shop-pool": pool("shop", 1, 1), "shop-app": route(&["shop"]) });
+    assert_eq!(stage(&orchestrator, both).await.unwrap(), ["shop-app"]);
+    let running = rollout(&orchestrator, "shop-app").expect("it waits for a node");
+    let moved = json!({ "shop-pool": pool("shop", 2, 1) });
+    assert_eq!(stage(&orchestrator, moved).await.unwrap(), [""; 0]);
+    assert_eq!(rollout(&orchestrator, "shop-pool"), None);
+    assert_eq!(rollout(&orchestrator, "shop-app"), Some(running));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_without_targets_or_with_too_many_are_problems() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let placeholder = json!({ "url": format!("http://{NO_ENDPOINTS_HOST}"), "weight": 0 });
+    for (write, expected) in [
+        (json!({ "shop": route(&["a", "b"]) }), &["no_targets"][..]),
+        (json!({ "a": pool("a", 1, 1) }), &["pool_unknown"]),
+        (json!({ "b": pool("b", 2, 0) }), &[]),
+        (json!({ "a": pool("a", 1, 0) }), &["no_targets"]),
+        (json!({ "a": pool("a", 1, 4_095), "b": pool("b", 2, 1), "c": pool("b", 1, 9) }), &[]),
+        (json!({ "b": pool("b", 2, 2) }), &["pool_too_large"]),
+        (json!({ "shop": { "targets": [placeholder] } }), &["no_targets"]),
+        (json!({ "shop": null }), &[]),
+    ] {
+        apply(&orchestrator, write).await.unwrap();
+        assert_eq!(kinds(&orchestrator, Duration::ZERO), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_of_different_regions_are_a_problem_only_if_they_differ_for_an_hour() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let records = &orchestrator.shared().records;
+    let never_matching = || async {
+        let found = records.never_matching.clone().refresh(records.published.clone()).await;
+        found.unwrap().iter().map(|(rule, _)| rule.to_string()).collect::<Vec<_>>()
+    };
+    let with_auth = |service: &str| {
+        let mut rule = route(&["shop"]);
+        rule["filters"] = json!([{ "forwardAuth": { "rule": service, "path": "/" } }]);
+        rule
+    };
+    let [fra, iad] = ["fra", "iad"].map(|region| at_home(region, with_auth(region)));
+    apply(&orchestrator, json!({ "a": fra, "b": iad, "pool": pool("shop", 1, 1) })).await.unwrap();
+    let [soon, later] = [59, 61].map(|minutes| Duration::from_secs(60 * minutes));
+    assert_eq!(kinds(&orchestrator, later), [""; 0]);
+
+    apply(&orchestrator, json!({ "b": at_home("iad", route(&["shop"])) })).await.unwrap();
+    assert_eq!(kinds(&orchestrator, soon), [""; 0]);
+    assert_eq!(kinds(&orchestrator, later), ["homes_differ"]);
+    assert_eq!(never_matching().await, [""; 0]);
+
+    let hidden = json!({ "c": at_home("fra", route(&["shop"])), "d": route(&["shop"]) });
+    apply(&orchestrator, hidden).await.unwrap();
+    assert_eq!(never_matching().await, ["c", "d"]);
+}

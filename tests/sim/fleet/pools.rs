@@ -1,0 +1,99 @@
+//! Two regions add to one pool while the network between them, and to the orchestrator, is cut.
+//!
+//! Each region writes only its own pool rule, so no write can lose to another. A node must have the
+//! current targets of its own region and the last known ones of the other.
+
+use std::collections::BTreeSet;
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use tradewind::model::pool::{Pool, PoolName};
+use tradewind::model::rule::{Scheme, Target, TargetAddress};
+use tradewind::model::rule_set::RuleSet;
+use tradewind::routing::pools::Pools;
+
+use super::seed;
+use super::world::{MS, Options, SECOND, World, override_write};
+
+const NODES: usize = 6;
+const POOL_RULES: [&str; 2] = ["fra-pool", "iad-pool"];
+
+fn target(host: &str) -> Target {
+    let address =
+        TargetAddress { scheme: Scheme::Http, host: host.to_owned(), port: 80, via: None };
+    Target {
+        address,
+        server_name: None,
+        weight: 1,
+        region: String::new(),
+        latency_hint: None,
+        group: None,
+        http1_only: false,
+        idle_timeout: None,
+        priority: 0,
+        leaving: false,
+    }
+}
+
+/// The hosts in the pool at a node. The data of a pool rule is its only host here.
+fn hosts(set: &RuleSet) -> Vec<String> {
+    let name = PoolName::parse("shop").unwrap();
+    let mut pools = Pools::default();
+    let ids = set.ids().into_iter().filter(|id| POOL_RULES.contains(&id.as_str()));
+    for serving in ids.filter_map(|id| set.serving(&id)) {
+        let targets = vec![target(std::str::from_utf8(&serving.data).unwrap())];
+        pools.set(&serving.id, Some(&Pool { name: name.clone(), targets }));
+    }
+    let targets = pools.sources(&name).flat_map(|(_, targets)| targets);
+    targets.map(|target| target.address.host.clone()).collect()
+}
+
+/// Whether the nodes of each region have these hosts. Even nodes are in the first region.
+fn regions_have(world: &World, expected: [[&str; 2]; 2]) -> bool {
+    world.alive().all(|(index, node)| hosts(node.rule_set()) == expected[index % 2])
+}
+
+fn run(seed: u64) {
+    let options = Options { nodes: NODES, cities: 2, ..Options::default() };
+    let mut world = World::new(options, seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x9001);
+    world.put("shop", "the route");
+    world.put(POOL_RULES[0], "fra-0");
+    world.put(POOL_RULES[1], "iad-0");
+    world.start_all();
+    world.run(SECOND * 10);
+    assert!(regions_have(&world, [["fra-0", "iad-0"]; 2]));
+
+    world.set_authority(false);
+    let pairs = (0..NODES).flat_map(|one| (0..NODES).map(move |other| (one, other)));
+    world.faults.cuts = pairs.filter(|(one, other)| one % 2 != other % 2).collect();
+    for step in 1..=9 {
+        for (region, name) in ["fra", "iad"].into_iter().enumerate() {
+            let write = override_write(POOL_RULES[region], &format!("{name}-{step}"));
+            world.write_at(region, vec![write]);
+        }
+        world.run(MS * rng.random_range(20..800));
+        let other = rng.random_range(2..NODES);
+        world.crash(other);
+        world.start(other);
+    }
+    let apart = [["fra-9", "iad-0"], ["fra-0", "iad-9"]];
+    assert!(world.run_until(SECOND * 60, |world| regions_have(world, apart)).is_some());
+
+    world.faults.cuts = BTreeSet::new();
+    let joined = [["fra-9", "iad-9"]; 2];
+    assert!(world.run_until(SECOND * 120, |world| regions_have(world, joined)).is_some());
+
+    world.set_authority(true);
+    let adopted = world.run_until(SECOND * 120, |world| {
+        assert!(regions_have(world, joined), "no earlier target comes back");
+        world.all_equal() && world.alive().all(|(_, node)| node.rule_set().overrides.is_empty())
+    });
+    assert!(adopted.is_some() && world.all_have("shop", 1), "the route has no new version");
+}
+
+#[test]
+fn each_region_keeps_its_part_of_a_pool_current_during_a_partition() {
+    let first = seed(0);
+    (first..first + 4).for_each(run);
+}
