@@ -82,7 +82,10 @@ const FLAGS: [(&str, &str); 12] = [
         "seed neighbours near far relay relay-listen relay-advertise simulate",
     ),
     ("Store in etcd", "store etcd-ca etcd-certificate etcd-user etcd-password-file"),
-    ("Capacity", "traffic-threads max-connections max-requests max-memory max-request-body"),
+    (
+        "Capacity",
+        "traffic-threads max-connections max-requests max-memory cache-memory max-request-body",
+    ),
     ("Logs and traces", "access-log otlp otlp-ca trace-ratio"),
     ("Shutdown and upgrades", "drain-delay drain-timeout hand-over"),
 ];

@@ -120,6 +120,10 @@ pub(crate) struct TrafficArguments {
     /// [default: the memory limit of the system]
     #[arg(long, env = "TRADEWIND_MAX_MEMORY", value_name = "SIZE")]
     max_memory: Option<String>,
+    /// The memory for responses of rules with the filter `cache`. The cache shrinks while the node
+    /// uses more than 80 % of --max-memory. 0 turns it off [default: an eighth of --max-memory]
+    #[arg(long, env = "TRADEWIND_CACHE_MEMORY", value_name = "SIZE")]
+    cache_memory: Option<String>,
     /// The maximum size of a request body; a rule can set a lower one. 0 means no limit [default:
     /// no limit]
     #[arg(long, env = "TRADEWIND_MAX_REQUEST_BODY", value_name = "SIZE")]
@@ -180,6 +184,12 @@ impl TrafficArguments {
         };
         let memory = read_size("--max-memory", self.max_memory.as_ref());
         let body = read_size("--max-request-body", self.max_request_body.as_ref());
+        // For the cache, 0 means no memory instead of no limit.
+        let cache = read_size("--cache-memory", self.cache_memory.as_ref());
+        let cache = cache.map(|size| if size == u64::MAX { 0 } else { size });
+        if cache.zip(memory).is_some_and(|(cache, memory)| cache >= memory) {
+            note("--cache-memory is a part of --max-memory, so it must be smaller".to_owned());
+        }
         let idle = parse_duration(&self.keep_alive).ok().filter(|idle| !idle.is_zero());
         if idle.is_none() {
             let what = "is not a duration such as 75s, longer than zero";
@@ -192,6 +202,7 @@ impl TrafficArguments {
                 connections: connections.and_then(|most| usize::try_from(most).ok()),
                 requests: Some(requests),
                 memory,
+                cache,
                 body,
                 idle,
             },

@@ -128,6 +128,7 @@ impl Bench {
             clock: Clock::new(),
             bounds: Bounds::default(),
             shedding: Arc::new(Shedding::default()),
+            cache_store: Arc::default(),
             tls: None,
             target_tls: Arc::new(tls),
             proxy_protocol_peers: Vec::new(),

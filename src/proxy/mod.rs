@@ -11,6 +11,8 @@ mod pipeline;
 
 pub(crate) mod phases;
 
+pub(crate) mod cache;
+
 mod forward;
 
 pub(crate) mod exchange;

@@ -84,3 +84,40 @@ fn parameter_name(text: &str) -> Result<String, Flaw> {
     }
     Ok(name)
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::wire::rules::document::rules_from_yaml_or_json;
+
+    /// The problems of a rule with this filter and this action; empty if it is valid.
+    fn problems(settings: &str, action: &str) -> String {
+        let rule = format!("{{ id: a, data: {{ filters: [{{ cache: {settings} }}], {action} }} }}");
+        rules_from_yaml_or_json(&rule).err().map(|all| all.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn invalid_settings_are_refused_with_their_cause() {
+        let targets = "targets: [{ url: 'http://10.0.0.1' }]";
+        for valid in [
+            "{}",
+            "{ off: true }",
+            "{ off: false, ttl: 720h, staleIfError: 0s, ignoreQuery: ['*', a], parent: fra }",
+        ] {
+            assert_eq!(problems(valid, targets), "");
+            assert_eq!(problems(valid, "site: {}, match: { hosts: [a.example] }"), "");
+        }
+        for (invalid, cause) in [
+            ("{ ttl: 0s }", "must be longer than zero"),
+            ("{ ttl: 721h }", "write at most 720h"),
+            ("{ staleIfError: soon }", "is not a duration"),
+            ("{ ignoreQuery: ['a*b'] }", "is not the name of a query parameter"),
+            ("{ ignoreQuery: ['a=1'] }", "is not the name of a query parameter"),
+            ("{ parent: 'a b' }", "letters, digits"),
+            ("{ off: true, ttl: 5m }", "has no effect with off"),
+        ] {
+            let found = problems(invalid, targets);
+            assert!(found.contains(cause), "{invalid}: {found}");
+        }
+        assert!(problems("{}", "respond: { status: 200 }").contains("it needs targets"));
+    }
+}

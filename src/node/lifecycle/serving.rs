@@ -14,7 +14,9 @@ use crate::node::error::NodeError;
 use crate::node::fleet_addresses;
 use crate::node::message::Message;
 use crate::node::options::NodeOptions;
+use crate::node::traffic::cache_upkeep;
 use crate::node::traffic::limits::limit_dns_threads;
+use crate::proxy::cache::store::CacheStore;
 use crate::proxy::exchange::shedding::Shedding;
 use crate::proxy::listener::quic::sockets::Http3Sockets;
 use crate::proxy::listener::sockets::Sockets;
@@ -37,6 +39,7 @@ pub(super) struct Serving {
     pub(super) active: watch::Receiver<Option<Position>>,
     pub(super) policy: Arc<AddressPolicy>,
     pub(super) requests: Arc<RequestMetrics>,
+    pub(super) cache_store: Arc<CacheStore>,
     shedding: Arc<Shedding>,
 }
 
@@ -86,12 +89,13 @@ impl Serving {
             active,
             policy,
             requests,
+            cache_store: Arc::new(CacheStore::new(options.traffic.ceilings.cache_memory())),
             shedding,
         })
     }
 
-    /// The configuration of the traffic threads. Starts the memory watch, which ends when the
-    /// returned sender is dropped.
+    /// The configuration of the traffic threads. Starts the memory watch and the upkeep of the
+    /// cache, which end when the returned sender is dropped.
     pub(super) fn proxy(
         &self,
         options: &NodeOptions,
@@ -100,6 +104,12 @@ impl Serving {
     ) -> Result<(ProxyConfig, watch::Sender<()>), NodeError> {
         let (served, last_served) = watch::channel(());
         let ceilings = options.traffic.ceilings;
+        background::spawn(cache_upkeep::run(
+            self.cache_store.clone(),
+            ceilings.memory_limit(),
+            clock,
+            last_served.clone(),
+        ));
         background::spawn(ceilings.watch_memory(self.shedding.clone(), clock, last_served));
         let target_tls = options.traffic.target_tls()?;
         let resource = vec![
@@ -133,6 +143,7 @@ impl Serving {
             clock,
             bounds: ceilings.bounds(options.traffic_threads),
             shedding: self.shedding.clone(),
+            cache_store: self.cache_store.clone(),
             relaying: Relaying::default(),
         };
         Ok((proxy, served))

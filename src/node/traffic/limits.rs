@@ -29,6 +29,8 @@ pub(crate) struct NodeLimits {
     pub(crate) requests: Option<u32>,
     /// Memory of the process, in bytes.
     pub(crate) memory: Option<u64>,
+    /// Memory of the response cache, in bytes.
+    pub(crate) cache: Option<u64>,
     /// Body of one request, in bytes.
     pub(crate) body: Option<u64>,
     /// Idle time after which a client connection is closed.
@@ -60,6 +62,12 @@ impl NodeLimits {
     /// The memory that the process may use, in bytes; `None` where nothing says it.
     pub(crate) fn memory_limit(&self) -> Option<u64> {
         self.memory.or_else(available)
+    }
+
+    /// The memory of the response cache, in bytes. It has a limit even if the process has none.
+    pub(crate) fn cache_memory(&self) -> u64 {
+        let memory = || self.memory.filter(|limit| *limit != u64::MAX).or_else(available);
+        self.cache.unwrap_or_else(|| memory().map_or(FALLBACK_CACHE_BYTES, |it| it / CACHED))
     }
 
     /// The memory for compiled path expressions, in bytes: a node must be able to start with every
@@ -192,6 +200,10 @@ fn kib(text: &str, name: &str) -> Option<u64> {
 const RESERVED: usize = 512;
 /// The part of the memory that buffered bodies may use.
 const BUFFERED: u64 = 8;
+/// The part of the memory that the cache may use by default.
+const CACHED: u64 = 8;
+/// The memory of the cache where the system does not report its own.
+const FALLBACK_CACHE_BYTES: u64 = 256 << 20;
 /// Interval between memory readings.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -256,6 +268,15 @@ mod tests {
         };
         watch(100, read, &shedding, Clock::new(), last_served).await;
         assert_eq!(readings.get(), 4);
+    }
+
+    #[test]
+    fn the_cache_has_an_eighth_of_the_memory_unless_its_size_is_given() {
+        let size =
+            |memory, cache| NodeLimits { memory, cache, ..NodeLimits::default() }.cache_memory();
+        assert_eq!(size(Some(8 << 30), None), 1 << 30);
+        assert_eq!(size(Some(8 << 30), Some(0)), 0);
+        assert_eq!(size(Some(u64::MAX), None), size(None, None));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! What the control side provides to the traffic threads besides rules.
 
+mod cache_pressure;
+pub(super) mod cache_upkeep;
 pub(super) mod levels_file;
 pub(super) mod limits;
 mod memory_pressure;

@@ -22,6 +22,7 @@ use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::model::network::Network;
+use crate::proxy::cache::store::CacheStore;
 #[cfg(test)]
 pub(crate) use crate::proxy::downstream::drain::ACCEPT_GRACE;
 use crate::proxy::downstream::drain::AcceptGrace;
@@ -70,6 +71,7 @@ pub(crate) struct ProxyConfig {
     pub(crate) clock: Clock,
     pub(crate) bounds: Bounds,
     pub(crate) shedding: Arc<Shedding>,
+    pub(crate) cache_store: Arc<CacheStore>,
     pub(crate) tls: Option<Tls>,
     pub(crate) target_tls: Arc<TargetTls>,
     /// Networks whose connections begin with a header of the PROXY protocol.

@@ -16,6 +16,7 @@ use crate::model::rule::{
     Action, Alternative, Balance, Buffering, Health, Limits, NodeSelector, Redirect, Retry, Rule,
     Scheme, Target, TargetAddress, Timeouts,
 };
+use crate::proxy::cache::store::CacheStore;
 use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::exchange::shedding::Shedding;
 use crate::proxy::listener::quic::sockets::Http3Sockets;
@@ -59,6 +60,7 @@ pub(super) struct Setup {
     pub(super) proxy_protocol_peers: Vec<Network>,
     pub(super) trusted_proxies: Vec<Network>,
     pub(super) shedding: Arc<Shedding>,
+    pub(super) cache_store: Arc<CacheStore>,
     pub(super) challenges: Arc<ArcSwap<Challenges>>,
     pub(super) relaying: Relaying,
     pub(super) limiter: Arc<RateLimiter>,
@@ -83,6 +85,7 @@ impl Default for Setup {
             proxy_protocol_peers: Vec::new(),
             trusted_proxies: Vec::new(),
             shedding: Arc::default(),
+            cache_store: Arc::default(),
             challenges: Arc::default(),
             relaying: Relaying::default(),
             limiter: Arc::default(),
@@ -156,6 +159,7 @@ impl Bed {
             clock,
             bounds: setup.bounds,
             shedding: setup.shedding,
+            cache_store: setup.cache_store,
             relaying,
         })
         .unwrap();

@@ -1,0 +1,77 @@
+//! Decides from memory readings how much memory the cache may use.
+//!
+//! Pure: takes readings, does no IO. The cache shrinks at 80 % of `--max-memory`, so that a node gives
+//! up stored responses before it refuses requests at 90 %.
+
+use std::time::Duration;
+
+use crate::model::moment::Moment;
+
+/// Percent of the limit above which the cache shrinks.
+const SHRINK: u64 = 80;
+/// Percent of the limit to which it shrinks, and up to which it grows again.
+const GOAL: u64 = 75;
+/// For so long, a reading may still include what the cache has freed: jemalloc returns memory to the
+/// system within ten seconds.
+const RELEASE_DELAY: Duration = Duration::from_secs(12);
+
+/// The decision so far.
+#[derive(Debug)]
+pub(super) struct CachePressure {
+    allowed: u64,
+    /// When the cache last shrank, and the reading that it has made up for.
+    shrunk: Option<(Moment, u64)>,
+}
+
+impl Default for CachePressure {
+    fn default() -> CachePressure {
+        CachePressure { allowed: u64::MAX, shrunk: None }
+    }
+}
+
+impl CachePressure {
+    /// Takes a reading of `used` bytes out of `limit`, of which the cache has `cached`. Returns the
+    /// bytes that the cache may have.
+    pub(super) fn update(&mut self, used: u64, cached: u64, limit: u64, now: Moment) -> u64 {
+        let goal = limit / 100 * GOAL;
+        if used < goal {
+            self.allowed = self.allowed.max(cached.saturating_add(goal - used));
+            self.shrunk = None;
+        } else if used > limit / 100 * SHRINK {
+            let recent = self.shrunk.filter(|(at, _)| now.since(*at) < RELEASE_DELAY);
+            let tolerated = recent.map_or(goal, |(_, reading)| reading);
+            if used > tolerated {
+                self.allowed = self.allowed.min(cached).saturating_sub(used - tolerated);
+                self.shrunk = Some((now, used));
+            }
+        }
+        self.allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cache_gives_up_the_excess_once_and_grows_again() {
+        let mut pressure = CachePressure::default();
+        for (second, used, cached, allowed) in [
+            (0, 800, 300, u64::MAX),
+            (1, 810, 300, 240),
+            // The allocator has not returned the memory yet, so only new growth is made up for.
+            (2, 810, 240, 240),
+            (3, 830, 240, 220),
+            (14, 820, 220, 220),
+            // It has, and the rest of the node still takes too much.
+            (15, 820, 220, 150),
+            (16, 770, 150, 150),
+            (17, 700, 150, 200),
+            (18, 200, 150, 700),
+            (19, 990, 100, 0),
+        ] {
+            let now = Moment::START + Duration::from_secs(second);
+            assert_eq!(pressure.update(used, cached, 1_000, now), allowed, "at {second} s");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The tasks that look after the cache's store: one sweeps it after purges, and one shrinks it while
+//! the node is short of memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::cache_pressure::CachePressure;
+use super::limits::resident;
+use crate::proxy::cache::store::CacheStore;
+use crate::telemetry::clock::Clock;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The shortest pause between sweeps. Purged entries are unusable at once, so a sweep only frees memory.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a sweep is so many times as long as the sweep, which limits it to 2 % of a core.
+const PAUSE_FACTOR: u32 = 50;
+/// A table of purges with so many bytes is swept without a pause.
+const URGENT_BYTES: usize = 4 << 20;
+
+/// Runs both tasks until the last request has ended. `memory_limit` is that of the process.
+pub(crate) async fn run(
+    store: Arc<CacheStore>,
+    memory_limit: Option<u64>,
+    clock: Clock,
+    mut last_served: watch::Receiver<()>,
+) {
+    let watched_limit = memory_limit.filter(|_| store.is_enabled());
+    let shrinking = async {
+        if let Some(limit) = watched_limit {
+            shrink(&store, limit, clock).await;
+        }
+    };
+    tokio::select! {
+        _ = async { tokio::join!(sweep(&store), shrinking) } => {}
+        _ = last_served.changed() => {}
+    }
+}
+
+async fn sweep(store: &Arc<CacheStore>) {
+    let mut due = Instant::now();
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let began = Instant::now();
+        if store.unswept().is_some_and(|size| size > URGENT_BYTES || began >= due) {
+            in_background(store, CacheStore::sweep).await;
+            due = Instant::now() + MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
+        }
+    }
+}
+
+async fn shrink(store: &Arc<CacheStore>, limit: u64, clock: Clock) {
+    let configured = store.statistics().limit;
+    let mut pressure = CachePressure::default();
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let before = store.statistics();
+        // A node that has never used its cache has nothing to give up.
+        if before.bytes == 0 && before.limit == configured {
+            continue;
+        }
+        let Some(used) = resident() else { continue };
+        let allowed = pressure.update(used, before.bytes, limit, clock.now()).min(configured);
+        if allowed == before.limit {
+            continue;
+        }
+        if before.limit == configured {
+            tracing::warn!(
+                used,
+                limit,
+                allowed,
+                "memory is short: shrinking the cache; raise --max-memory or lower --cache-memory"
+            );
+        } else if allowed == configured {
+            tracing::info!(used, limit, "the cache may use all of --cache-memory again");
+        }
+        in_background(store, move |store| store.restrict(allowed)).await;
+    }
+}
+
+/// Runs work that may take long on another thread than that of the control tasks.
+async fn in_background(store: &Arc<CacheStore>, work: impl FnOnce(&CacheStore) + Send + 'static) {
+    let store = store.clone();
+    // It fails only if the runtime is shutting down.
+    let _ = tokio::task::spawn_blocking(move || work(&store)).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn purges_are_swept_until_the_node_ends() {
+        let store = Arc::new(CacheStore::default());
+        let (served, last_served) = watch::channel(());
+        let task = tokio::spawn(run(store.clone(), None, Clock::new(), last_served));
+        for _ in 0..3 {
+            store.empty();
+            assert!(store.unswept().is_some());
+            let swept = async {
+                while store.unswept().is_some() {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            };
+            tokio::time::timeout(5 * MIN_PAUSE, swept).await.unwrap();
+        }
+        drop(served);
+        task.await.unwrap();
+    }
+}

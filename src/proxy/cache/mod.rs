@@ -1,0 +1,3 @@
+//! The response cache. Its decisions that need no IO are in `routing/cache/`.
+
+pub(crate) mod store;

@@ -1,0 +1,453 @@
+//! The interface of the store: lookups, inserts, memory for bodies, marks and purges.
+//!
+//! A hit takes two read locks, compares two numbers to rule out purges, and allocates nothing.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use bytes::Bytes;
+use http::HeaderMap;
+
+use super::contents::{Contents, Member};
+use super::entry::{Entry, NewEntry};
+use super::key::CacheKey;
+use super::marks::Marks;
+use super::memory::{Charge, Evict, body_size};
+use super::purging::Purging;
+use super::tickets::FetchTicket;
+use super::urls::Urls;
+use crate::filters::Coding;
+use crate::model::ids::NodeId;
+use crate::model::moment::Moment;
+use crate::model::purge::Purge;
+use crate::model::rule::TargetAddress;
+use crate::routing::cache::credentials::Credentials;
+use crate::routing::cache::freshness::Freshness;
+use crate::routing::cache::resource::Resource;
+use crate::routing::cache::stamps::{Stamp, Subject, Verdict};
+use crate::routing::cache::tags::Tags;
+use crate::routing::cache::terms::{CacheRequest, Terms};
+use crate::routing::cache::unstored::Unstored;
+use crate::routing::cache::vary::Variant;
+
+/// The largest body that is stored, in bytes.
+const MAX_BODY: usize = 8 << 20;
+/// No body takes more than this part of the memory.
+const MAX_BODY_DIVISOR: u64 = 8;
+/// This part of the memory is for the marks and for the ids of evicted entries.
+const BOOKKEEPING_DIVISOR: u64 = 64;
+/// The parents that may have had a part in one entry; it is fetched anew after that.
+const MAX_PARENTS: usize = 16;
+
+/// The responses that a node has stored.
+pub(crate) struct CacheStore {
+    contents: Arc<Contents>,
+    purging: Purging,
+    urls: Arc<Urls>,
+    marks: Marks,
+    /// `--cache-memory`, in bytes.
+    limit: u64,
+    /// The same, or less while the node is short of memory.
+    allowed: AtomicU64,
+    is_alone: AtomicBool,
+}
+
+/// The result of a lookup.
+pub(crate) enum Lookup {
+    /// An entry for the request, which may be stale.
+    Found(Found),
+    /// The key has no entry.
+    UriMiss,
+    /// The key has entries only for other variants, targets or credentials.
+    VaryMiss,
+}
+
+/// An entry that no hard purge has covered.
+#[derive(Clone)]
+pub(crate) struct Found {
+    pub(crate) entry: Arc<Entry>,
+    /// It takes soft purges, the node's isolation and the rule's current `ttl` into account.
+    pub(crate) freshness: Freshness,
+}
+
+/// The gauges and counters of the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Statistics {
+    /// The memory of entries, of running fetches, and of evicted bodies that are still being sent.
+    pub(crate) bytes: u64,
+    /// `--cache-memory`, or less while the node is short of memory.
+    pub(crate) limit: u64,
+    pub(crate) entries: u64,
+    pub(crate) evictions: u64,
+    pub(crate) purges: u64,
+    /// How often the whole cache was dropped because purges were missed or came too fast.
+    pub(crate) emptied: u64,
+}
+
+impl CacheStore {
+    /// A store with so many bytes of memory, which it allocates only as it fills.
+    pub(crate) fn new(limit: u64) -> CacheStore {
+        CacheStore {
+            contents: Arc::new(Contents::new(limit - limit / BOOKKEEPING_DIVISOR)),
+            purging: Purging::default(),
+            urls: Arc::default(),
+            marks: Marks::new(limit),
+            limit,
+            allowed: AtomicU64::new(limit),
+            is_alone: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether it has any memory.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.limit > 0
+    }
+
+    /// The newest entry for a request among those of the targets that `is_member` accepts.
+    pub(crate) fn lookup(
+        &self,
+        key: &CacheKey,
+        request: &CacheRequest<'_>,
+        now: Moment,
+        is_member: impl Fn(&TargetAddress) -> bool,
+    ) -> Lookup {
+        self.contents.read(key, |members| match self.select(members, request, now, is_member) {
+            Ok((member, freshness)) => {
+                self.contents.touch(member);
+                Lookup::Found(Found { entry: member.entry.clone(), freshness })
+            }
+            Err(miss) => miss,
+        })
+    }
+
+    /// The same as `lookup`, but it does not count as a use of the entry.
+    pub(crate) fn peek(
+        &self,
+        key: &CacheKey,
+        request: &CacheRequest<'_>,
+        now: Moment,
+        is_member: impl Fn(&TargetAddress) -> bool,
+    ) -> Lookup {
+        self.contents.read(key, |members| match self.select(members, request, now, is_member) {
+            Ok((member, freshness)) => {
+                Lookup::Found(Found { entry: member.entry.clone(), freshness })
+            }
+            Err(miss) => miss,
+        })
+    }
+
+    /// The entries of a key that are not purged, the newest first.
+    pub(crate) fn entries_of(&self, key: &CacheKey) -> Vec<Arc<Entry>> {
+        self.contents.read(key, |members| {
+            let entries = members.iter().map(|member| &member.entry);
+            entries.filter(|entry| self.purging.verdict(entry) != Verdict::Gone).cloned().collect()
+        })
+    }
+
+    /// Begins a fetch or a revalidation. It has to be called before the request is sent.
+    pub(crate) fn begin_fetch(&self, resource: Resource) -> FetchTicket {
+        let url = Urls::key(&resource.host, &resource.path, resource.query.as_deref());
+        FetchTicket {
+            resource: Arc::new(resource),
+            version: self.urls.version(url),
+            follows_write: self.marks.was_written(&url),
+            running: self.purging.begin_fetch(),
+        }
+    }
+
+    /// Stores a response in place of the same variant of the targets that `is_member` accepts.
+    pub(crate) fn insert(
+        &self,
+        ticket: &FetchTicket,
+        key: CacheKey,
+        new: NewEntry,
+        is_member: impl Fn(&TargetAddress) -> bool,
+    ) -> Result<Arc<Entry>, Unstored> {
+        if new.body.len() > self.max_body() {
+            return Err(Unstored::TooLarge);
+        }
+        let entry = self.admit(ticket, key, new, None)?;
+        self.contents.insert(&entry, |other| {
+            other.terms.variant == entry.terms.variant && is_member(&other.target)
+        });
+        Ok(entry)
+    }
+
+    /// Replaces an entry that a 304 has confirmed. The new one has the same bodies.
+    pub(crate) fn refresh(
+        &self,
+        ticket: &FetchTicket,
+        old: &Arc<Entry>,
+        headers: HeaderMap,
+        terms: Terms,
+        parent: Option<NodeId>,
+    ) -> Result<Arc<Entry>, Unstored> {
+        if self.purging.verdict(old) == Verdict::Gone || old.parents.len() >= MAX_PARENTS {
+            self.remove(old);
+            return Err(Unstored::Purged);
+        }
+        let target = old.target.clone();
+        let body = old.body().clone();
+        let new = NewEntry { status: old.status, headers, terms, target, parent, body };
+        let entry = self.admit(ticket, old.key, new, Some(old))?;
+        self.contents.insert(&entry, |other| {
+            Arc::ptr_eq(&other.content, &old.content)
+                || other.terms.variant == entry.terms.variant && other.target == entry.target
+        });
+        Ok(entry)
+    }
+
+    /// Removes an entry, if it is still stored.
+    pub(crate) fn remove(&self, entry: &Arc<Entry>) {
+        self.contents.remove(entry);
+    }
+
+    /// The body of an entry in a coding. Only one caller at a time runs its `make`, while the others
+    /// wait for the result. None if that fails, or if there is no memory for it.
+    pub(crate) async fn code_once(
+        &self,
+        entry: &Arc<Entry>,
+        coding: Coding,
+        make: impl Future<Output = Option<Vec<u8>>>,
+    ) -> Option<Bytes> {
+        let mut is_made = false;
+        let making = async {
+            let coded = make.await.ok_or(())?;
+            let charge = self.charge_for_body(coded.len()).ok_or(())?;
+            is_made = true;
+            Ok::<Bytes, ()>(charge.into_body(coded))
+        };
+        let coded = entry.coded_cell(coding).get_or_try_init(|| making).await.ok()?.clone();
+        if is_made {
+            self.contents.resize(entry);
+        }
+        Some(coded)
+    }
+
+    /// Drops the entries and the running fetches of a URL, after an unsafe request has changed it.
+    pub(crate) fn invalidate(&self, host: &str, path: &str, query: Option<&str>) {
+        let url = Urls::key(host, path, query);
+        self.marks.note_write(url);
+        self.urls.count_write(&url);
+    }
+
+    fn select<'m>(
+        &self,
+        members: &'m [Member],
+        request: &CacheRequest<'_>,
+        now: Moment,
+        is_member: impl Fn(&TargetAddress) -> bool,
+    ) -> Result<(&'m Member, Freshness), Lookup> {
+        let mut miss = Lookup::UriMiss;
+        // The variants of a key nearly always have the same `Vary`.
+        let mut hashed: Option<(&Variant, [u8; 32])> = None;
+        for member in members {
+            let Terms { audience, variant, .. } = &member.entry.terms;
+            let digest = match hashed {
+                Some((earlier, digest)) if earlier.names() == variant.names() => digest,
+                _ => hashed.insert((variant, variant.digest_for(request.headers))).1,
+            };
+            let suits = digest == *variant.digest() && audience.includes(request.credentials);
+            if !suits || !is_member(&member.entry.target) {
+                miss = Lookup::VaryMiss;
+            } else if let Some(freshness) = self.freshness(&member.entry, request, now) {
+                return Ok((member, freshness));
+            }
+        }
+        Err(miss)
+    }
+
+    /// The freshness of an entry now; none if it must not be used at all.
+    fn freshness(
+        &self,
+        entry: &Entry,
+        request: &CacheRequest<'_>,
+        now: Moment,
+    ) -> Option<Freshness> {
+        let mut freshness = entry.terms.freshness.with_ttl(request.ttl)?;
+        match self.purging.verdict(entry) {
+            Verdict::Current => {}
+            Verdict::Stale(since) => freshness = freshness.into_stale(since.min(now)),
+            Verdict::Gone => return None,
+        }
+        if self.is_alone.load(Relaxed) {
+            freshness = freshness.while_alone(now);
+        }
+        (!freshness.is_too_old(now)).then_some(freshness)
+    }
+
+    /// Makes the entry of a fetch, unless it has been purged or there is no memory for its head.
+    fn admit(
+        &self,
+        ticket: &FetchTicket,
+        key: CacheKey,
+        new: NewEntry,
+        previous: Option<&Entry>,
+    ) -> Result<Arc<Entry>, Unstored> {
+        let charge = self.charge(new.head_size(&ticket.resource)).ok_or(Unstored::NoMemory)?;
+        let entry = Arc::new(Entry::new(ticket, key, new, previous, charge));
+        if self.purging.verdict(&entry) == Verdict::Gone {
+            return Err(Unstored::Purged);
+        }
+        self.marks.clear(key, entry.terms.audience);
+        if ticket.follows_write {
+            self.marks.forget_write(ticket.version.url());
+        }
+        Ok(entry)
+    }
+}
+
+/// Memory.
+impl CacheStore {
+    /// The length of the largest body that is stored.
+    pub(crate) fn max_body(&self) -> usize {
+        usize::try_from(self.limit / MAX_BODY_DIVISOR).map_or(MAX_BODY, |it| it.min(MAX_BODY))
+    }
+
+    /// Counts memory that a fetch holds, for which entries may be evicted. None if there is no room.
+    pub(crate) fn charge(&self, bytes: usize) -> Option<Charge> {
+        let mut charge = Charge::empty(self.contents.clone());
+        charge.grow(bytes).then_some(charge)
+    }
+
+    /// A copy that counts until its last clone or slice is dropped. None if there is no room.
+    pub(crate) fn copy(&self, chunk: &[u8]) -> Option<Bytes> {
+        Some(self.charge_for_body(chunk.len())?.into_body(chunk.to_vec()))
+    }
+
+    /// The body that consists of these results of `copy`.
+    pub(crate) fn join(&self, chunks: &[Bytes]) -> Option<Bytes> {
+        if let [only] = chunks {
+            return Some(only.clone());
+        }
+        let charge = self.charge_for_body(chunks.iter().map(Bytes::len).sum())?;
+        Some(charge.into_body(chunks.concat()))
+    }
+
+    /// Keeps the cache below `allowed` bytes too, and evicts what exceeds them.
+    pub(crate) fn restrict(&self, allowed: u64) {
+        let limit = self.limit.min(allowed);
+        self.contents.set_limit(limit - limit / BOOKKEEPING_DIVISOR);
+        self.allowed.store(limit, Relaxed);
+    }
+
+    pub(crate) fn statistics(&self) -> Statistics {
+        Statistics {
+            bytes: self.contents.memory().used(),
+            limit: self.allowed.load(Relaxed),
+            entries: self.contents.entries(),
+            evictions: self.contents.evictions(),
+            purges: self.purging.purges(),
+            emptied: self.purging.emptied(),
+        }
+    }
+
+    fn charge_for_body(&self, length: usize) -> Option<Charge> {
+        let mut charge = Charge::empty(self.contents.clone());
+        charge.add(body_size(length)).then_some(charge)
+    }
+}
+
+/// Keys whose responses were not stored.
+impl CacheStore {
+    /// Notes why the response to a request with these credentials was not stored.
+    pub(crate) fn mark_unstorable(
+        &self,
+        key: CacheKey,
+        credentials: Credentials,
+        reason: Unstored,
+        now: Moment,
+    ) {
+        self.marks.mark(key, credentials, reason, now);
+    }
+
+    /// Why the next response will probably not be stored, so that nobody should wait for it.
+    pub(crate) fn is_unstorable(
+        &self,
+        key: &CacheKey,
+        credentials: Credentials,
+        now: Moment,
+    ) -> Option<Unstored> {
+        self.marks.lasting(key, credentials, now)
+    }
+
+    /// The last reason why a response was not stored, and when that was.
+    pub(crate) fn last_unstored(&self, key: &CacheKey) -> Option<(Unstored, Moment)> {
+        self.marks.last(key)
+    }
+}
+
+/// Purges. Each takes effect for all requests that begin after the call has returned.
+impl CacheStore {
+    /// Applies one batch.
+    pub(crate) fn apply(&self, purges: &[Purge], now: Moment) {
+        self.purging.apply(purges, now);
+    }
+
+    /// Drops all entries and running fetches, because the node has missed purges.
+    pub(crate) fn empty(&self) {
+        self.purging.empty();
+    }
+
+    /// Drops the entries and the running fetches that came from a parent which has been revoked.
+    pub(crate) fn drop_delivered_by(&self, parent: &NodeId) {
+        self.purging.revoke(parent);
+    }
+
+    /// Sets whether the node is cut off from purges, so that it revalidates older entries.
+    pub(crate) fn set_alone(&self, is_alone: bool) {
+        self.is_alone.store(is_alone, Relaxed);
+    }
+
+    /// The stamp of a fetch that would begin now.
+    pub(crate) fn stamp(&self) -> Stamp {
+        self.purging.current()
+    }
+
+    /// Whether a purge, hard or soft, or a write has covered a fetch since it began. Before its head
+    /// has arrived, its tags and its parent are not known.
+    pub(crate) fn is_purged(
+        &self,
+        ticket: &FetchTicket,
+        tags: &Tags,
+        parent: Option<&NodeId>,
+    ) -> bool {
+        let parents = parent.map(std::slice::from_ref).unwrap_or_default();
+        let subject = Subject { resource: &ticket.resource, tags, parents };
+        !ticket.version.is_current() || self.purging.covers(&subject, ticket.stamp())
+    }
+
+    /// The memory of the purges that a sweep would let the store forget, in bytes; none if there
+    /// has been no purge since the last complete sweep.
+    pub(crate) fn unswept(&self) -> Option<usize> {
+        self.purging.unswept()
+    }
+
+    /// Frees the memory of purged entries, and forgets the purges. It takes up to a second for a
+    /// million entries, and blocks no request meanwhile.
+    pub(crate) fn sweep(&self) {
+        let horizon = self.purging.horizon();
+        for entry in self.contents.all() {
+            if self.purging.verdict(&entry) == Verdict::Gone {
+                self.contents.remove(&entry);
+            }
+        }
+        self.purging.forget_through(horizon);
+        self.contents.shrink();
+        self.urls.shrink();
+    }
+}
+
+impl Drop for CacheStore {
+    /// The charges of entries refer to the contents, which would otherwise never be freed.
+    fn drop(&mut self) {
+        self.contents.clear();
+    }
+}
+
+impl Default for CacheStore {
+    /// A store of 64 MiB.
+    fn default() -> CacheStore {
+        CacheStore::new(64 << 20)
+    }
+}

@@ -1,0 +1,256 @@
+//! The stored entries by key, within the memory that the cache has.
+//!
+//! Each variant is evicted by itself, so the unused variants of a popular key do not stay with it.
+//! Lookups take only read locks. Changes take one lock for all threads, for about a microsecond.
+//!
+//! Invariant: while that lock is free, the index and the eviction policy hold the same entries.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::entry::Entry;
+use super::eviction::{Evicted, EvictionPolicy};
+use super::key::{CacheKey, KeyMap};
+use super::memory::{Evict, Memory};
+
+/// The variants of one key. A lookup may compare all of them.
+pub(super) const MAX_VARIANTS: usize = 32;
+/// This part of the memory is kept free, so that a fetch rarely has to evict before it can begin.
+const HEADROOM_DIVISOR: u64 = 64;
+/// Running fetches cannot take this part of the memory from stored entries.
+const MIN_ROOM_DIVISOR: u64 = 4;
+
+pub(super) struct Contents {
+    /// The entries of each key, the newest first.
+    index: KeyMap<Vec<Member>>,
+    policy: EvictionPolicy,
+    memory: Memory,
+    sizes: Mutex<Sizes>,
+    entries: AtomicU64,
+    evictions: AtomicU64,
+}
+
+/// An entry in the index.
+pub(super) struct Member {
+    pub(super) entry: Arc<Entry>,
+    /// Its name in the eviction policy. It is the same after a revalidation or a new fetch, so that
+    /// the policy remembers its use.
+    id: CacheKey,
+    size: u64,
+}
+
+#[derive(Default)]
+struct Sizes {
+    /// The sum of the sizes of all members.
+    stored: u64,
+    /// The limit of `stored` that the policy has.
+    room: u64,
+}
+
+/// The right to change the contents.
+struct Change<'c> {
+    contents: &'c Contents,
+    sizes: MutexGuard<'c, Sizes>,
+    /// Declared after the lock, so that their memory is freed after it is released.
+    removed: Vec<Arc<Entry>>,
+}
+
+impl Contents {
+    pub(super) fn new(limit: u64) -> Contents {
+        let contents = Contents {
+            index: KeyMap::default(),
+            policy: EvictionPolicy::new(limit),
+            memory: Memory::new(limit),
+            sizes: Mutex::default(),
+            entries: AtomicU64::new(0),
+            evictions: AtomicU64::new(0),
+        };
+        contents.make_room(0);
+        contents
+    }
+
+    /// Reads the entries of a key, the newest first.
+    pub(super) fn read<T>(&self, key: &CacheKey, read: impl FnOnce(&[Member]) -> T) -> T {
+        read(self.index.read(key).get(key).map_or(&[], Vec::as_slice))
+    }
+
+    /// Notes a hit.
+    pub(super) fn touch(&self, member: &Member) {
+        member.entry.note_use();
+        self.policy.touch(&member.id);
+    }
+
+    /// All entries. Only a small part of the index is locked at a time, and only to copy it.
+    pub(super) fn all(&self) -> impl Iterator<Item = Arc<Entry>> {
+        self.index.shards().flat_map(|shard| {
+            shard.values().flatten().map(|member| member.entry.clone()).collect::<Vec<_>>()
+        })
+    }
+
+    /// Adds an entry in place of those of its key that it `replaces`.
+    pub(super) fn insert(&self, entry: &Arc<Entry>, replaces: impl Fn(&Entry) -> bool) {
+        let key = entry.key;
+        let mut change = self.change();
+        let size = entry.size();
+        change.sizes.stored += size;
+        change.regain_room();
+        let mut index = self.index.write(&key);
+        let members = index.entry(key).or_default();
+        let mut leaving: Vec<Member> = members.extract_if(.., |it| replaces(&it.entry)).collect();
+        if members.len() >= MAX_VARIANTS {
+            let unused = members.iter().rposition(|member| !member.entry.is_used());
+            leaving.push(members.remove(unused.unwrap_or(members.len() - 1)));
+            self.evictions.fetch_add(1, Relaxed);
+        }
+        let id = free_id(entry, members);
+        members.reserve_exact(1);
+        members.insert(0, Member { entry: entry.clone(), id, size });
+        drop(index);
+
+        self.entries.fetch_add(1, Relaxed);
+        for member in leaving {
+            if member.id != id {
+                self.policy.remove(&member.id);
+            }
+            change.release(member);
+        }
+        change.evict(self.policy.put(key, id, size));
+    }
+
+    /// Removes an entry, if it is still stored.
+    pub(super) fn remove(&self, entry: &Arc<Entry>) {
+        let mut change = self.change();
+        if let Some(id) = change.take(&entry.key, |member| Arc::ptr_eq(&member.entry, entry)) {
+            self.policy.remove(&id);
+        }
+    }
+
+    /// Updates the size of the entry that has this one's content, after a coding was added to it.
+    pub(super) fn resize(&self, entry: &Entry) {
+        let mut change = self.change();
+        let mut index = self.index.write(&entry.key);
+        let mut members = index.get_mut(&entry.key).into_iter().flatten();
+        let Some(member) = members.find(|it| Arc::ptr_eq(&it.entry.content, &entry.content)) else {
+            return;
+        };
+        let size = member.entry.size();
+        change.sizes.stored = change.sizes.stored - member.size + size;
+        member.size = size;
+        let id = member.id;
+        drop(index);
+        change.evict(self.policy.put(entry.key, id, size));
+    }
+
+    /// Changes the limit of the memory, and evicts what no longer fits.
+    pub(super) fn set_limit(&self, limit: u64) {
+        if self.memory.set_limit(limit) {
+            let mut change = self.change();
+            change.set_room(change.available(0));
+        }
+    }
+
+    /// Removes all entries.
+    pub(super) fn clear(&self) {
+        for entry in self.all() {
+            self.remove(&entry);
+        }
+    }
+
+    /// Frees the memory of an index that has lost most of its keys.
+    pub(super) fn shrink(&self) {
+        self.index.shrink();
+    }
+
+    pub(super) fn entries(&self) -> u64 {
+        self.entries.load(Relaxed)
+    }
+
+    pub(super) fn evictions(&self) -> u64 {
+        self.evictions.load(Relaxed)
+    }
+
+    fn change(&self) -> Change<'_> {
+        let sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
+        Change { contents: self, sizes, removed: Vec::new() }
+    }
+}
+
+impl Evict for Contents {
+    fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    fn make_room(&self, bytes: u64) -> bool {
+        let mut change = self.change();
+        let room = change.available(bytes);
+        if room < self.memory.limit() / MIN_ROOM_DIVISOR {
+            return false;
+        }
+        change.set_room(room);
+        true
+    }
+}
+
+impl Change<'_> {
+    /// The room that entries have beside everything else, and beside `needed` further bytes.
+    fn available(&self, needed: u64) -> u64 {
+        let memory = &self.contents.memory;
+        let unstored = memory.used().saturating_sub(self.sizes.stored);
+        memory.limit().saturating_sub(self.headroom() + unstored).saturating_sub(needed)
+    }
+
+    fn headroom(&self) -> u64 {
+        self.contents.memory.limit() / HEADROOM_DIVISOR
+    }
+
+    /// Gives entries the room back that fetches and readers no longer take.
+    fn regain_room(&mut self) {
+        let room = self.available(0);
+        if room > self.sizes.room + self.headroom() / 2 {
+            self.set_room(room);
+        }
+    }
+
+    fn set_room(&mut self, room: u64) {
+        self.sizes.room = room;
+        self.evict(self.contents.policy.set_room(room));
+    }
+
+    fn evict(&mut self, evicted: Vec<Evicted>) {
+        for Evicted { key, id } in evicted {
+            if self.take(&key, |member| member.id == id).is_some() {
+                self.contents.evictions.fetch_add(1, Relaxed);
+            }
+        }
+    }
+
+    /// Takes a member out of the index, and returns its id.
+    fn take(&mut self, key: &CacheKey, is_meant: impl Fn(&Member) -> bool) -> Option<CacheKey> {
+        let mut index = self.contents.index.write(key);
+        let members = index.get_mut(key)?;
+        let member = members.remove(members.iter().position(is_meant)?);
+        if members.is_empty() {
+            index.remove(key);
+        } else {
+            members.shrink_to_fit();
+        }
+        let id = member.id;
+        self.release(member);
+        Some(id)
+    }
+
+    fn release(&mut self, member: Member) {
+        self.sizes.stored -= member.size;
+        self.contents.entries.fetch_sub(1, Relaxed);
+        self.removed.push(member.entry);
+    }
+}
+
+/// The id for an entry. Only entries of different sets of targets have the same key and variant.
+fn free_id(entry: &Entry, others: &[Member]) -> CacheKey {
+    let mut id = CacheKey::of(&[&entry.key.0, entry.terms.variant.digest()]);
+    while others.iter().any(|other| other.id == id) {
+        id = CacheKey::of(&[&id.0]);
+    }
+    id
+}

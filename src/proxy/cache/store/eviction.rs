@@ -1,0 +1,123 @@
+//! Chooses the entries to evict, with `quick_cache`.
+//!
+//! It knows only the id and the size of each entry. A new entry stays only if it is used again soon,
+//! so a flood of URLs or variants that are requested once displaces nothing that is in use.
+//!
+//! The room for entries changes with running fetches, slow readers and memory pressure. Each shard has
+//! one pinned item that takes up what is not available. `Cache::set_capacity` is no substitute: each
+//! call rounds down the number of evicted ids that are remembered, until none is left.
+
+use std::hash::RandomState;
+
+use quick_cache::sync::Cache;
+use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
+
+use super::key::CacheKey;
+
+/// A shard has room for several entries of the largest size.
+const MIN_SHARD_BYTES: u64 = 32 << 20;
+const MAX_SHARDS: u64 = 64;
+/// The size of a usual entry. Half as many evicted ids are remembered as such entries fit.
+const USUAL_ENTRY_BYTES: u64 = 16 << 10;
+/// With fewer, `quick_cache` would reduce the number of shards.
+const MIN_ITEMS_PER_SHARD: u64 = 32;
+
+/// The order in which entries are evicted.
+pub(super) struct EvictionPolicy {
+    items: Cache<CacheKey, Item, Rules, RandomState, Rules>,
+    capacity: u64,
+    /// The id of the pinned item of each shard.
+    reserved_ids: Vec<CacheKey>,
+}
+
+/// An entry that has left the policy.
+pub(super) struct Evicted {
+    pub(super) key: CacheKey,
+    pub(super) id: CacheKey,
+}
+
+#[derive(Clone, Copy)]
+struct Item {
+    /// The key of the entry; none for the pinned item.
+    key: Option<CacheKey>,
+    size: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Rules;
+
+impl EvictionPolicy {
+    pub(super) fn new(capacity: u64) -> EvictionPolicy {
+        let shards = 1 << (capacity / MIN_SHARD_BYTES).clamp(1, MAX_SHARDS).ilog2();
+        let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
+        let options = OptionsBuilder::new()
+            .shards(count(shards))
+            .weight_capacity(capacity)
+            .estimated_items_capacity(count(
+                (capacity / USUAL_ENTRY_BYTES).max(shards * MIN_ITEMS_PER_SHARD),
+            ))
+            .build()
+            .expect("both capacities are set");
+        let items = Cache::with_options(options, Rules, RandomState::new(), Rules);
+        let id_in_shard = |shard: usize| {
+            let mut ids = (0..=u64::MAX).map(|number| CacheKey::of(&[&number.to_le_bytes()]));
+            ids.find(|id| items.shard_index(id) == shard)
+        };
+        let reserved_ids: Vec<CacheKey> = (0..items.num_shards()).filter_map(id_in_shard).collect();
+        // In an empty shard it becomes a hot item, and so leaves the share of new entries as it is.
+        for id in &reserved_ids {
+            items.insert(*id, Item { key: None, size: 1 });
+        }
+        EvictionPolicy { items, capacity, reserved_ids }
+    }
+
+    /// Notes a hit.
+    pub(super) fn touch(&self, id: &CacheKey) {
+        self.items.get(id);
+    }
+
+    /// Adds an entry, or changes its size without counting that as a use.
+    pub(super) fn put(&self, key: CacheKey, id: CacheKey, size: u64) -> Vec<Evicted> {
+        let item = Item { key: Some(key), size };
+        let mut reported = Vec::new();
+        if self.items.replace_with_lifecycle(id, item, true, &mut reported).is_err() {
+            self.items.insert_with_lifecycle(id, item, &mut reported);
+        }
+        // An item that is replaced is reported too.
+        reported.retain(|evicted| !self.items.contains_key(&evicted.id));
+        reported
+    }
+
+    pub(super) fn remove(&self, id: &CacheKey) {
+        self.items.remove(id);
+    }
+
+    /// Limits the sum of the entries' sizes.
+    pub(super) fn set_room(&self, room: u64) -> Vec<Evicted> {
+        let reserved = self.capacity.saturating_sub(room);
+        let size = reserved.div_ceil(self.reserved_ids.len() as u64).max(1);
+        let mut evicted = Vec::new();
+        for id in &self.reserved_ids {
+            self.items.insert_with_lifecycle(*id, Item { key: None, size }, &mut evicted);
+        }
+        evicted
+    }
+}
+
+impl Weighter<CacheKey, Item> for Rules {
+    fn weight(&self, _: &CacheKey, item: &Item) -> u64 {
+        item.size
+    }
+}
+
+impl Lifecycle<CacheKey, Item> for Rules {
+    type RequestState = Vec<Evicted>;
+
+    fn is_pinned(&self, _: &CacheKey, item: &Item) -> bool {
+        item.key.is_none()
+    }
+
+    fn on_evict(&self, evicted: &mut Vec<Evicted>, id: CacheKey, item: Item) {
+        evicted.extend(item.key.map(|key| Evicted { key, id }));
+    }
+}

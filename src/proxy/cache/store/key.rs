@@ -1,0 +1,70 @@
+//! The keys of the store, and a map of them that many threads can use at once.
+
+use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+/// Enough that a map which grows, or is swept, blocks few requests and not for long.
+const SHARDS: usize = 64;
+
+/// The BLAKE3 hash of what identifies a response, apart from `Vary`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CacheKey(pub(crate) [u8; 32]);
+
+/// A map with a lock for each part.
+pub(super) struct KeyMap<V>(Box<[RwLock<HashMap<CacheKey, V>>]>);
+
+impl CacheKey {
+    /// The hash of a list of parts, in which the end of each part is unambiguous.
+    pub(super) fn of(parts: &[&[u8]]) -> CacheKey {
+        let mut hasher = blake3::Hasher::new();
+        for part in parts {
+            hasher.update(&part.len().to_le_bytes()).update(part);
+        }
+        CacheKey(*hasher.finalize().as_bytes())
+    }
+}
+
+impl Hash for CacheKey {
+    /// The key is a hash already, so a part of it is enough.
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write(&self.0[..8]);
+    }
+}
+
+impl<V> KeyMap<V> {
+    /// The part that holds this key, for reading.
+    pub(super) fn read(&self, key: &CacheKey) -> RwLockReadGuard<'_, HashMap<CacheKey, V>> {
+        self.shard(key).read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The part that holds this key, for writing.
+    pub(super) fn write(&self, key: &CacheKey) -> RwLockWriteGuard<'_, HashMap<CacheKey, V>> {
+        self.shard(key).write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Each part for reading, one after the other.
+    pub(super) fn shards(&self) -> impl Iterator<Item = RwLockReadGuard<'_, HashMap<CacheKey, V>>> {
+        self.0.iter().map(|shard| shard.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Frees the memory of parts that have lost most of their keys.
+    pub(super) fn shrink(&self) {
+        for shard in &self.0 {
+            let mut map = shard.write().unwrap_or_else(PoisonError::into_inner);
+            if map.capacity() > 4 * map.len() {
+                map.shrink_to_fit();
+            }
+        }
+    }
+
+    fn shard(&self, key: &CacheKey) -> &RwLock<HashMap<CacheKey, V>> {
+        &self.0[usize::from(key.0[8]) % SHARDS]
+    }
+}
+
+impl<V> Default for KeyMap<V> {
+    fn default() -> KeyMap<V> {
+        KeyMap((0..SHARDS).map(|_| RwLock::default()).collect())
+    }
+}

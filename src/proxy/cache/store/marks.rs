@@ -1,0 +1,100 @@
+//! What the store remembers of responses that it does not have: why a key was not stored, and which
+//! URLs have been written to.
+//!
+//! Both tables have a fixed size and forget what is least used. Forgetting costs a wait or a hint.
+
+use std::time::Duration;
+
+use quick_cache::sync::Cache;
+
+use super::key::CacheKey;
+use crate::model::moment::Moment;
+use crate::routing::cache::credentials::{Audience, Credentials};
+use crate::routing::cache::unstored::Unstored;
+
+/// For how long requests do not wait for each other after a response could not be stored.
+const MARK_LIFETIME: Duration = Duration::from_secs(120);
+/// The same reason is noted at most this often, so that most requests for a busy key only read.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// Each table has one row for so many bytes of the cache. The two take less than 1 % of it.
+const BYTES_PER_ROW: u64 = 64 << 10;
+const MIN_ROWS: u64 = 1_024;
+const MAX_ROWS: u64 = 256 << 10;
+
+pub(super) struct Marks {
+    /// The first mark is for requests without credentials, and the second for those with them.
+    unstored: Cache<CacheKey, [Mark; 2]>,
+    /// The URLs that have not been stored since an unsafe request.
+    written: Cache<CacheKey, ()>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Mark {
+    last: Option<(Unstored, Moment)>,
+    /// The last reason that will probably apply to the next response too.
+    lasting: Option<(Unstored, Moment)>,
+}
+
+impl Marks {
+    /// The tables for a cache of so many bytes.
+    pub(super) fn new(limit: u64) -> Marks {
+        let rows = (limit / BYTES_PER_ROW).clamp(MIN_ROWS, MAX_ROWS);
+        let rows = usize::try_from(rows).unwrap_or(usize::MAX);
+        Marks { unstored: Cache::new(rows), written: Cache::new(rows) }
+    }
+
+    pub(super) fn mark(
+        &self,
+        key: CacheKey,
+        credentials: Credentials,
+        reason: Unstored,
+        now: Moment,
+    ) {
+        let mut marks = self.unstored.get(&key).unwrap_or_default();
+        let mark = &mut marks[usize::from(credentials.is_some())];
+        if mark.last.is_some_and(|(last, at)| last == reason && now.since(at) < RENEWAL_INTERVAL) {
+            return;
+        }
+        mark.last = Some((reason, now));
+        if reason.marks_key() {
+            mark.lasting = mark.last;
+        }
+        self.unstored.insert(key, marks);
+    }
+
+    /// Clears the marks that a stored response for this audience disproves.
+    pub(super) fn clear(&self, key: CacheKey, audience: Audience) {
+        let Some([_, with_credentials]) = self.unstored.peek(&key) else { return };
+        if audience == Audience::Everyone || with_credentials.last.is_none() {
+            self.unstored.remove(&key);
+        } else {
+            self.unstored.insert(key, [Mark::default(), with_credentials]);
+        }
+    }
+
+    pub(super) fn lasting(
+        &self,
+        key: &CacheKey,
+        credentials: Credentials,
+        now: Moment,
+    ) -> Option<Unstored> {
+        let (reason, at) = self.unstored.get(key)?[usize::from(credentials.is_some())].lasting?;
+        (now.since(at) < MARK_LIFETIME).then_some(reason)
+    }
+
+    pub(super) fn last(&self, key: &CacheKey) -> Option<(Unstored, Moment)> {
+        self.unstored.peek(key)?.iter().filter_map(|mark| mark.last).max_by_key(|(_, at)| *at)
+    }
+
+    pub(super) fn note_write(&self, url: CacheKey) {
+        self.written.insert(url, ());
+    }
+
+    pub(super) fn was_written(&self, url: &CacheKey) -> bool {
+        self.written.contains_key(url)
+    }
+
+    pub(super) fn forget_write(&self, url: &CacheKey) {
+        self.written.remove(url);
+    }
+}

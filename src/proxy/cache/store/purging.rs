@@ -1,0 +1,120 @@
+//! Shares the table of purges between threads, and keeps it within its memory.
+//!
+//! A hit compares the entry's stamp with the current one. Only after a purge does it read the table.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use super::entry::Entry;
+use super::tickets::{RunningFetch, RunningFetches};
+use crate::model::ids::NodeId;
+use crate::model::moment::Moment;
+use crate::model::purge::Purge;
+use crate::routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
+
+/// If purges come faster than sweeps, the cache is emptied when the table has so many bytes. That is
+/// some 100,000 purges, or five seconds of one issuer at its highest rate.
+pub(super) const MAX_TABLE_BYTES: usize = 32 << 20;
+/// Above this size, rows are forgotten although older fetches still run. These are then not stored.
+pub(super) const MAX_RETAINED_BYTES: usize = MAX_TABLE_BYTES / 4;
+
+#[derive(Default)]
+pub(super) struct Purging {
+    stamps: RwLock<Stamps>,
+    /// The current stamp of `stamps`, which is read without the lock.
+    current: AtomicU64,
+    /// The stamp up to which a sweep has passed.
+    swept: AtomicU64,
+    running: Arc<RunningFetches>,
+    purges: AtomicU64,
+    emptied: AtomicU64,
+}
+
+impl Purging {
+    pub(super) fn current(&self) -> Stamp {
+        Stamp(self.current.load(Acquire))
+    }
+
+    pub(super) fn begin_fetch(&self) -> RunningFetch {
+        self.running.begin(self.current())
+    }
+
+    /// What purges and writes have made of an entry.
+    pub(super) fn verdict(&self, entry: &Entry) -> Verdict {
+        if !entry.version.is_current() {
+            return Verdict::Gone;
+        }
+        let (compared, so_far) = entry.compared();
+        if compared == self.current() {
+            return so_far;
+        }
+        let stamps = self.read();
+        // Read again under the lock: a sweep may have compared the entry, and forgotten rows since.
+        let (compared, so_far) = entry.compared();
+        let verdict = so_far.and(stamps.verdict(&entry.subject(), compared));
+        entry.note_compared(stamps.current(), verdict);
+        verdict
+    }
+
+    /// Whether a purge after `since` covers a response.
+    pub(super) fn covers(&self, subject: &Subject<'_>, since: Stamp) -> bool {
+        since != self.current() && self.read().verdict(subject, since) != Verdict::Current
+    }
+
+    pub(super) fn apply(&self, purges: &[Purge], now: Moment) {
+        self.purges.fetch_add(purges.len() as u64, Relaxed);
+        self.change(|stamps| stamps.apply(purges, now));
+        let size = self.read().size();
+        if size > MAX_TABLE_BYTES {
+            tracing::warn!("purges arrive faster than the cache is swept: emptying the cache");
+            self.empty();
+        }
+    }
+
+    pub(super) fn empty(&self) {
+        self.emptied.fetch_add(1, Relaxed);
+        self.change(Stamps::empty);
+    }
+
+    pub(super) fn revoke(&self, parent: &NodeId) {
+        self.change(|stamps| stamps.revoke(parent));
+    }
+
+    /// The size of the table, if there has been a purge since the last complete sweep.
+    pub(super) fn unswept(&self) -> Option<usize> {
+        (self.swept.load(Relaxed) != self.current().0).then(|| self.read().size())
+    }
+
+    /// The stamp up to which purges can be forgotten after a sweep that begins now.
+    pub(super) fn horizon(&self) -> Stamp {
+        let current = self.current();
+        match self.running.oldest() {
+            Some(oldest) if self.read().size() <= MAX_RETAINED_BYTES => oldest.min(current),
+            _ => current,
+        }
+    }
+
+    pub(super) fn forget_through(&self, horizon: Stamp) {
+        self.change(|stamps| stamps.forget_through(horizon));
+        self.swept.fetch_max(horizon.0, Relaxed);
+    }
+
+    pub(super) fn purges(&self) -> u64 {
+        self.purges.load(Relaxed)
+    }
+
+    pub(super) fn emptied(&self) -> u64 {
+        self.emptied.load(Relaxed)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Stamps> {
+        self.stamps.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Stamps)) {
+        let mut stamps = self.stamps.write().unwrap_or_else(PoisonError::into_inner);
+        change(&mut stamps);
+        self.current.store(stamps.current().0, Release);
+    }
+}

@@ -1,0 +1,154 @@
+//! The limit of the memory, and which entries stay within it.
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::*;
+
+const MIB: u64 = 1 << 20;
+
+fn sized(number: usize, length: usize) -> Page {
+    Page { length, ..page(&format!("/{number:06}")) }
+}
+
+/// Requests a page; returns whether that was a hit.
+fn serve(store: &CacheStore, page: &Page) -> bool {
+    let is_hit = page.is_stored(store);
+    if !is_hit {
+        _ = page.fetch(store);
+    }
+    is_hit
+}
+
+/// The hit ratio of a warm cache whose memory is the size of a tenth of the objects, for requests
+/// with a Zipf distribution of 0.9.
+fn hit_ratio(objects: u32, length: usize, threads: u32) -> f64 {
+    let probe = CacheStore::default();
+    sized(0, length).fetch(&probe).unwrap();
+    let store = CacheStore::new(probe.statistics().bytes * u64::from(objects / 10));
+    let mut total = 0.0;
+    let weights = (1..=objects).map(|rank| {
+        total += f64::from(rank).powf(-0.9);
+        total
+    });
+    let bounds: Vec<f64> = weights.collect();
+    let requests = 4 * objects / threads;
+    let run = |seed: u32| {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed.into());
+        let hits = (0..requests).map(|_| {
+            let drawn = rng.random::<f64>() * total;
+            serve(&store, &sized(bounds.partition_point(|bound| *bound < drawn), length))
+        });
+        hits.map(u32::from).sum::<u32>()
+    };
+    let round = |first_seed: u32| {
+        std::thread::scope(|scope| {
+            let seeds = first_seed..first_seed + threads;
+            let running: Vec<_> = seeds.map(|seed| scope.spawn(move || run(seed))).collect();
+            running.into_iter().map(|thread| thread.join().unwrap()).sum::<u32>()
+        })
+    };
+    round(0);
+    f64::from(round(threads)) / f64::from(requests * threads)
+}
+
+#[test]
+#[ignore = "slow; run in release"]
+fn the_hit_ratio_with_room_for_a_tenth_is_66_percent() {
+    for (length, threads) in [(1 << 10, 1), (1 << 10, 8), (16 << 10, 8), (100 << 10, 2)] {
+        let ratio = hit_ratio(100_000, length, threads);
+        println!("{length} bytes, {threads} threads: {ratio:.4}");
+        assert!(ratio >= 0.66, "{length} bytes, {threads} threads: {ratio}");
+    }
+}
+
+#[test]
+fn the_hit_ratio_of_a_small_cache_is_better_than_that_of_lru() {
+    // LRU reaches 53 % with these numbers.
+    let ratio = hit_ratio(5_000, 16 << 10, 4);
+    assert!(ratio >= 0.57, "{ratio}");
+}
+
+#[test]
+fn ten_times_as_many_bytes_stay_within_the_limit_and_fill_it() {
+    let store = CacheStore::new(8 * MIB);
+    let mut fetched = 0;
+    for number in 0.. {
+        let length = [300, 5_000, 70_000, 1_000_000][number % 4] + number;
+        sized(number, length).fetch(&store).unwrap();
+        assert!(store.statistics().bytes <= 8 * MIB);
+        fetched += length as u64;
+        if fetched > 80 * MIB {
+            break;
+        }
+    }
+    let statistics = store.statistics();
+    assert!(statistics.bytes > 6 * MIB && statistics.evictions > 0, "{statistics:?}");
+    let largest = store.max_body();
+    assert!(sized(0, largest).fetch(&store).is_ok());
+    assert_eq!(sized(0, largest + 1).fetch(&store).err(), Some(Unstored::TooLarge));
+}
+
+#[test]
+fn evicted_bodies_count_until_their_readers_are_done() {
+    let store = CacheStore::new(8 * MIB);
+    let fetch = |number| sized(number, 100_000).fetch(&store).map(|it| it.body().slice(..1));
+    let held: Vec<_> = (0..800).filter_map(|number| fetch(number).ok()).collect();
+    assert!((60..=83).contains(&held.len()), "{} bodies of 100 kB", held.len());
+    assert!(store.statistics().evictions > 0 && store.statistics().bytes <= 8 * MIB);
+    assert_eq!(fetch(800).err(), Some(Unstored::NoMemory));
+
+    drop(held);
+    assert!((0..800).all(|number| fetch(number).is_ok()));
+    assert!(store.statistics().entries >= 65, "the room is back: {:?}", store.statistics());
+}
+
+#[test]
+fn running_fetches_evict_entries_but_leave_them_a_part() {
+    let store = CacheStore::new(8 * MIB);
+    for number in 0..500 {
+        sized(number, 20_000).fetch(&store).unwrap();
+    }
+    let fetches: Vec<_> = (0..100).filter_map(|_| store.charge(100_000)).collect();
+    assert!((55..=63).contains(&fetches.len()), "{}", fetches.len());
+    let statistics = store.statistics();
+    assert!(statistics.entries >= 80 && statistics.bytes <= 8 * MIB, "{statistics:?}");
+}
+
+#[test]
+fn a_restricted_store_shrinks_at_once_and_grows_again() {
+    let store = CacheStore::new(8 * MIB);
+    for allowed in [u64::MAX, 2 * MIB, 0, u64::MAX] {
+        store.restrict(allowed);
+        let limit = allowed.min(8 * MIB);
+        assert!(store.statistics().bytes <= limit);
+        for number in 0..500 {
+            serve(&store, &sized(number, 20_000));
+        }
+        let statistics = store.statistics();
+        assert_eq!(statistics.limit, limit);
+        assert!((limit / 10 * 9..=limit).contains(&statistics.bytes), "{statistics:?}");
+    }
+    assert_eq!(page("/a").fetch(&CacheStore::new(0)).err(), Some(Unstored::NoMemory));
+}
+
+#[test]
+fn many_variants_and_tags_of_one_target_displace_nothing_that_is_in_use() {
+    let store = CacheStore::new(8 * MIB);
+    // Running fetches have reduced the room, too.
+    let _fetches = store.charge(2 << 20).unwrap();
+    let popular: Vec<Page> = (0..100).map(|number| sized(number, 20_000)).collect();
+    for page in popular.iter().chain(&popular) {
+        serve(&store, page);
+    }
+    let tags: Vec<String> = (0..20).map(|number| format!("{number:0500}")).collect();
+    let tags = tags.join(" ");
+    for number in 0..1_500 {
+        let page = sized(1_000 + number % 50, 20_000).with("surrogate-key", &tags);
+        // Its keys are popular, but their other variants are not.
+        serve(&store, &page.clone().variant(0));
+        serve(&store, &page.variant(1 + number));
+    }
+    assert!(store.statistics().evictions > 1_000);
+    assert!(popular.iter().all(|page| page.is_stored(&store)));
+}

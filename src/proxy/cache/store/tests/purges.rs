@@ -1,0 +1,196 @@
+//! Purges, writes and sweeps, also while fetches run.
+
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use super::*;
+use crate::model::ids::NodeId;
+use crate::model::purge::{Purge, PurgeScope};
+use crate::proxy::cache::store::purging::{MAX_RETAINED_BYTES, MAX_TABLE_BYTES};
+use crate::routing::cache::tags::Tags;
+
+fn tag(name: &str) -> Purge {
+    let scope = PurgeScope::Tag(name.to_owned());
+    Purge { hosts: Vec::new(), scope, soft: false, author: String::new(), rule_prefixes: vec![] }
+}
+
+fn tagged(name: &str) -> Page {
+    page(&format!("/{name}")).with("cache-tag", name)
+}
+
+#[test]
+fn a_purge_takes_effect_at_once_and_stays_after_a_sweep() {
+    let store = CacheStore::default();
+    let pages = ["hard", "soft", "other"].map(tagged);
+    for page in &pages {
+        page.fetch(&store).unwrap();
+    }
+    store.apply(&[tag("hard"), Purge { soft: true, ..tag("soft") }], at(5));
+    let states = || pages.each_ref().map(|page| page.freshness(&store));
+    assert_eq!(states(), [None, Some(false), Some(true)]);
+    store.sweep();
+    store.apply(&[tag("unknown")], at(6));
+    store.sweep();
+    assert_eq!(states(), [None, Some(false), Some(true)]);
+    assert_eq!((store.statistics().entries, store.statistics().purges), (2, 3));
+    assert_eq!(store.unswept(), None);
+    for page in &pages {
+        page.fetch(&store).unwrap();
+    }
+    assert_eq!(states(), [Some(true); 3]);
+}
+
+#[test]
+fn a_purge_covers_the_fetches_that_are_running() {
+    let store = CacheStore::default();
+    let pages = ["hard", "soft", "other"].map(tagged);
+    let tickets = pages.each_ref().map(|page| page.begin(&store));
+    store.apply(&[tag("hard"), Purge { soft: true, ..tag("soft") }], at(5));
+    store.sweep();
+    for ((page, ticket), expected) in
+        pages.iter().zip(&tickets).zip([None, Some(false), Some(true)])
+    {
+        let is_purged = store.is_purged(ticket, &page.terms(at(0)).tags, None);
+        assert_eq!(is_purged, expected != Some(true), "{}", page.path);
+        assert_eq!(page.finish(&store, ticket).is_ok(), expected.is_some(), "{}", page.path);
+        assert_eq!(page.freshness(&store), expected, "{}", page.path);
+    }
+}
+
+#[test]
+fn a_304_does_not_bring_back_a_body_that_was_purged() {
+    let store = CacheStore::default();
+    let old = tagged("a").fetch(&store).unwrap();
+    store.apply(&[tag("a")], at(1));
+    store.sweep();
+    let untagged = page("/a");
+    let (headers, terms) = (untagged.response.clone(), untagged.terms(at(2)));
+    let renewed = store.refresh(&untagged.begin(&store), &old, headers, terms, None);
+    assert_eq!(renewed.err(), Some(Unstored::Purged));
+}
+
+#[test]
+fn emptying_drops_entries_and_running_fetches() {
+    let store = CacheStore::default();
+    page("/a").fetch(&store).unwrap();
+    let ticket = page("/b").begin(&store);
+    store.empty();
+    assert!(!page("/a").is_stored(&store) && store.is_purged(&ticket, &Tags::default(), None));
+    assert_eq!(page("/b").finish(&store, &ticket).err(), Some(Unstored::Purged));
+    store.sweep();
+    assert_eq!((store.statistics().bytes, store.statistics().emptied), (0, 1));
+    page("/a").fetch(&store).unwrap();
+    assert!(page("/a").is_stored(&store));
+}
+
+#[test]
+fn a_body_from_a_revoked_parent_goes_although_another_has_confirmed_it() {
+    let store = CacheStore::default();
+    let [revoked, other] = ["p1", "p2"].map(|name| NodeId::parse(name).unwrap());
+    for (page, parent) in [(page("/a"), &revoked), (page("/b"), &other)] {
+        let new = NewEntry { parent: Some(parent.clone()), ..page.new_entry(&store).unwrap() };
+        let ticket = page.begin(&store);
+        let entry = store.insert(&ticket, page.key(), new, |_| true).unwrap();
+        let terms = page.terms(at(1));
+        store.refresh(&ticket, &entry, page.response, terms, Some(other.clone())).unwrap();
+    }
+    store.drop_delivered_by(&revoked);
+    assert!(!page("/a").is_stored(&store) && page("/b").is_stored(&store));
+}
+
+#[test]
+fn a_write_drops_all_variants_and_fetches_of_its_url_only() {
+    let store = CacheStore::default();
+    let pages = [page("/a").variant(0), page("/a").variant(1), page("/b")];
+    for page in &pages {
+        page.fetch(&store).unwrap();
+    }
+    let running = pages[0].begin(&store);
+    store.invalidate(HOST, "/a", None);
+    store.invalidate(HOST, "/b", Some("other"));
+    assert_eq!(pages.each_ref().map(|page| page.is_stored(&store)), [false, false, true]);
+    assert_eq!(pages[0].finish(&store, &running).err(), Some(Unstored::Purged));
+    assert!(!running.follows_write() && pages[0].begin(&store).follows_write());
+    pages[0].fetch(&store).unwrap();
+    assert!(pages[0].is_stored(&store) && !pages[0].begin(&store).follows_write());
+}
+
+#[test]
+fn older_entries_are_stale_only_while_the_node_is_alone() {
+    let store = CacheStore::default();
+    page("/a").fetch(&store).unwrap();
+    let is_fresh = |now| page("/a").find_at(&store, now).unwrap().freshness.is_fresh(now);
+    store.set_alone(true);
+    assert!(is_fresh(at(60)) && !is_fresh(at(61)));
+    store.set_alone(false);
+    assert!(is_fresh(at(61)));
+}
+
+#[test]
+fn continuous_purges_leave_the_memory_constant() {
+    let store = CacheStore::default();
+    page("/kept").fetch(&store).unwrap();
+    let mut sizes = Vec::new();
+    for second in 100..160 {
+        for number in 100..200 {
+            let name = format!("{second}-{number}");
+            tagged(&name).fetch(&store).unwrap();
+            store.apply(&[tag(&name)], at(second));
+        }
+        sizes.push((store.statistics().bytes, store.unswept().unwrap()));
+        store.sweep();
+    }
+    assert!(sizes.iter().all(|size| *size == sizes[0]), "{sizes:?}");
+    assert!(page("/kept").is_stored(&store));
+    assert_eq!((store.statistics().entries, store.statistics().emptied), (1, 0));
+}
+
+#[test]
+fn neither_an_endless_fetch_nor_a_missing_sweep_lets_the_table_grow() {
+    let store = CacheStore::default();
+    page("/kept").fetch(&store).unwrap();
+    let endless = page("/a").begin(&store);
+    let large = |number: usize| [tag(&format!("{number}{}", "x".repeat(1 << 20)))];
+    for number in 0..40 {
+        store.apply(&large(number), at(0));
+        store.sweep();
+        assert!(store.unswept().unwrap_or(0) <= MAX_RETAINED_BYTES);
+    }
+    assert_eq!(page("/a").finish(&store, &endless).err(), Some(Unstored::Purged));
+    assert!(page("/kept").is_stored(&store));
+    for number in 0..40 {
+        store.apply(&large(number), at(0));
+        assert!(store.unswept().unwrap() <= MAX_TABLE_BYTES);
+    }
+    assert_eq!(store.statistics().emptied, 1);
+}
+
+#[test]
+fn no_thread_finds_what_was_fetched_before_a_purge_that_has_returned() {
+    const PURGES: usize = 2_000;
+    let store = CacheStore::default();
+    // The target's version is the length of the body.
+    let (published, purged) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let serve = || {
+        while purged.load(SeqCst) < PURGES {
+            let oldest = purged.load(SeqCst);
+            if let Some(found) = tagged("a").find_at(&store, at(0)) {
+                assert!(found.entry.body().len() >= oldest);
+                continue;
+            }
+            let ticket = tagged("a").begin(&store);
+            let response = Page { length: published.load(SeqCst), ..tagged("a") };
+            std::thread::yield_now();
+            _ = response.finish(&store, &ticket);
+        }
+    };
+    std::thread::scope(|threads| {
+        threads.spawn(serve);
+        threads.spawn(serve);
+        for version in 1..=PURGES {
+            published.store(version, SeqCst);
+            store.apply(&[tag("a")], at(0));
+            purged.store(version, SeqCst);
+            store.sweep();
+        }
+    });
+}

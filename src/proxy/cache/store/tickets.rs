@@ -1,0 +1,62 @@
+//! What the store notes when a fetch begins, so that a purge during the fetch covers its response.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::urls::UrlVersion;
+use crate::routing::cache::resource::Resource;
+use crate::routing::cache::stamps::Stamp;
+
+/// A running fetch or revalidation.
+pub(crate) struct FetchTicket {
+    pub(super) resource: Arc<Resource>,
+    pub(super) version: UrlVersion,
+    pub(super) follows_write: bool,
+    pub(super) running: RunningFetch,
+}
+
+/// How many fetches with each stamp are running.
+#[derive(Default)]
+pub(super) struct RunningFetches(Mutex<BTreeMap<Stamp, usize>>);
+
+/// Counts as one of `RunningFetches` until it is dropped.
+pub(super) struct RunningFetch {
+    stamp: Stamp,
+    all: Arc<RunningFetches>,
+}
+
+impl FetchTicket {
+    /// The number of purge batches that the node had applied when the fetch began.
+    pub(crate) fn stamp(&self) -> Stamp {
+        self.running.stamp
+    }
+
+    /// Whether an unsafe request has dropped the URL at this node, so that a parent has to revalidate.
+    pub(crate) fn follows_write(&self) -> bool {
+        self.follows_write
+    }
+}
+
+impl RunningFetches {
+    pub(super) fn begin(self: &Arc<Self>, stamp: Stamp) -> RunningFetch {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(stamp).or_default() += 1;
+        RunningFetch { stamp, all: self.clone() }
+    }
+
+    /// The stamp of the oldest one.
+    pub(super) fn oldest(&self) -> Option<Stamp> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).keys().next().copied()
+    }
+}
+
+impl Drop for RunningFetch {
+    fn drop(&mut self) {
+        let mut counts = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = counts.get_mut(&self.stamp) {
+            *count -= 1;
+            if *count == 0 {
+                counts.remove(&self.stamp);
+            }
+        }
+    }
+}

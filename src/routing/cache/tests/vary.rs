@@ -1,0 +1,57 @@
+//! Which requests share a variant.
+
+use super::*;
+use crate::routing::cache::vary::reduce_accept_encoding;
+
+#[test]
+fn a_variant_answers_only_requests_with_the_same_values() {
+    for (vary, first, second, is_same) in [
+        ("a", "a: 1 | b: 1", "a: 1 | b: 2", true),
+        ("A, b", "a: 1 | b: 1", "a: 1 | b: 2", false),
+        ("a", "a: 1,2", "a: 1 | a: 2", true),
+        ("a", "a: 1,2", "a: 2,1", false),
+        ("a", "a: \"1,2\"", "a: \"1, 2\"", false),
+        ("a", "a: x", "a: X", false),
+        ("a", "", "a:", false),
+        ("a, b", "a: 1", "b: 1", false),
+        ("authorization", "authorization: a,b", "authorization: a, b", false),
+        ("cookie", "", "cookie: a=b", false),
+        ("accept-language", "accept-language: en, de", "accept-language: EN,De", true),
+        ("accept-encoding", "accept-encoding: gzip, deflate, br", "accept-encoding: br,GZIP", true),
+        ("accept-encoding", "accept-encoding: gzip, br", "accept-encoding: gzip, br;q=0", false),
+        ("accept-encoding", "", "accept-encoding: deflate", true),
+    ] {
+        let terms = decide(first, None, 200, &format!("cc: s-maxage=9 | vary: {vary}")).unwrap();
+        assert!(terms.suits(&request(&fields(first), None)));
+        assert_eq!(terms.suits(&request(&fields(second), None)), is_same, "{first} and {second}");
+    }
+}
+
+#[test]
+fn cookies_and_long_lists_of_names_make_no_variants() {
+    let response = "cc: s-maxage=9 | vary: Cookie";
+    assert_eq!(decide("cookie: a=b", None, 200, response), Err(Unstored::VaryCookie));
+    let with = |count: usize| {
+        let names: Vec<String> = (0..count).map(|number| format!("h{number}")).collect();
+        terms_of(&format!("cc: max-age=9 | vary: h0, {}", names.join(","))).err()
+    };
+    assert_eq!([with(32), with(33)], [None, Some(Unstored::VaryStar)]);
+}
+
+#[test]
+fn targets_are_offered_only_codings_that_the_client_accepts() {
+    for (sent, reduced) in [
+        ("gzip, deflate, br, zstd", "zstd, br, gzip"),
+        ("br;q=0.1, gzip ; Q=0.000", "br"),
+        ("zstd;q=0, *", "br, gzip"),
+        ("*;q=0, gzip", "gzip"),
+        ("deflate", "identity"),
+    ] {
+        let mut outgoing = fields(&format!("accept-encoding: {sent}"));
+        reduce_accept_encoding(&mut outgoing);
+        assert_eq!(outgoing["accept-encoding"], reduced, "{sent}");
+    }
+    let mut without = HeaderMap::new();
+    reduce_accept_encoding(&mut without);
+    assert!(without.is_empty());
+}
