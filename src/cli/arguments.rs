@@ -18,6 +18,7 @@ use super::import::ImportArguments;
 use super::keys::KeysArguments;
 use super::maintenance::MaintenanceCommand;
 use super::node_arguments::NodeArguments;
+use super::purge::PurgeArguments;
 use super::rollback::RollbackArguments;
 use super::rollout::RolloutCommand;
 use super::rule_files::RulePaths;
@@ -76,6 +77,8 @@ pub(crate) enum Command {
     /// Answer all requests for a host with a maintenance response, whatever its rules
     #[command(subcommand)]
     Maintenance(MaintenanceCommand),
+    /// Remove responses from the caches of all nodes, by URL, prefix, tag or host
+    Purge(PurgeArguments),
     /// Manage the certificates of the fleet: order them by ACME, or upload your own
     #[command(subcommand)]
     Certificate(CertificateCommand),

@@ -68,7 +68,7 @@ pub(super) fn headers(note: &CommitNote) -> Vec<(HeaderName, String)> {
 }
 
 /// The user and the machine. Behind `sudo` it is the user who called it.
-fn login() -> String {
+pub(super) fn login() -> String {
     let names = ["SUDO_USER", "LOGNAME", "USER"].into_iter();
     let user = names.filter_map(|name| std::env::var(name).ok()).find(|name| !name.is_empty());
     let user = user.unwrap_or_else(|| {

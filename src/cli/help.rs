@@ -52,7 +52,7 @@ pub(super) const COMMANDS: [(&str, &str); 7] = [
     ("Write rules", "apply diff validate schema get rule rollback rollout maintenance"),
     ("Take rules from other systems", "import sync"),
     ("Observe and diagnose", "status check top tap explain latency neighbours propagation"),
-    ("Operate the fleet", "certificate drain undrain forget healthcheck"),
+    ("Operate the fleet", "purge certificate drain undrain forget healthcheck"),
     ("Manage access", "login logout cluster token join-token revoke keys password"),
     ("Other", "bench completion version"),
 ];

@@ -57,7 +57,7 @@ pub(crate) struct JoinTokenArguments {
 pub(crate) struct TokenArguments {
     /// The person or the program: [a-z0-9-]{1,63}
     name: Option<String>,
-    /// reader, writer or operator
+    /// reader, writer, operator, or purger, which can only purge the cache and needs --host
     #[arg(long, default_value = "reader")]
     role: String,
     /// The token can write only rules whose ids start with this (repeatable)

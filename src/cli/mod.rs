@@ -45,6 +45,7 @@ mod keys;
 mod maintenance;
 mod never_matching;
 mod nodes;
+mod purge;
 mod rollback;
 mod rollout;
 mod rollout_progress;
@@ -111,6 +112,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Rollback(arguments) => wait_for(rollback::run(&arguments)),
         Command::Rollout(command) => wait_for(rollout::run(&command)),
         Command::Maintenance(command) => wait_for(maintenance::run(&command)),
+        Command::Purge(arguments) => wait_for(purge::run(&arguments)),
         Command::Certificate(command) => wait_for(certificate::run(command)),
         Command::Import(arguments) => import::run(&arguments),
         Command::Sync(command) => wait_for(sync::run(&command)),

@@ -32,6 +32,8 @@ pub(crate) enum Right {
     Open,
     /// To read the state of the fleet.
     Read,
+    /// To purge the cache. The endpoint adds the prefixes and hosts of the token to each purge.
+    Purge,
     /// To write rules.
     Write,
     /// To be an operator. The endpoint compares what is asked for with the prefixes and hosts of the
@@ -65,9 +67,11 @@ impl Caller {
             Caller::Expired(_) => right == Right::Renew,
             Caller::Nobody => false,
             Caller::Known(identity @ Identity { role, .. }) => match right {
-                Right::Open | Right::Read => true,
+                Right::Open => true,
+                Right::Read => *role != Role::Purger,
+                Right::Purge => *role != Role::Reader,
                 // Nodes pass on what is written at their peer ports.
-                Right::Write => *role != Role::Reader,
+                Right::Write => !matches!(role, Role::Purger | Role::Reader),
                 Right::OperateOwn => matches!(role, Role::Operator | Role::Orchestrator),
                 Right::Operate => self.has(Right::OperateOwn) && !identity.is_limited(),
                 Right::Node | Right::Renew => *role == Role::Node,
@@ -217,6 +221,8 @@ const BOTH: &[Endpoint] = &[
     ("GET", "/v1/fleet", Right::Read),
     ("GET", "/v1/fleet/events", Right::Read),
     ("GET", "/v1/explain", Right::Read),
+    ("POST", "/v1/purge", Right::Purge),
+    ("GET", "/v1/purges", Right::Read),
 ];
 
 const ORCHESTRATOR: &[Endpoint] = &[
@@ -287,6 +293,8 @@ const GRPC: &[Endpoint] = &[
     ("POST", "/tradewind.v1.IdentityService/RetireKeys", Right::Operate),
     ("POST", "/tradewind.v1.IdentityService/Revoke", Right::Operate),
     ("POST", "/tradewind.v1.IdentityService/RevokeGroup", Right::Operate),
+    ("POST", "/tradewind.v1.PurgeService/ListPurges", Right::Read),
+    ("POST", "/tradewind.v1.PurgeService/Purge", Right::Purge),
     ("POST", "/tradewind.v1.RelayService/Relay", Right::Operate),
     ("POST", "/tradewind.v1.RolloutService/ControlRollout", Right::Write),
     ("POST", "/tradewind.v1.RolloutService/ListRollouts", Right::Read),
@@ -372,10 +380,11 @@ mod tests {
             limited(Role::Operator),
             known(Role::Operator),
             known(Role::Node),
+            known(Role::Purger),
         ];
         let mut table = String::from(
-            "| request | no credentials | reader | writer | limited operator | operator | node |\n\
-             |---|---|---|---|---|---|---|\n",
+            "| request | no credentials | reader | writer | limited operator | operator | \
+             node | purger |\n|---|---|---|---|---|---|---|---|\n",
         );
         for (method, path, right) in rights() {
             let yes = |caller: &Caller| if caller.has(*right) { "yes" } else { "" };

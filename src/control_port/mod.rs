@@ -20,6 +20,8 @@ pub(crate) mod lasting;
 pub(crate) mod own_address;
 pub(crate) mod page;
 pub(crate) mod problem;
+pub(crate) mod purge_endpoint;
+pub(crate) mod purge_rights;
 mod session;
 pub(crate) mod signature;
 pub(crate) mod token;

@@ -34,7 +34,7 @@ impl TokensInUse {
         let valid = if grant.valid.is_zero() { USUAL } else { grant.valid };
         let begins = WallTime(grant.expires.0.saturating_sub(millis(valid)));
         let ends = Some(grant.expires).filter(|ends| is_ending(begins, *ends, now));
-        let is_old = grant.signing.is_none() && grant.identity.role != Role::Reader;
+        let is_old = grant.signing.is_none() && grant.identity.role > Role::Reader;
         let in_use = InUse { ends, is_of_former_key, is_old, at: Instant::now() };
         let holder = grant.identity.to_string();
         let mut held = self.lock();

@@ -34,6 +34,7 @@ pub mod overview;
 pub mod problems;
 pub mod propagation;
 pub mod protection;
+pub mod purges;
 pub mod readiness;
 pub mod recovery;
 pub mod refusal_problems;

@@ -19,8 +19,11 @@ use crate::model::ledger::Ledger;
 use crate::model::moment::{Moment, WallTime};
 use crate::model::overrides::Override;
 use crate::model::peer::PeerCard;
+use crate::model::purge_batch::PurgeUpdate;
 use crate::model::record::Body;
 use crate::model::writer::WriterKey;
+
+use super::purges::port::{PurgeEffect, PurgeInput};
 
 #[allow(deprecated, reason = "its former path")]
 pub use super::former_names::HandWrite;
@@ -172,6 +175,8 @@ pub enum Input {
     Drain(bool),
     /// Requests served since the start, for reports.
     Served(u64),
+    /// Something about purges.
+    Purges(PurgeInput),
 }
 
 /// What came over the stream from the orchestrator.
@@ -193,6 +198,8 @@ pub enum StreamMessage {
     Drain(bool),
     /// gRPC URLs of all orchestrators of the cluster, because some came or went.
     Orchestrators(Vec<String>),
+    /// Batches of purges, or a request for them.
+    Purges(PurgeUpdate),
 }
 
 /// What one pull brought, in the order the answerer sent it.
@@ -346,6 +353,8 @@ pub enum Effect {
         /// Versions in the order of the writes.
         result: Result<Vec<Written>, WriteRefused>,
     },
+    /// Something about purges.
+    Purges(PurgeEffect),
     /// Something worth telling: for logs, metrics and the event stream.
     Tell(Event),
 }

@@ -14,6 +14,15 @@ impl Identity {
         self.hosts.iter().any(|listed| covers(&pattern(listed), host))
     }
 
+    /// The hosts that it lists.
+    pub(crate) fn host_patterns(&self) -> Vec<HostPattern> {
+        self.own_hosts()
+            .iter()
+            .filter(|host| *host != UNCLAIMED)
+            .map(|host| pattern(host))
+            .collect()
+    }
+
     /// Whether it may use every host that no rule beyond its prefixes names.
     pub(crate) fn has_unclaimed_hosts(&self) -> bool {
         self.hosts.iter().any(|host| host == UNCLAIMED)

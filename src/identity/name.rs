@@ -29,9 +29,13 @@ pub(crate) struct Identity {
     pub(crate) issued: WallTime,
 }
 
-/// What the holder may do. Each of the first three may do what the ones before may.
+/// What the holder may do. A writer may do what a purger and a reader may, and an operator what a
+/// writer may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
+    /// Purges the cache, and does nothing else. Earlier releases do not know the word, and refuse its
+    /// tokens.
+    Purger,
     /// Reads everything.
     Reader,
     /// Writes rules.
@@ -45,11 +49,12 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    const ALL: [Role; 5] =
-        [Role::Reader, Role::Writer, Role::Operator, Role::Node, Role::Orchestrator];
+    const ALL: [Role; 6] =
+        [Role::Purger, Role::Reader, Role::Writer, Role::Operator, Role::Node, Role::Orchestrator];
 
     pub(crate) fn as_str(self) -> &'static str {
         match self {
+            Role::Purger => "purger",
             Role::Reader => "reader",
             Role::Writer => "writer",
             Role::Operator => "operator",
@@ -153,7 +158,7 @@ impl std::fmt::Display for Identity {
 /// key and cannot be revoked, also not by revoking a person who is called like them.
 pub(crate) fn revocation(role: Role, name: &str) -> Option<RuleId> {
     match role {
-        Role::Reader | Role::Writer | Role::Operator => revocation_of_person(name),
+        Role::Purger | Role::Reader | Role::Writer | Role::Operator => revocation_of_person(name),
         Role::Node => revocation_of_node(name),
         Role::Orchestrator => None,
     }

@@ -24,6 +24,8 @@ pub struct Digest {
     pub marks: Vec<OverrideMark>,
     /// The URL of the orchestrator that the sender follows, for people; empty when there is none.
     pub orchestrator: String,
+    /// The hash of the positions in the purge logs; none from releases without a cache.
+    pub purges: Option<u64>,
 }
 
 /// What the receiver of a digest answers in the same round trip.
@@ -43,4 +45,6 @@ pub struct DigestReply {
     pub marks: Vec<OverrideMark>,
     /// The URL of the orchestrator that the receiver follows, for people; empty when there is none.
     pub orchestrator: String,
+    /// The hash of the positions in the purge logs; none from releases without a cache.
+    pub purges: Option<u64>,
 }

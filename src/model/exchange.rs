@@ -8,6 +8,7 @@ use super::follow::{Hello, RelayList, Report, Settled, Welcome};
 use super::head::Beacon;
 use super::key::KeyLink;
 use super::overrides::Override;
+use super::purge_batch::PurgeUpdate;
 use super::rate_limit::{OthersUsage, UsageReport};
 use super::traffic::TrafficSummary;
 
@@ -30,6 +31,8 @@ pub enum FromNode {
     Traffic(Box<TrafficSummary>),
     /// What clients have used of shared rate limits, here and at neighbours without an orchestrator.
     Usage(Vec<UsageReport>),
+    /// Batches of purges that the orchestrator has asked for.
+    Purges(PurgeUpdate),
 }
 
 /// What the orchestrator says.
@@ -53,6 +56,8 @@ pub enum FromOrchestrator {
     Orchestrators(Vec<String>),
     /// What clients have used of shared rate limits at other nodes. Only for a node that knows sites.
     Usage(OthersUsage),
+    /// Batches of purges, or a request for them. Only for a node whose reports have positions.
+    Purges(PurgeUpdate),
     /// Relays of other regions, in place of those before. Only for a node that knows relays.
     Relays(RelayList),
 }

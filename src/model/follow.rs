@@ -10,6 +10,7 @@ use super::head::{Position, SignedHead};
 use super::ids::{ClusterId, NodeId, PeerAddr, RuleId, Version};
 use super::key::PublicKey;
 use super::overrides::{AuthorCertificate, OverrideMark};
+use super::purge::PurgePositions;
 use crate::model::words::words;
 
 /// The first message of a stream: who the node is and what it holds.
@@ -128,6 +129,8 @@ pub struct Report {
     pub alarm: String,
     /// How many nodes it gossips with; none where it does not say, or shall have no neighbours.
     pub neighbours: Option<u32>,
+    /// The purges that its cache has applied; none from releases without a cache.
+    pub purges: Option<PurgePositions>,
 }
 
 /// A rule that a node could not put in force; the version before it serves.

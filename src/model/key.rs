@@ -44,6 +44,8 @@ pub enum Domain {
     Writer,
     /// An override, by the person who wrote it.
     Written,
+    /// A batch of purges.
+    Purge,
 }
 
 impl Domain {
@@ -59,6 +61,7 @@ impl Domain {
             Domain::Grant => b"tradewind/grant/v1\0",
             Domain::Writer => b"tradewind/writer/v1\0",
             Domain::Written => b"tradewind/written/v1\0",
+            Domain::Purge => b"tradewind/purge/v1\0",
         }
     }
 }

@@ -42,6 +42,7 @@ pub mod latencies;
 pub mod latency;
 pub mod peer;
 pub mod purge;
+pub mod purge_batch;
 pub mod rate_limit;
 pub mod refusal;
 pub mod relay_problem;

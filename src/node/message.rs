@@ -9,9 +9,12 @@ use tokio::sync::oneshot;
 use super::activation::Activated;
 use super::subscriber::failure::FollowFailure;
 use crate::engine::port::{Input, OverrideWrite, StreamMessage, Ticket, WriteRefused, Written};
+use crate::engine::purges::issuer::Receipt;
+use crate::engine::purges::port::PurgeRefused;
 use crate::model::digest::{Digest, DigestReply};
 use crate::model::ids::RuleId;
 use crate::model::moment::Moment;
+use crate::model::purge::Purge;
 use crate::model::rate_limit::UsageReport;
 use crate::model::traffic::TrafficSummary;
 use crate::model::writer::WriterKey;
@@ -46,6 +49,8 @@ pub(crate) enum Message {
         overlays: Vec<(RuleId, Option<(Bytes, Moment)>)>,
         reply: oneshot::Sender<Result<Vec<Written>, WriteRefused>>,
     },
+    /// Purges that no orchestrator has taken.
+    Purge { purges: Vec<Purge>, is_awaited: bool, reply: PurgeReply },
     /// What the requests of the last second were like.
     Traffic(Box<TrafficSummary>),
     /// What clients have used of shared rate limits.
@@ -57,6 +62,9 @@ pub(crate) enum Message {
     /// Ends the driver; answered when the state is stored.
     End(End, oneshot::Sender<()>),
 }
+
+/// Answers a `Message::Purge`.
+pub(crate) type PurgeReply = oneshot::Sender<Result<Receipt, PurgeRefused>>;
 
 /// What follows after a node has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::engine::Engine;
 use crate::engine::config::Status;
+use crate::engine::purges::logs::PurgeLogs;
 use crate::model::head::Beacon;
 use crate::model::key::KeyLink;
 use crate::model::moment::Moment;
@@ -17,6 +18,7 @@ pub(crate) struct View {
     pub(crate) neighbours: Vec<Neighbour>,
     pub(crate) beacon: Option<Beacon>,
     pub(crate) links: Vec<KeyLink>,
+    pub(crate) purges: PurgeLogs,
     /// URL of the orchestrator that the node follows.
     pub(crate) orchestrator: Option<Arc<str>>,
     /// Why the node follows no orchestrator; none while it does, or if none is configured.
@@ -41,6 +43,7 @@ impl View {
             neighbours: engine.neighbours(),
             beacon: stored.beacon,
             links: stored.trust.links().to_vec(),
+            purges: engine.purge_logs().clone(),
             orchestrator: None,
             not_following: None,
             is_provisional: engine.is_provisional(),

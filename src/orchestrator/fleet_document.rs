@@ -17,6 +17,7 @@ use crate::model::ledger::Ledger;
 use crate::model::moment::Moment;
 use crate::wire::fleet_document::{FleetFacts, NodeRow, fleet_document};
 use crate::wire::groups_proto::{group_json, group_rows};
+use crate::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use crate::wire::readiness_document::add_readiness;
 
 /// The document as JSON text.
@@ -63,6 +64,7 @@ fn make(shared: &Shared, now: Moment) -> Value {
         document["source"]["orchestrator"] = format!("http://{address}").into();
     }
     document["source"]["grpcPort"] = shared.cluster.grpc_addr.port().into();
+    document["purges"] = list_json(&shared.purges.logs(), DASHBOARD_PURGES);
     document["rollouts"] = shared.records.rollouts.documents().into();
     document["source"]["requires"] = shared.cluster.token.required().into();
     drop(traffic);

@@ -26,6 +26,7 @@ mod inventory;
 mod metrics;
 mod opening;
 mod problems;
+mod purges;
 mod records;
 mod recover;
 mod refusal_problems;

@@ -40,6 +40,7 @@ use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::Rollouts;
 use super::metrics::Metrics;
 use super::opening::{self, Places, Start};
+use super::purges::{PurgeWriter, Purges};
 use super::records::Records;
 use super::rollouts;
 use super::service::colleague::listen_to_all;
@@ -193,8 +194,9 @@ impl Orchestrator {
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let (commits, tick) = (opened.held.commits.clone(), opened.held.tick);
         let commits_end = Some(commits.ledger().head().epoch);
-        let shared = share(&options, (grpc_addr, clock), &places, changes, commands, opened)
-            .map_err(OrchestratorError::Runtime)?;
+        let (shared, purge_writer) =
+            share(&options, (grpc_addr, clock), &places, changes, commands, opened)
+                .map_err(OrchestratorError::Runtime)?;
         let sharing = log.clone().map(|(log, place)| {
             let (runtime, commands) = (Handle::current(), shared.records.commands.clone());
             Sharing::new(log, shared.cluster.keys.key.public(), place, runtime, commands)
@@ -211,6 +213,7 @@ impl Orchestrator {
         let following = log.map(|(log, _)| log_tasks::follow(shared.clone(), log));
         let mut tasks = spawn_tasks(&shared, places.data);
         tasks.extend([
+            background::spawn(purge_writer.run(shared.stopping.clone())),
             background::spawn(serve_grpc(shared.clone(), options.token, grpc)),
             background::spawn(serve_http(shared.clone(), access, http)),
         ]);
@@ -286,7 +289,7 @@ impl Drop for Orchestrator {
     }
 }
 
-/// The state that its tasks share.
+/// The state that its tasks share, and the task that issues purges.
 fn share(
     options: &OrchestratorOptions,
     (grpc_addr, clock): (SocketAddr, Clock),
@@ -294,7 +297,7 @@ fn share(
     changes: RecentChanges,
     commands: mpsc::Sender<Command>,
     opened: Opened,
-) -> std::io::Result<Arc<Shared>> {
+) -> std::io::Result<(Arc<Shared>, PurgeWriter)> {
     let Opened { store, keys, held: Held { commits, nodes, .. }, .. } = opened;
     let followers = known_followers(nodes, *commits.ledger().signed());
     // With an empty directory the rules are read next.
@@ -318,7 +321,7 @@ fn share(
         published: published.clone(),
     };
     let token = Token::new(options.token.as_deref());
-    let cluster = ClusterIdentity {
+    let cluster = Arc::new(ClusterIdentity {
         id: cluster,
         name: options.cluster.clone(),
         keys,
@@ -329,7 +332,8 @@ fn share(
         advertised,
         grpc_addr,
         clock,
-    };
+    });
+    let (purges, purge_writer) = Purges::open(&places.data, cluster.clone());
     let records = Records {
         published,
         store: Arc::new(store),
@@ -346,10 +350,11 @@ fn share(
         trouble: Mutex::default(),
         clock,
     };
-    Ok(Arc::new(Shared {
+    let shared = Shared {
         records: Arc::new(records),
         fleet: Arc::new(FleetState::new(followers, options.beacon_interval, clock)),
-        cluster: Arc::new(cluster),
+        cluster,
+        purges,
         others: Others::new(options.token.clone()),
         dependencies: Arc::new(Dependencies::new(&places.data, places.shared.as_ref())),
         metrics: Metrics::new(),
@@ -358,7 +363,8 @@ fn share(
         acme_status: Arc::default(),
         clock,
         stopping: CancellationToken::new(),
-    }))
+    };
+    Ok((Arc::new(shared), purge_writer))
 }
 
 /// Starts the tasks that run in the background of every orchestrator.

@@ -14,6 +14,7 @@ use super::fleet::others::Others;
 use super::fleet::state::FleetState;
 use super::identity::ClusterIdentity;
 use super::metrics::Metrics;
+use super::purges::Purges;
 use super::records::Records;
 use crate::engine::overview::{Overview, Rules};
 use crate::model::ledger::Ledger;
@@ -27,6 +28,7 @@ pub(crate) struct Shared {
     pub(crate) fleet: Arc<FleetState>,
     pub(crate) cluster: Arc<ClusterIdentity>,
     pub(crate) others: Others,
+    pub(crate) purges: Arc<Purges>,
     pub(crate) dependencies: Arc<Dependencies>,
     pub(crate) metrics: Metrics,
     pub(crate) tracer: Option<Arc<Tracer>>,

@@ -5,27 +5,42 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use crate::model::purge::AppliedPurges;
 
 /// The positions that the cache has applied. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PurgeProgress(watch::Sender<Arc<AppliedPurges>>);
+pub(crate) struct PurgeProgress {
+    announced: Arc<ArcSwap<AppliedPurges>>,
+    applied: watch::Sender<Arc<AppliedPurges>>,
+}
 
 impl PurgeProgress {
-    /// The positions now.
+    /// The positions that the cache has applied.
     pub(crate) fn current(&self) -> Arc<AppliedPurges> {
-        Arc::clone(&self.0.borrow())
+        Arc::clone(&self.applied.borrow())
+    }
+
+    /// The positions that the cache has applied or is applying. Read after a fetch has got its stamp,
+    /// they include every batch that the stamp includes.
+    pub(crate) fn announced(&self) -> Arc<AppliedPurges> {
+        self.announced.load_full()
     }
 
     /// A receiver with which to wait for later positions.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<AppliedPurges>> {
-        self.0.subscribe()
+        self.applied.subscribe()
+    }
+
+    /// States the positions whose batches the cache is about to apply.
+    pub(crate) fn announce(&self, positions: Arc<AppliedPurges>) {
+        self.announced.store(positions);
     }
 
     /// Publishes positions whose batches the cache has applied.
-    pub(crate) fn publish(&self, applied: AppliedPurges) {
-        self.0.send_replace(Arc::new(applied));
+    pub(crate) fn publish(&self, positions: Arc<AppliedPurges>) {
+        self.applied.send_replace(positions);
     }
 }

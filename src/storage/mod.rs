@@ -4,4 +4,5 @@
 
 pub(crate) mod creation;
 pub(crate) mod format;
+pub(crate) mod journal;
 pub(crate) mod private_file;

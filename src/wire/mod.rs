@@ -1,6 +1,7 @@
 //! Converts bytes to model types and back: the only layer that names generated types.
 
 pub(crate) mod peer;
+pub(crate) mod purges;
 pub(crate) mod rules;
 pub(crate) mod stream;
 

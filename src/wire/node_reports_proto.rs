@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use super::error::WireError;
+use super::purges::batch_proto::update_message;
 use super::stream::follow_proto::{NodeReader, follow_requests};
 use super::sync_source::heartbeat_message;
 use super::{field, proto};
 use crate::model::exchange::FromNode;
 use crate::model::ids::NodeId;
 use crate::model::moment::WallTime;
+use crate::model::purge_batch::PurgeUpdate;
 use crate::model::sync_source::Heartbeat;
 
 /// A message that a node sent to its orchestrator, which passes it on to the others.
@@ -38,6 +40,7 @@ pub(crate) fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
         tick: report.tick,
         state: None,
         heartbeat: None,
+        purges: None,
     }
 }
 
@@ -51,6 +54,11 @@ pub(crate) fn state_message(time: WallTime, trouble: String) -> proto::RelayResp
 pub(crate) fn passed_on_heartbeat(heartbeat: &Heartbeat) -> proto::RelayResponse {
     let heartbeat = Some(heartbeat_message(heartbeat));
     proto::RelayResponse { heartbeat, ..proto::RelayResponse::default() }
+}
+
+/// Batches of purges. Only for an orchestrator that has stated its positions.
+pub(crate) fn purges_message(update: &PurgeUpdate) -> proto::RelayResponse {
+    proto::RelayResponse { purges: Some(update_message(update)), ..proto::RelayResponse::default() }
 }
 
 /// `None` for a kind of message that only a later release sends.

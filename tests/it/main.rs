@@ -36,6 +36,7 @@ mod pools;
 mod priors;
 mod protected_writes;
 mod proxy;
+mod purges;
 mod readiness;
 mod refusals;
 mod regex_memory;

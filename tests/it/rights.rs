@@ -34,8 +34,8 @@ pub fn table() -> Vec<(String, String, Vec<bool>)> {
     .collect()
 }
 
-const COLUMNS: [&str; 6] =
-    ["no credentials", "reader", "writer", "limited operator", "operator", "node"];
+const COLUMNS: [&str; 7] =
+    ["no credentials", "reader", "writer", "limited operator", "operator", "node", "purger"];
 
 /// A connection with one credential to one port.
 pub struct Client {
@@ -125,7 +125,7 @@ impl Said {
 /// At which port a request is served; the page and health are at two.
 pub fn ports(cluster: &Cluster, peer: SocketAddr, path: &str) -> Vec<SocketAddr> {
     let of_orchestrator = ["/v1/rules", "/v1/nodes", "/v1/propagation", "/v1/history"];
-    let of_both = ["/v1/fleet", "/v1/explain"];
+    let of_both = ["/v1/fleet", "/v1/explain", "/v1/purge"];
     let begins = |starts: &[&str]| starts.iter().any(|start| path.starts_with(start));
     if path.starts_with("/tradewind.") || path.starts_with("/grpc.") {
         vec![cluster.grpc]
@@ -154,6 +154,7 @@ fn every_port_keeps_to_the_table_whatever_the_credential() {
             "limited operator",
             cluster.ok(&["token", "ops", "--role", "operator", "--host", "a.test"]),
         ),
+        ("purger", cluster.ok(&["token", "ci", "--role", "purger", "--host", "a.test"])),
         ("revoked", make("mallory", "operator")),
         ("expired", cluster.ok(&["token", "old", "--role", "operator", "--valid", "1ms"])),
         ("of another cluster", elsewhere.ok(&["token", "eve", "--role", "operator"])),

@@ -32,6 +32,7 @@ impl Engine {
             newer: digest.versions,
             marks: digest.marks,
             orchestrator: digest.orchestrator,
+            purges: digest.purges,
         };
         let (want, newer) = self.receive(peer, &said, now);
         let mine = self.replica.set.overrides.summary();
@@ -47,6 +48,7 @@ impl Engine {
             newer,
             marks,
             orchestrator: self.followed_url(),
+            purges: Some(self.purges.logs.hash()),
         };
         self.effects.push_back(Effect::ReplyDigest { ticket, reply });
         self.turn_over(now);
@@ -86,6 +88,7 @@ impl Engine {
             return Default::default();
         }
         self.receive_beacon(said.beacon.as_ref(), peer, now);
+        self.purges_stated(peer, said.purges, now);
         if said.overrides.is_some() {
             self.peers.link(peer).overrides = said.overrides;
         }
@@ -253,6 +256,7 @@ impl Engine {
             versions,
             marks: if with_marks { self.marks() } else { Vec::new() },
             orchestrator: self.followed_url(),
+            purges: Some(self.purges.logs.hash()),
         };
         self.effects.push_back(Effect::SendDigest { to: peer, digest });
     }
@@ -272,7 +276,7 @@ impl Engine {
         let mine = self.replica.position();
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
         for peer in neighbours {
-            if self.peers.holds(peer).0 < mine {
+            if self.peers.holds(peer).0 < mine || self.purges_differ(peer) {
                 self.announce_to(peer, &ids, now);
             }
         }
@@ -282,13 +286,16 @@ impl Engine {
     pub(super) fn compare(&mut self, now: Moment) {
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
         let mine = (self.replica.position(), Some(self.replica.set.overrides.summary()));
-        let differing: Vec<PeerAddr> =
-            neighbours.iter().filter(|peer| self.peers.holds(**peer) != mine).copied().collect();
+        let differs =
+            |peer: &PeerAddr| self.peers.holds(*peer) != mine || self.purges_differ(*peer);
+        let differing: Vec<PeerAddr> = neighbours.iter().copied().filter(differs).collect();
         let one = if self.rng.random_bool(0.75) { differing.choose(&mut self.rng) } else { None };
         if let Some(peer) = one.or_else(|| neighbours.choose(&mut self.rng)).copied() {
             self.announce_to(peer, &[], now);
         }
-        let busy = !differing.is_empty() || self.replica.behind_since().is_some();
+        let busy = !differing.is_empty()
+            || self.replica.behind_since().is_some()
+            || self.is_contact_overdue(now);
         let pace = &self.config.pace;
         let alone = self.feed.state == FeedState::Lost && !self.config.orchestrators.is_empty();
         let wait = match (busy, alone) {

@@ -7,6 +7,7 @@
 
 mod gossip;
 mod provisional;
+mod purges;
 mod rules;
 mod stream;
 
@@ -39,6 +40,7 @@ use feed::Feed;
 use neighbourhood::Neighbourhood;
 use override_writes::{Batch, OverrideWrites};
 use peers::Peers;
+use purges::Purges;
 use replica::Replica;
 
 /// The engine of one node.
@@ -57,6 +59,7 @@ pub struct Engine {
     peers: Peers,
     neighbourhood: Neighbourhood,
     override_writes: OverrideWrites,
+    purges: Purges,
     effects: VecDeque<Effect>,
     tickets: u64,
     compare_at: Moment,
@@ -106,6 +109,7 @@ impl Engine {
             peers: Peers::default(),
             neighbourhood,
             override_writes: OverrideWrites::default(),
+            purges: Purges::new(seed, now),
             effects: VecDeque::new(),
             tickets: 0,
             compare_at: now,
@@ -184,6 +188,7 @@ impl Engine {
             Input::Certified => self.certified(now),
             Input::Drain(draining) => self.drain(draining),
             Input::Served(requests) => self.served = requests,
+            Input::Purges(input) => self.purge_input(input, now),
         }
         self.settle(now);
     }
@@ -206,6 +211,7 @@ impl Engine {
             report,
             self.feed.deadline(behind, self.allowance()),
             self.peers.deadline(),
+            self.purges_deadline(),
         ]
         .into_iter()
         .flatten()
@@ -268,6 +274,7 @@ impl Engine {
         }
         self.turn_over(now);
         self.pull_if_behind(now);
+        self.settle_purges(now);
         if now >= self.compare_at {
             self.compare(now);
         }
@@ -320,6 +327,7 @@ impl Engine {
             requests: self.served,
             alarm: self.replica.alarm.clone(),
             neighbours: self.neighbourhood.answering(),
+            purges: Some(self.purges.logs.positions().clone()),
         }));
     }
 
@@ -357,6 +365,7 @@ impl Engine {
 
     fn neighbour_down(&mut self, peer: PeerAddr) {
         self.peers.forget(peer);
+        self.purges.peers.forget(peer);
         self.emit(Event::NeighbourDown(peer));
     }
 

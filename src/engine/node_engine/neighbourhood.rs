@@ -4,7 +4,9 @@
 //! that; the random ones hold it together. Decides from measured round trips; sends nothing
 //! itself. Invariant: at most `limits::NEIGHBOURS` neighbours, `limits::PASSIVE_VIEW` candidates.
 
-use std::collections::BTreeMap;
+mod carriers;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::RngExt;
@@ -35,6 +37,8 @@ pub(super) struct Neighbourhood {
     passive: BTreeMap<PeerAddr, Candidate>,
     asking: BTreeMap<PeerAddr, Moment>,
     unverified: UnverifiedAddresses,
+    /// Neighbours and candidates whose release carries no purges.
+    without_purges: BTreeSet<PeerAddr>,
     explore_at: Moment,
     explore_wait: Duration,
     redraw_at: Moment,
@@ -96,6 +100,7 @@ impl Neighbourhood {
             passive,
             asking: BTreeMap::new(),
             unverified: UnverifiedAddresses::default(),
+            without_purges: BTreeSet::new(),
             explore_at: now,
             bootstrapped_at: None,
             turnover: Turnover::default(),
@@ -357,6 +362,7 @@ impl Neighbourhood {
             self.drop_silent(now);
             self.fill_near(near, now);
             self.fill_far(far, now, rng);
+            self.fill_carriers(far, now, rng);
         }
         if now < self.explore_at {
             return Vec::new();

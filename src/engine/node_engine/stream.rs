@@ -149,6 +149,7 @@ impl Engine {
             }
             StreamMessage::Settled(settled) => self.settled(settled),
             StreamMessage::Drain(draining) => self.drain(draining),
+            StreamMessage::Purges(update) => self.purges_streamed(update, now),
             StreamMessage::Orchestrators(urls) => {
                 self.offered = Some(urls).filter(|urls| !urls.is_empty());
             }

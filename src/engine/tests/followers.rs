@@ -44,6 +44,7 @@ pub(crate) fn report(revision: u64) -> Report {
         requests: 0,
         alarm: String::new(),
         neighbours: None,
+        purges: None,
     }
 }
 

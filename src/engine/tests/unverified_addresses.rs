@@ -118,6 +118,7 @@ fn a_whole_fleet_of_liars_makes_a_node_knock_seldom() {
             versions: vec![(RuleId::parse("x").unwrap(), Version::new(step + 1).unwrap())],
             marks: Vec::new(),
             orchestrator: String::new(),
+            purges: None,
         };
         let ticket = Ticket(u64::MAX / 2 + tickets);
         let mut inputs = vec![Input::Tick, Input::DigestReceived { ticket, digest }];

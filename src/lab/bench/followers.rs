@@ -242,6 +242,7 @@ fn report(position: Position) -> Report {
         requests: 0,
         alarm: String::new(),
         neighbours: None,
+        purges: None,
     }
 }
 

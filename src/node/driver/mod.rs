@@ -3,4 +3,5 @@
 pub(super) mod control_clients;
 pub(super) mod follow;
 pub(super) mod follow_report;
+pub(super) mod purges;
 pub(super) mod task;

@@ -13,6 +13,7 @@ use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::control_clients::ControlClients;
 use super::follow::Follow;
+use super::purges::PurgeEffects;
 use crate::engine::Engine;
 use crate::engine::port::{Effect, Event, Input, Ticket, WriteRefused, Written};
 use crate::model::digest::{Digest, DigestReply};
@@ -45,6 +46,7 @@ pub(crate) struct Driver {
     pub(crate) event_json: fn(&Event) -> String,
     pub(crate) waiting: Waiting,
     pub(crate) follow: Follow,
+    pub(crate) purges: PurgeEffects,
     pub(crate) problems: Problems,
     /// What the orchestrator asked for; zero before.
     pub(crate) summary_interval: Duration,
@@ -141,6 +143,9 @@ impl Driver {
                 let ticket = self.waiting.ticket();
                 self.waiting.writes.insert(ticket, reply);
                 Input::SetOverlays { ticket, overlays }
+            }
+            Message::Purge { purges, is_awaited, reply } => {
+                self.purges.issue(purges, is_awaited, reply)
             }
             Message::Traffic(summary) => {
                 if !self.summary_interval.is_zero() {
@@ -255,6 +260,10 @@ impl Driver {
                     if let Some(waiting) = self.waiting.writes.remove(&ticket) {
                         let _ = waiting.send(result);
                     }
+                }
+                Effect::Purges(effect) => {
+                    let logs = self.engine.purge_logs();
+                    self.purges.run(effect, logs, &self.clients, &mut self.follow);
                 }
                 Effect::Tell(event) => self.report(&event),
             }

@@ -29,6 +29,7 @@ use crate::node::certificates::fleet::SealingKeys;
 use crate::node::disk;
 use crate::node::driver::control_clients::ControlClients;
 use crate::node::driver::follow::Follow;
+use crate::node::driver::purges::PurgeEffects;
 use crate::node::driver::task::{self, Driver};
 use crate::node::error::NodeError;
 use crate::node::joined::Joined;
@@ -108,6 +109,9 @@ impl Node {
             access: options.access(&view, clock),
             events,
             orchestrators: clients.orchestrators.clone(),
+            peers: clients.peers.clone(),
+            purge_progress: Default::default(),
+            cache_store: serving.cache_store,
             disk: disk.clone(),
             rules_file: Arc::new(ArcSwap::from_pointee("none".to_string())),
             unresolved: names::Unresolved::default(),
@@ -156,6 +160,13 @@ fn new_driver(
         event_json: peer_server::event_json,
         waiting: task::Waiting::default(),
         follow: Follow::default(),
+        purges: PurgeEffects::start(
+            &options.data,
+            server.cache_store.clone(),
+            server.purge_progress.clone(),
+            server.notes.clone(),
+            server.clock,
+        ),
         problems: Problems::new(options.rules.is_some()),
         summary_interval: Duration::ZERO,
     }

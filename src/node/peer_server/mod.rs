@@ -11,6 +11,7 @@ mod gossip;
 mod look;
 mod preconditions;
 mod protection;
+mod purges;
 mod refusals;
 mod sealing_keys;
 mod seed;
@@ -59,6 +60,8 @@ fn router(server: Arc<PeerState>) -> Router {
         .route("/v1/usage", get(gossip::levels).post(gossip::usage))
         .route("/v1/neighbours", get(gossip::neighbours))
         .route("/v1/relays", get(gossip::relays))
+        .route("/v1/purge", post(purges::purge))
+        .route("/v1/purges", get(purges::list))
         .route("/v1/latency-info", get(gossip::latency_info))
         .route("/v1/status", get(look::status))
         .route("/v1/explain", get(explain::explain))

@@ -23,6 +23,7 @@ use crate::model::ids::NodeId;
 use crate::node::certificates::fleet::SealingKeys;
 use crate::node::joined::Joined;
 use crate::node::net::address_policy::PeerPolicy;
+use crate::node::peers::client::PeerClient;
 use crate::node::peers::names::Unresolved;
 use crate::node::reports::dashboard::FleetPage;
 use crate::node::reports::metrics::NodeMetrics;
@@ -30,6 +31,8 @@ use crate::node::reports::relay_problems::RelayAccess;
 use crate::node::traffic::options::TrafficOptions;
 use crate::node::traffic::relays::FleetRelays;
 use crate::node::traffic::shared_limits::SharedLimits;
+use crate::proxy::applied_purges::PurgeProgress;
+use crate::proxy::cache::store::CacheStore;
 use crate::proxy::routes::auth_sources::AuthSources;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::routes::table::RoutesState;
@@ -57,6 +60,9 @@ pub(crate) struct PeerState {
     pub(crate) access: Access,
     pub(crate) events: broadcast::Sender<Arc<str>>,
     pub(crate) orchestrators: Orchestrators,
+    pub(crate) peers: PeerClient,
+    pub(crate) purge_progress: PurgeProgress,
+    pub(crate) cache_store: Arc<CacheStore>,
     pub(crate) disk: Disk,
     pub(crate) rules_file: Arc<ArcSwap<String>>,
     pub(crate) unresolved: Unresolved,

@@ -25,6 +25,8 @@ use crate::model::follow::RelayNode;
 use crate::model::ids::{NodeId, PeerAddr, RuleId, Version};
 use crate::model::latency::LatencyInfoRow;
 use crate::model::peer::PeerCard;
+use crate::model::purge::PurgePositions;
+use crate::model::purge_batch::PurgeUpdate;
 use crate::model::rate_limit::{BucketLevel, UsageReport};
 use crate::model::record;
 use crate::model::traffic::TrafficSummary;
@@ -32,6 +34,7 @@ use crate::node::net::connect::Connector;
 use crate::wire::error::WireError;
 use crate::wire::peer::json;
 use crate::wire::peer::pull::PullDecoder;
+use crate::wire::purges::batch_proto::{MAX_UPDATE_BYTES, decode_update, positions_text};
 use crate::wire::rules::document::rule_data_from_json;
 use crate::wire::stream::traffic_proto;
 use crate::wire::stream::usage_proto;
@@ -187,6 +190,20 @@ impl PeerClient {
             Ok(json::relay_list_from_json(&gather(response, REPLY_BYTES).await?)?)
         };
         within(TIMES.peer_request, call).await
+    }
+
+    /// GET purges: the peer's positions, and one page of its batches beyond `since`.
+    pub(crate) async fn purges(
+        &self,
+        from: PeerAddr,
+        since: &PurgePositions,
+    ) -> Result<PurgeUpdate, PeerError> {
+        let path = format!("/v1/purges?since={}", positions_text(since));
+        let call = async {
+            let response = self.get(from, &path, PROTOBUF).await?;
+            Ok(decode_update(&gather(response, MAX_UPDATE_BYTES).await?)?)
+        };
+        within(TIMES.pull_request, call).await
     }
 
     /// GET latency-info.

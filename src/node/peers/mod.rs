@@ -5,5 +5,6 @@ pub(super) mod bytes;
 pub(super) mod client;
 pub(super) mod names;
 pub(super) mod priors;
+pub(super) mod purge_progress;
 pub(super) mod relay_hints;
 pub(super) mod seed_client;

@@ -42,6 +42,7 @@ use crate::node::view::View;
 use crate::proxy::routes::sites::Routes;
 use crate::telemetry::clock::Clock;
 use crate::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
+use crate::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use crate::wire::readiness_document::add_readiness;
 
 /// The state behind the dashboard.
@@ -197,6 +198,7 @@ impl FleetPage {
             changes: Vec::new(),
         });
         add_readiness(&mut document, &drains, &state.traffic, now);
+        document["purges"] = list_json(&view.purges, DASHBOARD_PURGES);
         self.sites.of(&routes).add_to(&mut document, &rules);
         document
     }

@@ -183,6 +183,7 @@ impl Receiver<'_> {
             FromOrchestrator::Settled(settled) => StreamMessage::Settled(settled),
             FromOrchestrator::LedgerRequest => StreamMessage::LedgerRequest,
             FromOrchestrator::Drain(draining) => StreamMessage::Drain(draining),
+            FromOrchestrator::Purges(update) => StreamMessage::Purges(update),
             FromOrchestrator::Orchestrators(urls) => StreamMessage::Orchestrators(urls),
             FromOrchestrator::Usage(others) => {
                 // The engine decides nothing about requests.

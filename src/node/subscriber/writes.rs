@@ -28,8 +28,11 @@ use crate::wire::commit_note::add_note;
 use crate::wire::peer::write_proto::{ForwardedResult, ForwardedWrite, apply_request, read_apply};
 use crate::wire::proto::certificate_service_client::CertificateServiceClient;
 use crate::wire::proto::fleet_service_client::FleetServiceClient;
+use crate::wire::proto::purge_service_client::PurgeServiceClient;
 use crate::wire::proto::rule_service_client::RuleServiceClient;
 use crate::wire::proto::{GetFleetRequest, GetSealingKeysRequest, RequestCertificateRequest};
+use crate::wire::purges::request::PurgeRequest;
+use crate::wire::purges::response::Purged;
 
 /// The orchestrators that the node knows: configured ones, and those that one of them named.
 #[derive(Clone)]
@@ -204,6 +207,21 @@ impl Orchestrators {
         }
     }
 
+    /// Passes purges on to the orchestrator that the node follows; none if it does not confirm them.
+    pub(crate) async fn purge(&self, request: &PurgeRequest) -> Option<Purged> {
+        let (_, channel) = self.connect_followed().await?;
+        let mut client = PurgeServiceClient::new(channel);
+        let call = client.purge(self.request(request.forwarded()));
+        let answer = tokio::time::timeout(PURGE_TIMEOUT + request.wait.unwrap_or_default(), call);
+        match answer.await.ok()? {
+            Ok(answer) => Purged::from_message(answer.into_inner()).ok(),
+            Err(status) => {
+                tracing::debug!(%status, "the orchestrator did not take a purge");
+                None
+            }
+        }
+    }
+
     /// The document of `GET /v1/fleet`. Keeps the connection in `channel` for the next time.
     pub(crate) async fn fleet_document(&self, channel: &mut Option<Channel>) -> Option<String> {
         if channel.is_none() {
@@ -327,6 +345,8 @@ fn refused(status: &tonic::Status) -> Forwarded {
 const CONNECT: Duration = Duration::from_secs(2);
 /// Time for the answer to a write.
 const ANSWER: Duration = Duration::from_secs(10);
+/// Time for the answer to a purge, besides its wait for the nodes.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for the document, which is read again a second later.
 const DOCUMENT: Duration = Duration::from_secs(3);
 /// The largest document.

@@ -3,4 +3,5 @@
 mod dashboard_actions;
 mod explain;
 mod metrics;
+mod purges;
 pub(super) mod router;

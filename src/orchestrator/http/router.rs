@@ -1,6 +1,6 @@
 //! The orchestrator over HTTP: health, metrics, and the fleet as JSON and as a page.
 //!
-//! Reads only, and accepts no bodies. Invariant: with a token, everything but the dashboard, health
+//! Only a purge has a body. Invariant: with a token, everything but the dashboard, health
 //! and the version requires it.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use axum::extract::{Query, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Extension, Router};
 use http_body::Body as _;
 use serde::Deserialize;
@@ -18,6 +18,7 @@ use serde_json::{Map, Value, json};
 use super::dashboard_actions;
 use super::explain::{Explainer, explain};
 use super::metrics;
+use super::purges;
 use crate::control_port::access::{Access, refused};
 use crate::control_port::caller::{Caller, Port};
 use crate::control_port::{exposition, page, problem};
@@ -48,6 +49,8 @@ pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
         .route("/v1/nodes", get(nodes))
         .route("/v1/propagation", get(propagation))
         .route("/v1/explain", get(explain).with_state(explainer))
+        .route("/v1/purge", post(purges::purge).with_state(site.shared.clone()))
+        .route("/v1/purges", get(purges::list).with_state(site.shared.clone()))
         .merge(actions)
         .route_layer(middleware::from_fn_with_state(site.clone(), require_token));
     Router::new()
@@ -80,11 +83,12 @@ async fn check(State(site): State<Site>, request: Request, next: Next) -> Respon
     if let Err(problem) = site.access.check_host(&request) {
         return refused(&problem);
     }
-    if !request.body().is_end_stream() {
+    let is_purge = request.method() == http::Method::POST && request.uri().path() == "/v1/purge";
+    if !is_purge && !request.body().is_end_stream() {
         let mut refused = problem::response(
             StatusCode::PAYLOAD_TOO_LARGE,
             "too_large",
-            "no endpoint of this port accepts a body",
+            "only POST /v1/purge accepts a body at this port",
         );
         // The unread body must not be taken for the next request.
         refused.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));

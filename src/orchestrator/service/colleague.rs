@@ -15,6 +15,7 @@ use tonic::{Code, Request, Status};
 use tower::service_fn;
 
 use super::session::receiving::take_report;
+use super::status;
 use crate::control_port::background;
 use crate::engine::followers::StreamId;
 use crate::identity::stream;
@@ -35,6 +36,7 @@ use crate::wire::proto::relay_service_client::RelayServiceClient;
 use crate::wire::proto::{
     OrchestratorState, RelayRequest, SendHeartbeatRequest, SetDrainingRequest,
 };
+use crate::wire::purges::batch_proto::{positions_message, read_update};
 use crate::wire::sync_source::read_heartbeat;
 
 /// Listens to all orchestrators that the shared log names, until this one ends.
@@ -104,7 +106,10 @@ impl RemoteNodes {
         let request = with_credentials(
             &self.shared.cluster,
             &self.shared.others,
-            RelayRequest { process: self.shared.others.process },
+            RelayRequest {
+                process: self.shared.others.process,
+                purges: Some(positions_message(self.shared.purges.logs().positions())),
+            },
         );
         let mut client = RelayServiceClient::new(channel);
         let answer = timeout(RESPONSE_TIMEOUT, client.relay(request)).await;
@@ -113,6 +118,12 @@ impl RemoteNodes {
         while let Some(message) = reports.message().await? {
             if let Some(state) = &message.state {
                 self.take_state(state);
+                continue;
+            }
+            if let Some(update) = &message.purges {
+                // The next stream begins at this orchestrator's positions, so nothing is skipped.
+                let update = read_update(update).map_err(status::malformed)?;
+                self.shared.purges.receive(update.batches);
                 continue;
             }
             if let Some(heartbeat) = message.heartbeat {
@@ -187,7 +198,12 @@ impl RemoteNodes {
                 drop(self.shared.records.commands.send(Command::ShutDown(node)).await);
             }
             Some(FromNode::Usage(reports)) => self.shared.fleet.shared_limits.heard(reports, now),
-            Some(FromNode::Hello(_) | FromNode::HandIn(_) | FromNode::Ledger(_)) => {}
+            Some(
+                FromNode::Hello(_)
+                | FromNode::HandIn(_)
+                | FromNode::Ledger(_)
+                | FromNode::Purges(_),
+            ) => {}
         }
     }
 }

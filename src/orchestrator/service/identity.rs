@@ -245,7 +245,7 @@ impl IdentityService for Identities {
             request.into_inner();
         let role = Role::parse(&role).filter(|role| *role != Role::Orchestrator);
         let role = role.ok_or_else(|| {
-            Status::invalid_argument("the role is reader, writer, operator or node")
+            Status::invalid_argument("the role is purger, reader, writer, operator or node")
         })?;
         let name = NodeId::parse(&name)
             .ok_or_else(|| Status::invalid_argument("the name is not [a-z0-9-]{1,63}"))?;
@@ -380,6 +380,10 @@ fn check_prefixes(caller: Option<&Caller>, wanted: &[String]) -> Result<(), Stat
 /// The hosts of a new token: those that are asked for, if the caller has them. `*` stands for all.
 fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
     let CreateTokenRequest { hosts, write, role, .. } = request;
+    if role == Role::Purger.as_str() && hosts.is_empty() {
+        let detail = "a purger needs --host: name its hosts, or give '*' for every host";
+        return Err(Status::invalid_argument(detail));
+    }
     let (mut wanted, mut all) = (Vec::new(), false);
     for host in hosts {
         if host == "*" {

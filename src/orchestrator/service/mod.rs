@@ -17,6 +17,7 @@ mod authorize;
 mod certificates;
 mod handed_in;
 mod node_reports;
+mod purges;
 mod session;
 mod status;
 mod strict;

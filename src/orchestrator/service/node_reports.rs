@@ -11,23 +11,27 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::Reply;
+use super::{Reply, status};
 use crate::control_port::background;
 use crate::engine::fence::Fence;
 use crate::engine::followers::StreamId;
+use crate::engine::purges::cursor::Cursor;
 use crate::model::exchange::FromNode;
 use crate::model::ids::NodeId;
 use crate::model::moment::Moment;
+use crate::model::purge_batch::PurgeUpdate;
 use crate::orchestrator::dependencies::Dependencies;
 use crate::orchestrator::fleet::others::Others;
 use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::purges::Purges;
 use crate::orchestrator::records::Records;
 use crate::orchestrator::shared::Shared;
 use crate::wire::node_reports_proto::{
-    NodeReport, node_report_message, passed_on_heartbeat, state_message,
+    NodeReport, node_report_message, passed_on_heartbeat, purges_message, state_message,
 };
 use crate::wire::proto::relay_service_server::RelayService;
 use crate::wire::proto::{RelayRequest, RelayResponse};
+use crate::wire::purges::batch_proto::read_positions;
 
 /// Reports the nodes of this orchestrator to the others.
 pub(super) struct NodeReportService {
@@ -44,12 +48,15 @@ impl RelayService for NodeReportService {
         if request.get_ref().process == self.shared.others.process {
             return Err(Status::failed_precondition("an orchestrator does not report to itself"));
         }
+        let positions = request.get_ref().purges.as_ref().map(read_positions).transpose();
+        let cursor = positions.map_err(status::malformed)?.map(Cursor::at).unwrap_or_default();
         let (out, messages) = mpsc::channel(64);
         let shared = self.shared.clone();
         background::spawn(async move {
             tokio::select! {
                 () = send_reports(&shared, &out) => {}
                 () = send_heartbeats(&shared.fleet, &out) => {}
+                () = send_purges(&shared.purges, cursor, &out) => {}
                 () = out.closed() => {}
                 () = shared.stopping.cancelled() => {}
             }
@@ -109,6 +116,24 @@ async fn send_heartbeats(fleet: &FleetState, out: &Out) {
             Err(RecvError::Closed) => return,
         };
         if out.send(Ok(message)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Sends the batches of purges that the other orchestrator lacks, as they arrive.
+async fn send_purges(purges: &Purges, mut cursor: Cursor, out: &Out) {
+    let mut logs = purges.subscribe();
+    loop {
+        let page = cursor.next_page(&logs.borrow_and_update());
+        let is_open = match page {
+            Some(batches) => {
+                let message = purges_message(&PurgeUpdate { batches, positions: None });
+                out.send(Ok(message)).await.is_ok()
+            }
+            None => logs.changed().await.is_ok(),
+        };
+        if !is_open {
             return;
         }
     }

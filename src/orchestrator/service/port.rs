@@ -19,6 +19,7 @@ use super::follow;
 use super::grpc_connection;
 use super::identity::Identities;
 use super::node_reports;
+use super::purges::PurgeCalls;
 use super::rollouts;
 use super::rules;
 use super::strict::Strict;
@@ -31,10 +32,12 @@ use crate::wire::proto::certificate_service_server::CertificateServiceServer;
 use crate::wire::proto::control_service_server::ControlServiceServer;
 use crate::wire::proto::fleet_service_server::FleetServiceServer;
 use crate::wire::proto::identity_service_server::IdentityServiceServer;
+use crate::wire::proto::purge_service_server::PurgeServiceServer;
 use crate::wire::proto::relay_service_server::RelayServiceServer;
 use crate::wire::proto::rollout_service_server::RolloutServiceServer;
 use crate::wire::proto::rule_service_server::RuleServiceServer;
 use crate::wire::proto::sync_service_server::SyncServiceServer;
+use crate::wire::purges::request::MAX_REQUEST_BYTES;
 
 /// Serves until the orchestrator shuts down.
 pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, listener: TcpListener) {
@@ -128,6 +131,9 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
     let reports =
         RelayServiceServer::new(node_reports::NodeReportService { shared: shared.clone() });
     let sync = SyncHeartbeats { records: shared.records.clone(), fleet: shared.fleet.clone() };
+    let purges = PurgeCalls { purges: shared.purges.clone(), fleet: shared.fleet.clone() };
+    // In a forwarded request, each purge repeats its hosts and limits.
+    let purges = PurgeServiceServer::new(purges).max_decoding_message_size(8 * MAX_REQUEST_BYTES);
     Routes::default()
         .add_service(Authorized::new(Strict::new(rules), guard.clone()))
         .add_service(Authorized::new(Strict::new(rollouts), guard.clone()))
@@ -137,6 +143,7 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
         .add_service(Authorized::new(identities, guard.clone()))
         .add_service(Authorized::new(certificates, guard.clone()))
         .add_service(Authorized::new(SyncServiceServer::new(sync), guard.clone()))
+        .add_service(Authorized::new(purges, guard.clone()))
         .add_service(Authorized::new(reports, guard))
 }
 

@@ -1,7 +1,8 @@
 //! One follower's stream, from hello to its end.
 //!
-//! This file admits the node. Then two loops run side by side: `receiving` and `sending`.
+//! This file admits the node. Then three loops run side by side: `receiving`, `sending` and `purging`.
 
+mod purging;
 pub(super) mod receiving;
 mod sending;
 
@@ -10,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
@@ -29,6 +30,7 @@ use crate::model::ids::NodeId;
 use crate::model::key::PublicKey;
 use crate::model::limits;
 use crate::model::overrides::AuthorCertificate;
+use crate::model::purge::PurgePositions;
 use crate::model::trust::Trust;
 use crate::orchestrator::command::Command;
 use crate::orchestrator::records::Records;
@@ -71,6 +73,8 @@ struct Following {
     here: Option<IpAddr>,
     /// The head whose ledger was asked for, and has not come.
     fetching: Mutex<Option<Head>>,
+    /// The positions in the node's last report; none before, and from releases without a cache.
+    purge_positions: watch::Sender<Option<PurgePositions>>,
 }
 
 impl Session {
@@ -125,6 +129,7 @@ impl Session {
             status = end_of_certificate(&self.shared, certificate) => Err(status),
             ended = following.listen(&mut self.inbound, &mut self.reader, &words) => ended,
             ended = following.speak(&self.out, &mut spoken) => ended,
+            ended = following.exchange_purges(&self.out) => ended,
         }
     }
 
@@ -216,6 +221,7 @@ impl Following {
             is_in_group: hello.group().is_some(),
             here,
             fetching: Mutex::default(),
+            purge_positions: watch::Sender::default(),
         };
         let shared = &following.shared;
         // Without the certificate of an author, no release accepts rules that are written at the node.

@@ -250,6 +250,7 @@ impl Node {
             requests: 0,
             alarm: alarm.to_owned(),
             neighbours: None,
+            purges: None,
         };
         self.say(&FromNode::Report(Box::new(report))).await;
     }

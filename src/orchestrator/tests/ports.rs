@@ -59,7 +59,7 @@ async fn without_the_token_only_health_answers() {
     health.check(HealthCheckRequest::default()).await.unwrap();
     let at = orchestrator.http_addr();
     assert_eq!(fetch(at, "/livez", &[]).await.0, 200);
-    for path in ["/metrics", "/v1/rules", "/v1/nodes", "/v1/propagation"] {
+    for path in ["/metrics", "/v1/rules", "/v1/nodes", "/v1/propagation", "/v1/purges"] {
         assert_eq!(fetch(at, path, &[]).await.0, 401, "{path}");
         let bearer = [("authorization", "Bearer a-long-secret")];
         assert_eq!(fetch(at, path, &bearer).await.0, 200, "{path}");

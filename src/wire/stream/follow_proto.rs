@@ -28,6 +28,7 @@ use crate::wire::field;
 use crate::wire::message::{Field, fields, message};
 use crate::wire::proto;
 use crate::wire::proto::{follow_request, follow_response};
+use crate::wire::purges::batch_proto::{read_update, update_message};
 
 /// What a node says, as messages of its stream; never none.
 pub(crate) fn follow_requests(said: &FromNode) -> Vec<proto::FollowRequest> {
@@ -42,6 +43,7 @@ pub(crate) fn follow_requests(said: &FromNode) -> Vec<proto::FollowRequest> {
         FromNode::Goodbye => vec![Kind::Goodbye(proto::Goodbye {})],
         FromNode::Traffic(summary) => vec![Kind::Traffic(traffic_proto::message(summary))],
         FromNode::Usage(reports) => vec![Kind::Usage(usage_proto::reports_message(reports))],
+        FromNode::Purges(update) => vec![Kind::Purges(update_message(update))],
     };
     kinds.into_iter().map(|kind| proto::FollowRequest { kind: Some(kind) }).collect()
 }
@@ -71,6 +73,7 @@ pub(crate) fn follow_responses(said: &FromOrchestrator) -> Vec<proto::FollowResp
         FromOrchestrator::Usage(others) => {
             vec![Kind::Usage(usage_proto::others_message(others))]
         }
+        FromOrchestrator::Purges(update) => vec![Kind::Purges(update_message(update))],
         FromOrchestrator::Relays(relays) => vec![Kind::Relays(relay_nodes::message(relays))],
     };
     kinds.into_iter().map(|kind| proto::FollowResponse { kind: Some(kind) }).collect()
@@ -163,6 +166,7 @@ impl NodeReader {
                 FromNode::Traffic(Box::new(traffic_proto::read(summary)?))
             }
             Some(Kind::Usage(reports)) => FromNode::Usage(usage_proto::read_reports(reports)?),
+            Some(Kind::Purges(update)) => FromNode::Purges(read_update(update)?),
         };
         Ok(Some(said))
     }
@@ -196,6 +200,7 @@ impl OrchestratorReader {
                 FromOrchestrator::Orchestrators(orchestrator_url::read_list(&named.urls))
             }
             Some(Kind::Usage(others)) => FromOrchestrator::Usage(usage_proto::read_others(others)?),
+            Some(Kind::Purges(update)) => FromOrchestrator::Purges(read_update(update)?),
             Some(Kind::Relays(relays)) => FromOrchestrator::Relays(relay_nodes::read(relays)?),
         };
         Ok(Some(said))

@@ -8,6 +8,7 @@ use crate::model::limits;
 use crate::wire::error::WireError;
 use crate::wire::field;
 use crate::wire::proto;
+use crate::wire::purges::batch_proto::{positions_message, read_positions};
 
 /// A report as a message; long lists and texts are cut.
 pub(crate) fn report_message(report: &Report) -> proto::Report {
@@ -23,6 +24,7 @@ pub(crate) fn report_message(report: &Report) -> proto::Report {
         requests: report.requests,
         alarm: field::reason(report.alarm.clone()),
         neighbours: report.neighbours,
+        purges: report.purges.as_ref().map(positions_message),
     }
 }
 
@@ -41,6 +43,7 @@ pub(crate) fn read_report(message: &proto::Report) -> Result<Report, WireError> 
         requests: message.requests,
         alarm: field::reason(message.alarm.clone()),
         neighbours: message.neighbours,
+        purges: message.purges.as_ref().map(read_positions).transpose()?,
     })
 }
 

@@ -44,6 +44,8 @@ fn question(method: &str, path: &str) -> Question {
             "/v1/relays" | "/v1/seed/status" | "/v1/seed/overrides" | "/v1/seed/sealing-keys",
         )
         | ("POST", "/login" | "/v1/configuration" | "/v1/configuration-update" | "/v1/usage")
+        | ("GET", "/v1/purges")
+        | ("POST", "/v1/purge")
         | ("POST", "/v1/drain" | "/v1/undrain") => PLAIN,
         ("GET", "/v1/seed/ledger") => Question::Urls(&["?since=0:0"]),
         ("GET", "/page/{}") => Question::Urls(&["app.js"]),
@@ -82,6 +84,7 @@ fn question(method: &str, path: &str) -> Question {
         | (_, "Follow" | "CreateToken" | "Join" | "Renew" | "RetireKeys" | "Revoke")
         | (_, "ControlRollout" | "StageRules" | "ApplyRules" | "DeleteRule" | "PutRule")
         | (_, "CreateGroupToken" | "ForgetGroup" | "RevokeGroup")
+        | (_, "Purge" | "ListPurges")
         | (_, "ValidateRules" | "SendHeartbeat") => EMPTY_MESSAGE,
         _ => panic!("say here how {method} {path} is asked, so that it shows what it has"),
     }

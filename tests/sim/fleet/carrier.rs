@@ -16,7 +16,9 @@ impl World {
         loop {
             let Some(engine) = &mut self.nodes[index].engine else { return };
             let Some(effect) = engine.poll() else { break };
-            self.carry_out(index, effect);
+            if let Some(effect) = self.without_purges(index, effect) {
+                self.carry_out(index, effect);
+            }
         }
         let now = self.now;
         let node = &mut self.nodes[index];
@@ -85,6 +87,7 @@ impl World {
             Effect::AnswerWrite { ticket, result } => {
                 self.answers.insert(ticket, result);
             }
+            Effect::Purges(_) => unreachable!("`without_purges` runs them"),
             Effect::Tell(told) => {
                 if matches!(told, Told::Refused { .. }) {
                     self.counts.refused += 1;

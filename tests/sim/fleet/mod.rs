@@ -5,8 +5,10 @@
 //! NAME` replays it.
 
 mod authority;
+mod caches;
 mod carrier;
 mod checks;
+mod purging;
 mod world;
 
 mod chaos;
@@ -16,6 +18,7 @@ mod merging;
 mod overlay;
 mod pools;
 mod protection;
+mod purges;
 mod scripted;
 
 /// The seed of a run: the test's own, or the one asked for.

@@ -21,6 +21,7 @@ use tradewind::model::record::Body;
 
 use super::authority::{Authority, Follower, Next};
 use super::checks::Checks;
+use super::purging::{PurgeHappening, Purging};
 
 pub const SECOND: Duration = Duration::from_secs(1);
 pub const MS: Duration = Duration::from_millis(1);
@@ -33,6 +34,7 @@ pub struct World {
     pub faults: Faults,
     pub options: Options,
     pub counts: Counts,
+    pub purging: Purging,
     pub answers: BTreeMap<Ticket, Result<Vec<Written>, WriteRefused>>,
     pub(super) queue: BTreeMap<(Moment, u64), Happening>,
     sequence: u64,
@@ -120,6 +122,7 @@ pub(super) enum Happening {
     Offered { node: usize, life: u32, ledger: Box<tradewind::model::ledger::Ledger> },
     Stored { node: usize, life: u32, ticket: Ticket, keep: Box<StoredState> },
     Beacon,
+    Purge(PurgeHappening),
 }
 
 impl World {
@@ -133,6 +136,7 @@ impl World {
             faults: Faults::default(),
             options: options.clone(),
             counts: Counts::default(),
+            purging: Purging::default(),
             answers: BTreeMap::new(),
             queue: BTreeMap::new(),
             sequence: 0,
@@ -210,6 +214,7 @@ impl World {
         node.engine = Some(Engine::new(node.config.clone(), node.disk.clone(), seed, self.now));
         node.tick_at = None;
         self.drain(index);
+        self.start_cache(index);
     }
 
     /// Ends a node without a word; its disk keeps what was stored.
@@ -284,7 +289,7 @@ impl World {
         }
     }
 
-    fn stream_message(&mut self, index: usize, ticket: Ticket, message: StreamMessage) {
+    pub(super) fn stream_message(&mut self, index: usize, ticket: Ticket, message: StreamMessage) {
         if self.faults.black_holes.contains(&index) {
             self.counts.swallowed += 1;
             return;
@@ -396,6 +401,7 @@ impl World {
                 }
             }
             Happening::Beacon => self.beacon(),
+            Happening::Purge(happening) => self.purge_happens(happening),
         }
     }
 

@@ -95,7 +95,12 @@ impl Following {
             FromNode::Hello(_) => Err(Status::invalid_argument("hello comes once")),
             FromNode::HandIn(_) => Ok(()),
             FromNode::Report(report) => {
+                self.purge_positions.send_replace(report.purges.clone());
                 take_report(&self.shared, &self.node, self.stream, *report);
+                Ok(())
+            }
+            FromNode::Purges(update) => {
+                self.shared.purges.receive(update.batches);
                 Ok(())
             }
             FromNode::Ledger(delta) => self.take_ledger(delta).await,

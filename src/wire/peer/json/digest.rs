@@ -12,7 +12,7 @@ use super::parts::{BeaconJson, Binary, MarkJson, SignedHeadJson, SummaryJson, re
 use crate::model::digest::{Digest, DigestReply};
 use crate::model::peer::PeerCard;
 use crate::wire::error::WireError;
-use crate::wire::message::{Field, message};
+use crate::wire::message::{Field, fields, message};
 
 #[derive(Serialize, Deserialize)]
 struct SenderJson {
@@ -40,6 +40,8 @@ struct DigestJson {
     marks: Vec<MarkJson>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     orchestrator: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    purges: Option<String>,
 }
 
 /// The required fields of a digest, with any values.
@@ -67,13 +69,24 @@ struct ReplyJson {
     marks: Vec<MarkJson>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     orchestrator: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    purges: Option<String>,
 }
 
 message!(PeerCard as SenderJson { address: from, node: node, region: region });
 message!(Digest as DigestJson {
-    from, cluster, head, beacon, overrides, versions, marks, orchestrator
+    from, cluster, head, beacon, overrides, versions, marks, orchestrator, purges
 });
-message!(DigestReply as ReplyJson { head, beacon, overrides, want, newer, marks, orchestrator });
+message!(DigestReply as ReplyJson {
+    head, beacon, overrides, want, newer, marks, orchestrator, purges
+});
+
+fields! {
+    // A hash, which a JSON number would not hold exactly.
+    u64 as String: |it| format!("{it:016x}"), |wire, name| {
+        u64::from_str_radix(wire, 16).map_err(|_| WireError::Invalid(name))
+    };
+}
 
 /// A digest as JSON.
 pub(crate) fn digest_to_json(digest: &Digest) -> Vec<u8> {

@@ -37,6 +37,7 @@ fn digest() -> Digest {
         ],
         marks: vec![samples::override_of(None).mark()],
         orchestrator: String::new(),
+        purges: None,
     }
 }
 
@@ -49,6 +50,7 @@ fn reply() -> DigestReply {
         newer: vec![(samples::id("blog"), samples::version(9))],
         marks: vec![samples::override_of(None).mark()],
         orchestrator: String::new(),
+        purges: None,
     }
 }
 

@@ -48,6 +48,7 @@ fn report() -> Report {
         requests: 12,
         alarm: "fork".into(),
         neighbours: Some(0),
+        purges: None,
     }
 }
 

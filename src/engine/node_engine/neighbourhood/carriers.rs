@@ -1,0 +1,47 @@
+//! Keeps neighbours that carry purges, in a fleet where nodes of earlier releases carry none.
+
+use rand::seq::IndexedRandom;
+use rand_chacha::ChaCha8Rng;
+
+use crate::model::ids::PeerAddr;
+use crate::model::moment::Moment;
+use crate::model::peer::NeighbourKind;
+
+use super::Neighbourhood;
+
+/// Neighbours that carry purges: one may fail.
+const MIN_CARRIERS: usize = 2;
+
+impl Neighbourhood {
+    /// A digest of a peer has shown whether its release carries purges.
+    pub(in crate::engine::node_engine) fn note_carrier(&mut self, peer: PeerAddr, carries: bool) {
+        if carries {
+            self.without_purges.remove(&peer);
+        } else if self.active.contains_key(&peer) || self.passive.contains_key(&peer) {
+            self.without_purges.insert(peer);
+        }
+    }
+
+    /// Tries another candidate as a far neighbour while too few neighbours can carry purges. That adds
+    /// at most `MIN_CARRIERS` neighbours to the `far` ones.
+    pub(super) fn fill_carriers(&mut self, far: usize, now: Moment, rng: &mut ChaCha8Rng) {
+        if self.without_purges.is_empty() || self.answering().is_none() {
+            return;
+        }
+        let (active, passive) = (&self.active, &self.passive);
+        self.without_purges.retain(|peer| active.contains_key(peer) || passive.contains_key(peer));
+        let may_carry = |peer: &PeerAddr| !self.without_purges.contains(peer);
+        if self.addresses().filter(may_carry).count() >= MIN_CARRIERS {
+            return;
+        }
+        let measured = self.passive.iter().filter(|(_, candidate)| candidate.rtt.is_some());
+        let candidates: Vec<PeerAddr> = measured.map(|(peer, _)| *peer).filter(may_carry).collect();
+        let Some(candidate) = candidates.choose(rng).copied() else { return };
+        let held = self.of_kind(NeighbourKind::Far);
+        let replaced = held.iter().copied().find(|peer| !may_carry(peer));
+        if let Some(replaced) = replaced.filter(|_| held.len() >= far + MIN_CARRIERS) {
+            self.demote(replaced);
+        }
+        self.promote(candidate, NeighbourKind::Far, now);
+    }
+}

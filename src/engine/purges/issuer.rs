@@ -1,0 +1,161 @@
+//! Turns purges into the signed batches of one log.
+//!
+//! A purge that finds the issuer idle becomes a batch at once; later ones wait for the next batch. So a
+//! fleet verifies at most 20 signatures a second for each log, however many purges there are.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::model::ids::ClusterId;
+use crate::model::key::{PrivateKey, Signature};
+use crate::model::moment::{Moment, WallTime, millis};
+use crate::model::overrides::AuthorCertificate;
+use crate::model::purge::{LogId, Purge};
+use crate::model::purge_batch::{MAX_BATCH_BYTES, MAX_PURGES, PurgeBatch, content_hash};
+
+use super::logs::PurgeLogs;
+
+/// The shortest time between two batches.
+pub const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+/// Bytes of the purges that may wait for a batch: about a second of full batches.
+pub const MAX_QUEUED_BYTES: usize = 8 << 20;
+/// A log that was idle for this long is not continued. Others forget it after `LOG_RETENTION`, and would
+/// then take its next batch for one after a gap.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(7 * 86_400);
+
+/// The open log of one process. `R` identifies a request that waits for its batch.
+#[derive(Debug)]
+pub struct Issuer<R> {
+    salt: u64,
+    /// The log, number and time of the last batch.
+    last: Option<(LogId, u64, WallTime)>,
+    next_at: Moment,
+    queue: VecDeque<Queued<R>>,
+    queued_bytes: usize,
+}
+
+/// Who signs batches.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchSigner<'a> {
+    /// The fleet.
+    pub cluster: ClusterId,
+    /// The cluster key, or the key of a node.
+    pub key: &'a PrivateKey,
+    /// The author certificate of a node.
+    pub certificate: Option<&'a AuthorCertificate>,
+}
+
+/// Where the last purge of a request stands in a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// The log.
+    pub log: LogId,
+    /// The number of the batch.
+    pub number: u64,
+}
+
+#[derive(Debug)]
+struct Queued<R> {
+    purge: Purge,
+    is_awaited: bool,
+    /// Set on the last purge of a request.
+    request: Option<R>,
+}
+
+impl<R> Issuer<R> {
+    /// Opens a new log. `salt` must be random: a log id that is used twice loses purges.
+    pub fn new(salt: u64) -> Issuer<R> {
+        Issuer { salt, last: None, next_at: Moment::START, queue: VecDeque::new(), queued_bytes: 0 }
+    }
+
+    /// Queues the purges of one request.
+    ///
+    /// # Errors
+    /// Returns the request, and queues nothing, if it has no purge or if too many purges wait.
+    pub fn submit(&mut self, purges: Vec<Purge>, is_awaited: bool, request: R) -> Result<(), R> {
+        let bytes: usize = purges.iter().map(Purge::size).sum();
+        if purges.is_empty() || self.queued_bytes + bytes > MAX_QUEUED_BYTES {
+            return Err(request);
+        }
+        self.queued_bytes += bytes;
+        let queued = purges.into_iter().map(|purge| Queued { purge, is_awaited, request: None });
+        self.queue.extend(queued);
+        if let Some(last) = self.queue.back_mut() {
+            last.request = Some(request);
+        }
+        Ok(())
+    }
+
+    /// When `seal` makes the next batch; none while no purge waits.
+    pub fn deadline(&self) -> Option<Moment> {
+        (!self.queue.is_empty()).then_some(self.next_at)
+    }
+
+    /// Makes the next batch if it is due, and returns it with the requests that it completes. The caller
+    /// inserts it into `logs`.
+    pub fn seal(
+        &mut self,
+        signer: BatchSigner<'_>,
+        logs: &PurgeLogs,
+        now: Moment,
+        time: WallTime,
+    ) -> Option<(Arc<PurgeBatch>, Vec<R>)> {
+        self.deadline().filter(|due| now >= *due)?;
+        self.next_at = now + BATCH_INTERVAL;
+        let (mut purges, mut requests) = (Vec::new(), Vec::new());
+        let (mut bytes, mut is_awaited) = (0, false);
+        while let Some(next) = self.queue.front()
+            && purges.len() < MAX_PURGES
+            && (purges.is_empty() || bytes + next.purge.size() <= MAX_BATCH_BYTES)
+            && let Some(next) = self.queue.pop_front()
+        {
+            bytes += next.purge.size();
+            is_awaited |= next.is_awaited;
+            purges.push(next.purge);
+            requests.extend(next.request);
+        }
+        self.queued_bytes -= bytes;
+        let key = signer.key.public();
+        let number = self.next_number(logs, time);
+        let log = LogId::derive(&key, self.salt);
+        self.last = Some((log, number, time));
+        let batch = PurgeBatch {
+            cluster: signer.cluster,
+            log,
+            salt: self.salt,
+            number,
+            time,
+            is_awaited,
+            content: content_hash(&purges),
+            purges,
+            key,
+            certificate: signer.certificate.cloned(),
+            signature: Signature([0; 64]),
+        };
+        Some((Arc::new(batch.sign(signer.key)), requests))
+    }
+
+    /// Drops the purges that wait, and returns their requests.
+    pub fn abandon(&mut self) -> Vec<R> {
+        self.queued_bytes = 0;
+        self.queue.drain(..).filter_map(|queued| queued.request).collect()
+    }
+
+    /// Continues the log, or opens another one if it is forgotten here or may soon be elsewhere.
+    fn next_number(&mut self, logs: &PurgeLogs, time: WallTime) -> u64 {
+        let Some((log, number, last_time)) = self.last else { return 1 };
+        let is_recent = time.0.saturating_sub(last_time.0) < millis(MAX_IDLE_TIME);
+        if is_recent && logs.positions().get(log) == number {
+            return number + 1;
+        }
+        self.salt = self.salt.wrapping_add(1);
+        1
+    }
+}
+
+impl From<&PurgeBatch> for Receipt {
+    fn from(batch: &PurgeBatch) -> Receipt {
+        Receipt { log: batch.log, number: batch.number }
+    }
+}

@@ -1,0 +1,126 @@
+//! Decides from which neighbour a node pulls purges.
+//!
+//! Digests carry only a hash of the positions, which does not say who is ahead. A node therefore
+//! remembers its own recent hashes, and pulls from every peer whose hash it has never had. Invariant: at
+//! most one pull is under way.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::model::ids::PeerAddr;
+use crate::model::limits;
+use crate::model::moment::Moment;
+
+/// Own hashes that are remembered: several seconds of batches at the highest rate.
+const MAX_OWN_HASHES: usize = 128;
+/// Peers that are remembered: the neighbours, and as many others.
+const MAX_PEERS: usize = limits::NEIGHBOURS * 2;
+/// For how long a hash is not pulled again after a pull that brought nothing.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The hashes that peers have stated, and the pull that is under way.
+#[derive(Debug, Default)]
+pub(crate) struct PurgePeers {
+    peers: BTreeMap<PeerAddr, Peer>,
+    /// Hashes that this node has had, the newest last.
+    own_hashes: VecDeque<u64>,
+    pull: Option<Pull>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    hash: u64,
+    /// Whether it may have batches that this node lacks.
+    may_be_ahead: bool,
+    /// When a pull showed that it has nothing new at `hash`.
+    checked: Option<Moment>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Pull {
+    from: PeerAddr,
+    /// The peer's hash when the pull began.
+    hash: u64,
+    deadline: Moment,
+}
+
+impl PurgePeers {
+    /// This node's positions have moved.
+    pub(crate) fn moved_to(&mut self, hash: u64) {
+        if self.own_hashes.len() >= MAX_OWN_HASHES {
+            self.own_hashes.pop_front();
+        }
+        self.own_hashes.push_back(hash);
+        for peer in self.peers.values_mut().filter(|peer| peer.hash == hash) {
+            peer.may_be_ahead = false;
+        }
+    }
+
+    /// A peer has stated its hash. Returns whether this node has everything that the peer has.
+    pub(crate) fn stated(&mut self, address: PeerAddr, hash: u64, now: Moment) -> bool {
+        if self.peers.len() >= MAX_PEERS && !self.peers.contains_key(&address) {
+            self.peers.pop_first();
+        }
+        let same = self.peers.get(&address).filter(|peer| peer.hash == hash);
+        let checked = same.and_then(|peer| peer.checked);
+        let checked = checked.filter(|at| now.since(*at) < RECHECK_INTERVAL);
+        let is_covered = hash == 0 || checked.is_some() || self.own_hashes.contains(&hash);
+        self.peers.insert(address, Peer { hash, may_be_ahead: !is_covered, checked });
+        is_covered
+    }
+
+    /// Whether a peer has stated another hash than this one. Peers of earlier releases state none.
+    pub(crate) fn differs(&self, address: PeerAddr, hash: u64) -> bool {
+        self.peers.get(&address).is_some_and(|peer| peer.hash != hash)
+    }
+
+    /// The peers to pull from; none while a pull is under way.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = PeerAddr> + '_ {
+        let ahead = self.peers.iter().filter(|(_, peer)| peer.may_be_ahead && self.pull.is_none());
+        ahead.map(|(address, _)| *address)
+    }
+
+    /// Does not pull from this peer before it states its hash again.
+    pub(crate) fn skip(&mut self, address: PeerAddr) {
+        if let Some(peer) = self.peers.get_mut(&address) {
+            peer.may_be_ahead = false;
+        }
+    }
+
+    pub(crate) fn begin_pull(&mut self, from: PeerAddr, deadline: Moment) {
+        self.pull = self.peers.get(&from).map(|peer| Pull { from, hash: peer.hash, deadline });
+    }
+
+    /// A peer has answered a pull. After new batches it is asked again, because it may have more.
+    pub(crate) fn pulled(&mut self, from: PeerAddr, brought_batches: bool, now: Moment) {
+        let Some(pull) = self.pull.take_if(|pull| pull.from == from) else { return };
+        if let Some(peer) = self.peers.get_mut(&from)
+            && peer.hash == pull.hash
+            && !brought_batches
+        {
+            peer.may_be_ahead = false;
+            peer.checked = Some(now);
+        }
+    }
+
+    pub(crate) fn pull_failed(&mut self, from: PeerAddr) {
+        if self.pull.take_if(|pull| pull.from == from).is_some() {
+            self.skip(from);
+        }
+    }
+
+    /// Gives up a pull that takes too long, so that the next one goes to another peer.
+    pub(crate) fn expire(&mut self, now: Moment) {
+        if let Some(pull) = self.pull.filter(|pull| now >= pull.deadline) {
+            self.pull_failed(pull.from);
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Moment> {
+        self.pull.map(|pull| pull.deadline)
+    }
+
+    pub(crate) fn forget(&mut self, address: PeerAddr) {
+        self.peers.remove(&address);
+    }
+}

@@ -1,0 +1,195 @@
+//! Runs the engine's effects for purges: changes the cache, pulls from peers, and stores the batches of
+//! this node's own log.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use super::control_clients::ControlClients;
+use super::follow::Follow;
+use crate::control_port::background;
+use crate::engine::port::Input;
+use crate::engine::purges::issuer::Receipt;
+use crate::engine::purges::logs::{MAX_PAGE_BATCHES, PurgeLogs, RETAINED_BYTES};
+use crate::engine::purges::port::{PurgeEffect, PurgeInput, PurgeRefused};
+use crate::model::exchange::FromNode;
+use crate::model::purge::{AppliedPurges, Purge, PurgePositions};
+use crate::model::purge_batch::{PurgeBatch, PurgeUpdate};
+use crate::node::message::{Message, PurgeReply};
+use crate::proxy::applied_purges::PurgeProgress;
+use crate::proxy::cache::store::CacheStore;
+use crate::storage::journal::Journal;
+use crate::telemetry::clock::Clock;
+use crate::wire::purges::batch_proto::{decode_batch, encode_batch};
+
+/// The file of the batches that this node has issued, in its data directory.
+const FILE_NAME: &str = "purges.log";
+/// Batches that wait for the disk: three seconds at the highest rate.
+const MAX_UNSTORED_BATCHES: usize = 64;
+/// How often the engine is told the wall clock.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What the driver needs for purges.
+pub(crate) struct PurgeEffects {
+    cache: Arc<CacheStore>,
+    progress: PurgeProgress,
+    messages: mpsc::Sender<Message>,
+    clock: Clock,
+    unstored: mpsc::Sender<Unstored>,
+    waiting: BTreeMap<u64, PurgeReply>,
+    requests: u64,
+}
+
+/// A batch on its way to the disk, and the requests that wait for that.
+struct Unstored {
+    batch: Arc<PurgeBatch>,
+    /// What to store instead if the file is rewritten.
+    logs: PurgeLogs,
+    replies: Vec<PurgeReply>,
+}
+
+impl PurgeEffects {
+    /// Also starts the task that reads and writes the file, which ends when this is dropped.
+    pub(crate) fn start(
+        data: &Path,
+        cache: Arc<CacheStore>,
+        progress: PurgeProgress,
+        messages: mpsc::Sender<Message>,
+        clock: Clock,
+    ) -> PurgeEffects {
+        let (unstored, batches) = mpsc::channel(MAX_UNSTORED_BATCHES);
+        background::spawn(keep_file(data.join(FILE_NAME), batches, messages.clone(), clock));
+        let waiting = BTreeMap::new();
+        PurgeEffects { cache, progress, messages, clock, unstored, waiting, requests: 0 }
+    }
+
+    /// The input for purges that this node issues itself.
+    pub(super) fn issue(
+        &mut self,
+        purges: Vec<Purge>,
+        is_awaited: bool,
+        reply: PurgeReply,
+    ) -> Input {
+        self.requests += 1;
+        self.waiting.insert(self.requests, reply);
+        let (request, wall) = (self.requests, self.clock.wall());
+        Input::Purges(PurgeInput::Issue { request, purges, is_awaited, wall })
+    }
+
+    pub(super) fn run(
+        &mut self,
+        effect: PurgeEffect,
+        logs: &PurgeLogs,
+        clients: &ControlClients,
+        follow: &mut Follow,
+    ) {
+        match effect {
+            PurgeEffect::Apply { empty, batches, applied } => self.apply(empty, &batches, applied),
+            PurgeEffect::Alone(is_alone) => {
+                tracing::debug!(is_alone, "the node has lost or regained its sources of purges");
+                self.cache.set_alone(is_alone);
+            }
+            PurgeEffect::Pull { from, since } => {
+                let (peers, messages) = (clients.peers.clone(), self.messages.clone());
+                tokio::spawn(async move {
+                    let batches =
+                        peers.purges(from, &since).await.ok().map(|update| update.batches);
+                    let input = Input::Purges(PurgeInput::Pulled { from, batches });
+                    // The driver may have ended already.
+                    let _ = messages.send(Message::input(input)).await;
+                });
+            }
+            PurgeEffect::HandIn(batches) => {
+                follow.send(FromNode::Purges(PurgeUpdate { batches, positions: None }));
+            }
+            PurgeEffect::Issued { batch, requests } => {
+                let replies = requests.iter().filter_map(|request| self.waiting.remove(request));
+                let unstored = Unstored { batch, logs: logs.clone(), replies: replies.collect() };
+                if let Err(error) = self.unstored.try_send(unstored) {
+                    // The disk hangs. The batch is applied and on its way to the other nodes.
+                    error.into_inner().answer();
+                }
+            }
+            PurgeEffect::Refused { request, why } => self.refuse(request, why),
+        }
+    }
+
+    /// The only place where purges reach the cache.
+    fn apply(&self, empty: bool, batches: &[Arc<PurgeBatch>], applied: Arc<AppliedPurges>) {
+        self.progress.announce(applied.clone());
+        if empty {
+            if self.cache.statistics().entries > 0 {
+                tracing::warn!("emptied the cache, because purges are missing that nobody keeps");
+            }
+            self.cache.empty();
+        }
+        let now = self.clock.now();
+        for batch in batches.iter().filter(|batch| !batch.purges.is_empty()) {
+            self.cache.apply(&batch.purges, now);
+        }
+        self.progress.publish(applied);
+    }
+
+    fn refuse(&mut self, request: u64, why: PurgeRefused) {
+        if let Some(reply) = self.waiting.remove(&request) {
+            // The caller may have given up.
+            let _ = reply.send(Err(why));
+        }
+    }
+}
+
+impl Unstored {
+    fn answer(self) {
+        let receipt = Receipt::from(&*self.batch);
+        // A caller may have given up.
+        self.replies.into_iter().for_each(|reply| _ = reply.send(Ok(receipt)));
+    }
+}
+
+/// Gives the engine the batches of earlier processes, which other nodes may still lack. Then stores new
+/// ones, and tells the engine the time.
+async fn keep_file(
+    path: PathBuf,
+    mut batches: mpsc::Receiver<Unstored>,
+    messages: mpsc::Sender<Message>,
+    clock: Clock,
+) {
+    let opening =
+        tokio::task::spawn_blocking(move || Journal::open(path, 2 * RETAINED_BYTES as u64));
+    let Ok((mut journal, records)) = opening.await else { return };
+    // Sending fails only after the driver has ended, which also ends `batches`.
+    let send = |input| messages.send(Message::input(Input::Purges(input)));
+    for page in records.chunks(MAX_PAGE_BATCHES) {
+        let restored = page.iter().filter_map(|record| decode_batch(record).ok()).collect();
+        let _ = send(PurgeInput::Restored(restored)).await;
+    }
+    drop(records);
+    let mut ticks = tokio::time::interval(CLOCK_INTERVAL);
+    loop {
+        let unstored = tokio::select! {
+            unstored = batches.recv() => unstored,
+            _ = ticks.tick() => {
+                let _ = send(PurgeInput::Clock(clock.wall())).await;
+                continue;
+            }
+        };
+        let Some(unstored) = unstored else { return };
+        let Ok(kept) = tokio::task::spawn_blocking(move || store(journal, unstored)).await else {
+            return;
+        };
+        journal = kept;
+    }
+}
+
+fn store(mut journal: Journal, unstored: Unstored) -> Journal {
+    let start = PurgePositions::default();
+    let all = || unstored.logs.after(&start).map(|batch| encode_batch(batch)).collect();
+    if let Err(error) = journal.append(&[encode_batch(&unstored.batch)], all) {
+        tracing::error!(%error, "cannot store a purge; it still reaches the other nodes");
+    }
+    unstored.answer();
+    journal
+}

@@ -1,0 +1,124 @@
+//! Purges at a node: `POST /v1/purge`, and `GET /v1/purges` for people and for other nodes.
+//!
+//! A purge goes through an orchestrator if one takes it; otherwise this node issues it in its own log.
+//! A purge that is issued twice does no harm, so an orchestrator that does not answer needs no care.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::Bytes;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::state::PeerState;
+use crate::control_port::caller::{Caller, Right};
+use crate::control_port::problem;
+use crate::control_port::purge_endpoint::read_request;
+use crate::engine::purges::issuer::Receipt;
+use crate::engine::purges::port::PurgeRefused;
+use crate::model::purge_batch::PurgeUpdate;
+use crate::node::message::Message;
+use crate::node::peers::client::PROTOBUF;
+use crate::node::peers::purge_progress::Search;
+use crate::wire::purges::batch_proto::{encode_update, parse_positions};
+use crate::wire::purges::request::PurgeRequest;
+use crate::wire::purges::response::{LISTED_PURGES, Purged, list_json};
+
+/// How long the response waits until a purge has come back from the orchestrator to this node.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// POST purge.
+pub(super) async fn purge(
+    State(server): State<Arc<PeerState>>,
+    Extension(caller): Extension<Caller>,
+    body: Bytes,
+) -> Response {
+    let request = match read_request(&caller, &body) {
+        Ok(request) => request,
+        Err(response) => return *response,
+    };
+    let purged = match server.orchestrators.purge(&request).await {
+        Some(purged) => {
+            wait_until_applied(&server, purged.receipt).await;
+            Ok(purged)
+        }
+        None => issue_here(&server, request).await,
+    };
+    let refuse = |code, why: PurgeRefused| {
+        problem::response(StatusCode::SERVICE_UNAVAILABLE, code, &why.to_string())
+    };
+    match purged {
+        Ok(purged) => problem::json(StatusCode::OK, &purged.json()),
+        Err(why @ PurgeRefused::TooMany) => refuse("busy", why),
+        Err(why @ PurgeRefused::NotCertified) => refuse("not_certified", why),
+    }
+}
+
+async fn wait_until_applied(server: &PeerState, receipt: Receipt) {
+    let mut applied = server.purge_progress.subscribe();
+    let waiting = applied.wait_for(|applied| applied.positions.get(receipt.log) >= receipt.number);
+    // The orchestrator has the purge, so it also arrives if this takes longer.
+    drop(timeout(APPLY_TIMEOUT, waiting).await);
+}
+
+async fn issue_here(server: &PeerState, request: PurgeRequest) -> Result<Purged, PurgeRefused> {
+    let (reply, issued) = oneshot::channel();
+    let PurgeRequest { purges, wait } = request;
+    let message = Message::Purge { purges, is_awaited: wait.is_some(), reply };
+    server.notes.send(message).await.map_err(|_| PurgeRefused::TooMany)?;
+    let receipt = issued.await.map_err(|_| PurgeRefused::TooMany)??;
+    let Some(wait) = wait else { return Ok(Purged { receipt, progress: None }) };
+    let view = server.view.load_full();
+    let search = Search {
+        peers: &server.peers,
+        policy: &server.policy,
+        node: &server.node,
+        positions: view.purges.positions(),
+        receipt,
+    };
+    let neighbours = view.neighbours.iter().map(|neighbour| neighbour.card.clone()).collect();
+    Ok(Purged { receipt, progress: Some(search.run(neighbours, wait).await) })
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListQuery {
+    since: Option<String>,
+}
+
+/// GET purges: the recent ones as JSON, or for a node the batches beyond its positions.
+pub(super) async fn list(
+    State(server): State<Arc<PeerState>>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<ListQuery>, QueryRejection>,
+) -> Response {
+    let view = server.view.load();
+    let since = match query.map(|Query(query)| query.since) {
+        Ok(None) => {
+            let purges = list_json(&view.purges, LISTED_PURGES);
+            return problem::json(StatusCode::OK, &json!({ "purges": purges }));
+        }
+        Ok(Some(since)) => parse_positions(&since),
+        Err(_) => None,
+    };
+    // Batches have the queries of URLs, which the list hides.
+    if !caller.has(Right::Node) {
+        let detail = format!("{caller} may list purges only without a query");
+        return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
+    }
+    let Some(since) = since else {
+        return problem::bad_query("the query takes since=LOG:NUMBER,LOG:NUMBER");
+    };
+    // The view can be ahead of the cache for a moment, and those who wait rely on these positions.
+    let positions = Some(server.purge_progress.current().positions.clone());
+    let update = PurgeUpdate { batches: view.purges.page_after(&since), positions };
+    ([(CONTENT_TYPE, PROTOBUF)], encode_update(&update)).into_response()
+}

@@ -1,0 +1,131 @@
+//! Waits for a purge without an orchestrator: finds the nodes by following their lists of neighbours, and
+//! asks each for its positions.
+//!
+//! A node that no reachable node has as a neighbour is not found.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use http::StatusCode;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::client::{PeerClient, PeerError};
+use crate::engine::purges::issuer::Receipt;
+use crate::engine::purges::progress::Progress;
+use crate::model::ids::{NodeId, PeerAddr};
+use crate::model::peer::PeerCard;
+use crate::model::purge::PurgePositions;
+use crate::node::net::address_policy::PeerPolicy;
+
+/// Nodes that are asked at the same time.
+const MAX_CONCURRENT_VISITS: usize = 64;
+/// Addresses that are followed.
+const MAX_NODES: usize = 20_000;
+/// The pause before a node that lacks the batch is asked again.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What is known of one node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    Absent,
+    Waiting,
+    WithoutCache,
+    Applied,
+}
+
+/// One search through the fleet.
+pub(crate) struct Search<'a> {
+    pub(crate) peers: &'a PeerClient,
+    pub(crate) policy: &'a PeerPolicy,
+    /// This node, which has applied the batch.
+    pub(crate) node: &'a NodeId,
+    /// Its positions: others answer with only the batches beyond them.
+    pub(crate) positions: &'a PurgePositions,
+    pub(crate) receipt: Receipt,
+}
+
+/// The result of asking one node.
+struct Visit {
+    card: PeerCard,
+    state: State,
+    neighbours: Vec<PeerCard>,
+}
+
+impl Search<'_> {
+    /// Returns when all nodes that can be found have the batch, or after `wait`.
+    pub(crate) async fn run(&self, neighbours: Vec<PeerCard>, wait: Duration) -> Progress {
+        let deadline = Instant::now() + wait;
+        let mut found: BTreeMap<PeerAddr, (PeerCard, State)> = BTreeMap::new();
+        let (mut unvisited, mut visits) = (BTreeSet::new(), JoinSet::new());
+        let mut named = neighbours;
+        loop {
+            for card in named.drain(..) {
+                let is_new = !found.contains_key(&card.address) && found.len() < MAX_NODES;
+                let is_own = card.node.as_ref() == Some(self.node);
+                if is_new && !is_own && self.policy.allows(card.address) {
+                    unvisited.insert(card.address);
+                    found.insert(card.address, (card, State::Waiting));
+                }
+            }
+            while visits.len() < MAX_CONCURRENT_VISITS
+                && let Some(address) = unvisited.pop_first()
+            {
+                let (card, positions) = (found[&address].0.clone(), self.positions.clone());
+                visits.spawn(visit(self.peers.clone(), card, positions, self.receipt));
+            }
+            let Ok(Some(visit)) = timeout_at(deadline, visits.join_next()).await else { break };
+            if let Ok(Visit { card, state, neighbours }) = visit {
+                found.insert(card.address, (card, state));
+                named = neighbours;
+            }
+        }
+        self.count(found.into_values())
+    }
+
+    /// A node that was found at several addresses is counted once, with the best of its states.
+    fn count(&self, found: impl Iterator<Item = (PeerCard, State)>) -> Progress {
+        let mut by_name = BTreeMap::from([(self.node.to_string(), State::Applied)]);
+        for (card, state) in found {
+            let name = card.node.map_or_else(|| card.address.to_string(), |node| node.to_string());
+            let best = by_name.entry(name).or_insert(state);
+            *best = state.max(*best);
+        }
+        let mut progress = Progress { by_neighbours: true, ..Progress::default() };
+        for (name, state) in by_name {
+            match state {
+                State::Absent => progress.absent.add(&name),
+                State::Waiting => progress.waiting.add(&name),
+                State::WithoutCache => progress.without_cache += 1,
+                State::Applied => progress.applied += 1,
+            }
+        }
+        progress
+    }
+}
+
+/// Asks a node for its neighbours, and then for its positions until it has the batch.
+async fn visit(
+    peers: PeerClient,
+    card: PeerCard,
+    since: PurgePositions,
+    receipt: Receipt,
+) -> Visit {
+    let Ok((neighbours, own_card, _)) = peers.neighbours(card.address).await else {
+        return Visit { card, state: State::Absent, neighbours: Vec::new() };
+    };
+    let state = loop {
+        match peers.purges(card.address, &since).await.map(|update| update.positions) {
+            Ok(Some(positions)) if positions.get(receipt.log) >= receipt.number => {
+                break State::Applied;
+            }
+            Ok(_) => sleep(POLL_INTERVAL).await,
+            // Earlier releases answer 403 to a node for every path that they do not know.
+            Err(PeerError::Status(StatusCode::NOT_FOUND | StatusCode::FORBIDDEN)) => {
+                break State::WithoutCache;
+            }
+            Err(_) => break State::Absent,
+        }
+    };
+    Visit { card: own_card.unwrap_or(card), state, neighbours }
+}

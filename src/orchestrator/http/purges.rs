@@ -1,0 +1,55 @@
+//! Purges over HTTP: `POST /v1/purge`, the only endpoint of this port with a body, and the list.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::response::Response;
+use http::StatusCode;
+use serde_json::json;
+
+use crate::control_port::access::{Access, refused};
+use crate::control_port::caller::Caller;
+use crate::control_port::problem;
+use crate::control_port::purge_endpoint::{read_request, too_large};
+use crate::orchestrator::shared::Shared;
+use crate::wire::purges::request::MAX_REQUEST_BYTES;
+use crate::wire::purges::response::{LISTED_PURGES, list_json};
+
+/// How long a client may take to send the body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// POST purge.
+pub(super) async fn purge(
+    State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+) -> Response {
+    if let Err(problem) = Access::check_post(&request) {
+        return refused(&problem);
+    }
+    let reading = axum::body::to_bytes(request.into_body(), MAX_REQUEST_BYTES);
+    let body = match tokio::time::timeout(BODY_TIMEOUT, reading).await {
+        Ok(Ok(body)) => body,
+        Ok(Err(_)) => return too_large(),
+        Err(_) => {
+            let detail = "the body was not received in time";
+            return problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail);
+        }
+    };
+    let request = match read_request(&caller, &body) {
+        Ok(request) => request,
+        Err(response) => return *response,
+    };
+    match shared.purges.issue(request, &shared.fleet).await {
+        Ok(purged) => problem::json(StatusCode::OK, &purged.json()),
+        Err(why) => problem::response(StatusCode::SERVICE_UNAVAILABLE, "busy", &why.to_string()),
+    }
+}
+
+/// GET purges.
+pub(super) async fn list(State(shared): State<Arc<Shared>>) -> Response {
+    let purges = list_json(&shared.purges.logs(), LISTED_PURGES);
+    problem::json(StatusCode::OK, &json!({ "purges": purges }))
+}

@@ -1,0 +1,220 @@
+//! The purge logs of an orchestrator: its own log, which is new at each start, and those of others.
+//!
+//! One task seals the batches and stores them. Streams read the published logs through a cursor. Purges
+//! do not touch the ledger, so they also work while the orchestrator is fenced or etcd is down.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::fleet::state::FleetState;
+use super::identity::ClusterIdentity;
+use crate::engine::purges::issuer::{BatchSigner, Issuer, Receipt};
+use crate::engine::purges::logs::{Inserted, PurgeLogs, RETAINED_BYTES};
+use crate::engine::purges::port::PurgeRefused;
+use crate::engine::purges::progress::Progress;
+use crate::model::purge::{Purge, PurgePositions};
+use crate::model::purge_batch::PurgeBatch;
+use crate::storage::journal::Journal;
+use crate::wire::purges::batch_proto::{decode_batch, encode_batch};
+use crate::wire::purges::request::PurgeRequest;
+use crate::wire::purges::response::Purged;
+
+/// The file of the batches, in the data directory.
+const FILE_NAME: &str = "purges.log";
+/// Requests that wait for the task.
+const MAX_QUEUED_REQUESTS: usize = 1_024;
+/// How often a caller that waits for the nodes looks at their reports.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often old logs are forgotten.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The logs, and the way to the task that adds to this orchestrator's own.
+pub(crate) struct Purges {
+    cluster: Arc<ClusterIdentity>,
+    logs: watch::Sender<PurgeLogs>,
+    requests: mpsc::Sender<Submission>,
+}
+
+/// Seals and stores batches.
+pub(crate) struct PurgeWriter {
+    purges: Arc<Purges>,
+    requests: mpsc::Receiver<Submission>,
+    issuer: Issuer<Reply>,
+    /// None only after a write has panicked.
+    journal: Option<Journal>,
+    /// What the journal has.
+    stored: PurgePositions,
+    has_failed: bool,
+}
+
+struct Submission {
+    purges: Vec<Purge>,
+    is_awaited: bool,
+    reply: Reply,
+}
+
+type Reply = oneshot::Sender<Receipt>;
+
+impl Purges {
+    /// Reads the batches that earlier processes have stored. This blocks.
+    pub(crate) fn open(data: &Path, cluster: Arc<ClusterIdentity>) -> (Arc<Purges>, PurgeWriter) {
+        let (journal, records) = Journal::open(data.join(FILE_NAME), 2 * RETAINED_BYTES as u64);
+        let (sender, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
+        let purges = Arc::new(Purges { cluster, logs: watch::Sender::default(), requests: sender });
+        purges.receive(records.iter().filter_map(|record| decode_batch(record).ok()).collect());
+        let writer = PurgeWriter {
+            stored: purges.logs().positions().clone(),
+            purges: purges.clone(),
+            requests,
+            issuer: Issuer::new(rand::random()),
+            journal: Some(journal),
+            has_failed: false,
+        };
+        (purges, writer)
+    }
+
+    /// A snapshot of the logs.
+    pub(crate) fn logs(&self) -> PurgeLogs {
+        self.logs.borrow().clone()
+    }
+
+    /// A receiver that is notified of new batches.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<PurgeLogs> {
+        self.logs.subscribe()
+    }
+
+    /// Issues purges whose rights were checked, and waits for the nodes if the request says so.
+    pub(crate) async fn issue(
+        &self,
+        request: PurgeRequest,
+        fleet: &FleetState,
+    ) -> Result<Purged, PurgeRefused> {
+        let (reply, issued) = oneshot::channel();
+        let PurgeRequest { purges, wait } = request;
+        let submission = Submission { purges, is_awaited: wait.is_some(), reply };
+        self.requests.try_send(submission).map_err(|_| PurgeRefused::TooMany)?;
+        let receipt = issued.await.map_err(|_| PurgeRefused::TooMany)?;
+        let Some(wait) = wait else { return Ok(Purged { receipt, progress: None }) };
+        let deadline = fleet.clock.now() + wait;
+        let mut pause = POLL_INTERVAL;
+        loop {
+            let progress = Progress::of(&fleet.followers(), receipt);
+            if progress.is_complete() || fleet.clock.now() >= deadline {
+                return Ok(Purged { receipt, progress: Some(progress) });
+            }
+            tokio::time::sleep(pause).await;
+            // Each look reads all nodes, and one frozen node keeps every caller waiting.
+            pause = pause.mul_f64(1.2).min(POLL_INTERVAL * 25);
+        }
+    }
+
+    /// Verifies and takes batches of a node, a colleague or the disk.
+    pub(crate) fn receive(&self, batches: Vec<Arc<PurgeBatch>>) {
+        let (cluster, mut invalid) = (&self.cluster, 0_usize);
+        for batch in batches {
+            if !self.logs.borrow().lacks(&batch) {
+                continue;
+            }
+            if batch.cluster != cluster.id || !batch.is_trusted(cluster.trust()) {
+                invalid += 1;
+                continue;
+            }
+            // A node that joined after a key rotation cannot verify what a former key has signed.
+            let root = batch.certificate.as_ref().map_or(batch.key, |node| node.issuer);
+            if root == cluster.keys.key.public() {
+                self.insert(batch);
+            } else {
+                let unsigned = PurgeBatch { certificate: None, ..PurgeBatch::clone(&batch) };
+                self.insert(Arc::new(unsigned.sign(&cluster.keys.key)));
+            }
+        }
+        if invalid > 0 {
+            tracing::warn!(batches = invalid, "ignored purges that no trusted key has signed");
+        }
+    }
+
+    fn insert(&self, batch: Arc<PurgeBatch>) {
+        self.logs.send_if_modified(|logs| logs.insert(batch) != Inserted::Known);
+    }
+}
+
+impl PurgeWriter {
+    /// Runs until the orchestrator stops.
+    pub(crate) async fn run(mut self, stopping: CancellationToken) {
+        let clock = self.purges.cluster.clock;
+        let mut changed = self.purges.subscribe();
+        let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
+        loop {
+            let due = self.issuer.deadline();
+            let due_at = clock.instant(due.unwrap_or_default());
+            tokio::select! {
+                Some(submission) = self.requests.recv() => self.submit(submission),
+                () = tokio::time::sleep_until(due_at.into()), if due.is_some() => {}
+                _ = changed.changed() => {}
+                _ = expiry.tick() => {
+                    // No stream has anything to send because of this.
+                    self.purges.logs.send_if_modified(|logs| {
+                        logs.expire(clock.wall());
+                        false
+                    });
+                }
+                () = stopping.cancelled() => return,
+            }
+            while let Ok(submission) = self.requests.try_recv() {
+                self.submit(submission);
+            }
+            let sealed = self.seal();
+            self.store().await;
+            if let Some((receipt, replies)) = sealed {
+                // A caller may have given up.
+                replies.into_iter().for_each(|reply| _ = reply.send(receipt));
+            }
+        }
+    }
+
+    fn submit(&mut self, Submission { purges, is_awaited, reply }: Submission) {
+        // Dropping the reply tells the caller that too many purges wait.
+        drop(self.issuer.submit(purges, is_awaited, reply));
+    }
+
+    /// Publishes the next batch if it is due. It may reach nodes before it reaches the disk, because
+    /// no later process continues this log.
+    fn seal(&mut self) -> Option<(Receipt, Vec<Reply>)> {
+        let ClusterIdentity { id, keys, clock, .. } = &*self.purges.cluster;
+        let signer = BatchSigner { cluster: *id, key: &keys.key, certificate: None };
+        let logs = self.purges.logs();
+        let (batch, replies) = self.issuer.seal(signer, &logs, clock.now(), clock.wall())?;
+        let receipt = Receipt::from(&*batch);
+        self.purges.insert(batch);
+        Some((receipt, replies))
+    }
+
+    /// Syncs the batches that the disk lacks. Purges go on if the disk fails: the nodes keep them, too.
+    async fn store(&mut self) {
+        let logs = self.purges.logs();
+        let records: Vec<Vec<u8>> = logs.after(&self.stored).map(|new| encode_batch(new)).collect();
+        if records.is_empty() {
+            return;
+        }
+        let Some(mut journal) = self.journal.take() else { return };
+        self.stored.clone_from(logs.positions());
+        let writing = tokio::task::spawn_blocking(move || {
+            let start = PurgePositions::default();
+            let all = || logs.after(&start).map(|batch| encode_batch(batch)).collect();
+            let written = journal.append(&records, all);
+            (journal, written)
+        });
+        let Ok((journal, written)) = writing.await else { return };
+        self.journal = Some(journal);
+        if let Err(error) = &written
+            && !self.has_failed
+        {
+            tracing::error!(%error, "cannot store purges; they still reach the connected nodes");
+        }
+        self.has_failed = written.is_err();
+    }
+}

@@ -1,0 +1,42 @@
+//! The service that issues and lists purges.
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+
+use super::Reply;
+use crate::control_port::caller::Caller;
+use crate::control_port::purge_rights::limit_purges;
+use crate::orchestrator::fleet::state::FleetState;
+use crate::orchestrator::purges::Purges;
+use crate::wire::proto;
+use crate::wire::proto::purge_service_server::PurgeService;
+use crate::wire::purges::request::PurgeRequest;
+use crate::wire::purges::response::{LISTED_PURGES, list_message};
+
+/// Passes calls to the purge logs.
+pub(super) struct PurgeCalls {
+    pub(super) purges: Arc<Purges>,
+    pub(super) fleet: Arc<FleetState>,
+}
+
+#[tonic::async_trait]
+impl PurgeService for PurgeCalls {
+    async fn purge(&self, request: Request<proto::PurgeRequest>) -> Reply<proto::PurgeResponse> {
+        let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Trusted);
+        let mut request = PurgeRequest::from_message(request.into_inner())
+            .map_err(|invalid| Status::invalid_argument(invalid.to_string()))?;
+        limit_purges(&caller, &mut request.purges).map_err(Status::permission_denied)?;
+        match self.purges.issue(request, &self.fleet).await {
+            Ok(purged) => Ok(Response::new(purged.message())),
+            Err(refused) => Err(Status::resource_exhausted(refused.to_string())),
+        }
+    }
+
+    async fn list_purges(
+        &self,
+        _: Request<proto::ListPurgesRequest>,
+    ) -> Reply<proto::ListPurgesResponse> {
+        Ok(Response::new(list_message(&self.purges.logs(), LISTED_PURGES)))
+    }
+}

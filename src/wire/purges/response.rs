@@ -1,0 +1,124 @@
+//! The answer to a purge, and the list of recent purges, as protobuf and as JSON.
+//!
+//! Invariant: a list never shows the query of a URL, which may contain a secret.
+
+use serde_json::{Value, json};
+
+use super::batch_proto::purge_message;
+use crate::engine::purges::issuer::Receipt;
+use crate::engine::purges::logs::PurgeLogs;
+use crate::engine::purges::progress::{NodeNames, Progress};
+use crate::model::purge::LogId;
+use crate::wire::error::WireError;
+use crate::wire::proto;
+use crate::wire::proto::purge::Scope;
+
+/// Purges in `tradewind purge --list` and `GET /v1/purges`.
+pub(crate) const LISTED_PURGES: usize = 100;
+/// Purges in the document of the dashboard.
+pub(crate) const DASHBOARD_PURGES: usize = 20;
+
+/// What became of a request to purge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Purged {
+    pub(crate) receipt: Receipt,
+    /// Only if the caller has waited.
+    pub(crate) progress: Option<Progress>,
+}
+
+impl Purged {
+    pub(crate) fn message(self) -> proto::PurgeResponse {
+        let progress = self.progress.map(|progress| proto::PurgeProgress {
+            applied: progress.applied,
+            without_cache: progress.without_cache,
+            waiting: progress.waiting.count,
+            waiting_nodes: progress.waiting.names,
+            absent: progress.absent.count,
+            absent_nodes: progress.absent.names,
+        });
+        let Receipt { log, number } = self.receipt;
+        proto::PurgeResponse { log: log.to_string(), number, progress }
+    }
+
+    pub(crate) fn from_message(message: proto::PurgeResponse) -> Result<Purged, WireError> {
+        let log = LogId::parse(&message.log).ok_or(WireError::Invalid("log"))?;
+        let progress = message.progress.map(|progress| Progress {
+            applied: progress.applied,
+            without_cache: progress.without_cache,
+            waiting: NodeNames { count: progress.waiting, names: progress.waiting_nodes },
+            absent: NodeNames { count: progress.absent, names: progress.absent_nodes },
+            by_neighbours: false,
+        });
+        Ok(Purged { receipt: Receipt { log, number: message.number }, progress })
+    }
+
+    /// The body of the response to `POST /v1/purge`.
+    pub(crate) fn json(&self) -> Value {
+        let mut body =
+            json!({ "log": self.receipt.log.to_string(), "number": self.receipt.number });
+        if let Some(progress) = &self.progress {
+            body["progress"] = json!({
+                "complete": progress.is_complete(),
+                "applied": progress.applied,
+                "withoutCache": progress.without_cache,
+                "waiting": progress.waiting.count,
+                "waitingNodes": progress.waiting.names,
+                "absent": progress.absent.count,
+                "absentNodes": progress.absent.names,
+                "byNeighbours": progress.by_neighbours,
+            });
+        }
+        body
+    }
+}
+
+/// The newest purges as a message.
+pub(crate) fn list_message(logs: &PurgeLogs, count: usize) -> proto::ListPurgesResponse {
+    let listed = logs.recent(count).into_iter().map(|(batch, purge)| {
+        let mut purge = purge_message(purge);
+        if let Some(Scope::Url(url)) = &mut purge.scope
+            && let Some(query) = url.find('?')
+        {
+            url.replace_range(query.., "?...");
+        }
+        proto::ListedPurge {
+            purge: Some(purge),
+            time_ms: batch.time.0,
+            log: batch.log.to_string(),
+            number: batch.number,
+            node: batch.certificate.as_ref().map(|own| own.node.to_string()).unwrap_or_default(),
+        }
+    });
+    proto::ListPurgesResponse { purges: listed.collect() }
+}
+
+/// The newest purges as a JSON array.
+pub(crate) fn list_json(logs: &PurgeLogs, count: usize) -> Value {
+    listed_json(&list_message(logs, count))
+}
+
+/// The same from a message.
+pub(crate) fn listed_json(message: &proto::ListPurgesResponse) -> Value {
+    let rows = message.purges.iter().filter_map(|listed| {
+        let purge = listed.purge.as_ref()?;
+        let (kind, value) = match &purge.scope {
+            Some(Scope::Url(url)) => ("url", url.as_str()),
+            Some(Scope::Prefix(prefix)) => ("prefix", prefix.as_str()),
+            Some(Scope::Tag(tag)) => ("tag", tag.as_str()),
+            None => ("all", ""),
+        };
+        Some(json!({
+            "at": listed.time_ms,
+            "hosts": purge.hosts,
+            "kind": kind,
+            "value": value,
+            "soft": purge.soft,
+            "author": purge.author,
+            "rulePrefixes": purge.rule_prefixes,
+            "node": listed.node,
+            "log": listed.log,
+            "number": listed.number,
+        }))
+    });
+    rows.collect()
+}
