@@ -64,6 +64,11 @@ reflection: release
 kubernetes: release
     tests/system/kubernetes.sh {{ binary }}
 
+# The Helm chart with a real API server (needs root, helm and the tools of `kubernetes`)
+[group('system tests')]
+helm: release
+    tests/system/helm.py {{ binary }}
+
 # Generated configurations in real Traefik and, imported, in a node (needs traefik)
 [group('system tests')]
 traefik count="200" *seed: release

@@ -58,4 +58,5 @@ mod specification;
 mod starting;
 mod sync_prefix;
 mod tidy;
+mod uploads;
 mod wire;

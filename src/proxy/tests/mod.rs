@@ -49,6 +49,7 @@ mod records;
 mod redirects;
 mod refusals;
 mod refused_streams;
+mod relay_balancer;
 mod relay_health;
 mod relay_probes;
 mod relay_versions;

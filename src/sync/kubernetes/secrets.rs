@@ -192,7 +192,10 @@ impl SecretSync {
                 Err(failure) => {
                     plan.add_fault(secret, &failure.summary());
                     refused_names.extend(names);
-                    result = result.and(Err(failure));
+                    // One team's wrong certificate is no failure of this process.
+                    if !failure.is_configuration() {
+                        result = result.and(Err(failure));
+                    }
                 }
             }
         }
