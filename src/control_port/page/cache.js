@@ -1,14 +1,18 @@
 // The response cache: what it answers for each rule, why responses are not stored, and recent purges.
 
-import { h } from "./dom.js";
-import { count, percent, plural, words } from "./format.js";
+import { h, name } from "./dom.js";
+import { count, percent, plural, time, visible, words } from "./format.js";
 import { ruleLink, shortened, state, table } from "./tables.js";
 
 /** Rules that are shown at first. */
 const ROWS = 6;
+/** Purges that are shown at first. */
+const PURGE_ROWS = 3;
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];
 
-export function cache(fleet, ui) {
+export const cache = (fleet, ui) => [...traffic(fleet, ui), ...purges(fleet, ui)];
+
+function traffic(fleet, ui) {
   if (!fleet.cache) return [];
   const { hitShare, entries, bytes, limitBytes, rules = [] } = fleet.cache;
   const { shown, more } = shortened(rules, ROWS, "cache", ui);
@@ -22,6 +26,28 @@ export function cache(fleet, ui) {
     more,
   ];
 }
+
+function purges(fleet, ui) {
+  const all = (fleet.purges ?? []).map((purge, index) => ({ ...purge, index }));
+  if (all.length === 0) return [];
+  const { shown, more } = shortened(all, PURGE_ROWS, "purges", ui);
+  return [
+    h(fleet.cache ? "h3" : "h2", { class: fleet.cache ? "part" : null }, "Recent purges"),
+    table("purges", PURGE_COLUMNS, shown, { key: (purge) => `purge ${purge.index}` }),
+    more,
+  ];
+}
+
+const PURGE_COLUMNS = [
+  { title: "time", cell: (purge) => time(purge.at) },
+  { title: "purged", cell: ({ kind, value, soft }) => [
+    kind === "all" ? "everything" : [`${words(kind)} `, h("code", {}, visible(value))],
+    soft ? h("small", {}, " soft") : null,
+  ] },
+  { title: "hosts", cell: ({ hosts }) => (hosts?.length ? name(visible(hosts.join(", "))) : "all") },
+  { title: "by", cell: ({ author, node }) => [name(visible(author)),
+    node ? h("small", {}, " at ", name(visible(node))) : null] },
+];
 
 const columns = (fleet) => [
   { title: "rule", cell: (rule) => ruleLink(rule.id, fleet) },

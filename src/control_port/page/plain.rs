@@ -281,6 +281,13 @@ fn cache(out: &mut Markup, document: &Value) {
         vec![cell(&rule["id"]), rate(rule), percent(&rule["hitShare"]), reason]
     });
     out.table("Cache", &["rule", "requests/s", "from cache", "not stored"], rows);
+    let rows = list(&document["purges"]).iter().map(|purge| {
+        let hosts: Vec<&str> = list(&purge["hosts"]).iter().map(text).collect();
+        let mut row = vec![date(&purge["at"]), hosts.join(", ")];
+        row.extend(cells(purge, &["kind", "value", "author"]));
+        row
+    });
+    out.table("Recent purges", &["time (UTC)", "hosts", "kind", "value", "author"], rows);
 }
 
 fn certificates(out: &mut Markup, document: &Value) {

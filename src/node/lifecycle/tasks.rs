@@ -150,23 +150,30 @@ pub(super) fn start_tasks(
     background::spawn(bucket_levels::run(limits.clone(), peers.clone(), over.clone()));
     background::spawn(limit_reports::run(limits, peers.clone(), messages.clone(), over.clone()));
     background::spawn(priors::run(view, routes, peers.clone(), clock, active, over.clone()));
-    let counters = (server.published.clone(), server.requests.clone());
-    let limiter = server.shared_limits.limiter.clone();
     let own = options.joined.as_ref().map(|joined| joined.tls.clone());
     let certificates = OwnCertificates::new(options.traffic.certificates.clone(), own);
-    let (activator, view) = (server.activator.clone(), server.view.clone());
-    let sources = server.auth_sources.clone();
-    let relays = RelayProblems::new(server.relay_access());
-    let summarizer =
-        Summarizer::new(counters, limiter, sources, relays, activator, view, (clock, certificates));
     background::spawn(traffic_summary::run(
-        summarizer,
+        summarizer(server, certificates),
         server.page.clone(),
         messages.clone(),
         over.clone(),
     ));
     background::spawn(count_requests(server.requests.clone(), messages, over));
     file_read
+}
+
+fn summarizer(server: &peer_server::PeerState, certificates: OwnCertificates) -> Summarizer {
+    let sources = traffic_summary::SummarySources {
+        routes: server.published.clone(),
+        requests: server.requests.clone(),
+        limiter: server.shared_limits.limiter.clone(),
+        auth_sources: server.auth_sources.clone(),
+        cache_store: server.cache_store.clone(),
+        activator: server.activator.clone(),
+        view: server.view.clone(),
+        clock: server.clock,
+    };
+    Summarizer::new(sources, RelayProblems::new(server.relay_access()), certificates)
 }
 
 /// Renews the certificate, and gets the first one for a provisional node.

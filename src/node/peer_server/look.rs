@@ -24,7 +24,7 @@ use crate::model::head::Position;
 use crate::model::moment::millis;
 use crate::model::readiness::NotReadyCause;
 use crate::node::peers::client::{PROTOBUF, SUMMARY_HEADER};
-use crate::node::reports::readiness;
+use crate::node::reports::{cache_summary, readiness};
 use crate::node::traffic::limits;
 use crate::telemetry::metric_text::{own_expiry, samples, value};
 use crate::wire::stream::traffic_proto;
@@ -242,6 +242,7 @@ fn scrape(server: &PeerState) -> String {
     let mut text = String::new();
     write_process(server, &mut text);
     server.requests.write(&mut text);
+    cache_summary::write_metrics(server.cache_store.statistics(), &mut text);
     server.shared_limits.write_metrics(&mut text);
     readiness::write_metrics(&server.published.load(), &mut text);
     let verdicts = verdicts.into_iter().map(|(target, check, well)| {

@@ -1,11 +1,13 @@
-//! The part of a traffic summary that covers the response cache.
+//! What a node reports of its response cache: a part of each traffic summary, and the store's metrics.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::model::cache_traffic::{CacheSize, CacheSummary, RuleCacheTraffic};
 use crate::model::traffic::Requests;
+use crate::proxy::cache::store::Statistics;
 use crate::proxy::routes::active::ActiveRoute;
+use crate::telemetry::metric_text;
 
 /// Rules in a summary; fewer fit into a message.
 const RULES_MAX: usize = 64;
@@ -14,8 +16,9 @@ const RULES_MAX: usize = 64;
 /// rules with requests in that time.
 pub(super) fn summarize(
     busy: &[(Requests, &Arc<ActiveRoute>)],
-    size: CacheSize,
+    store: Statistics,
 ) -> Option<CacheSummary> {
+    let size = CacheSize { bytes: store.bytes, limit_bytes: store.limit, entries: store.entries };
     let mut summary = CacheSummary { size, ..CacheSummary::default() };
     for (_, route) in busy {
         let Some(counters) = route.payload.stats.counters.used_cache() else { continue };
@@ -30,4 +33,24 @@ pub(super) fn summarize(
     rules.sort_by_key(|rule| Reverse((rule.requests.hidden_failures, rule.requests.total())));
     rules.truncate(RULES_MAX);
     (!rules.is_empty() || size.entries > 0).then_some(summary)
+}
+
+/// Writes the gauges and counters of the store as Prometheus text.
+pub(crate) fn write_metrics(store: Statistics, out: &mut String) {
+    let gauges = [
+        ("tradewind_cache_bytes", store.bytes, "Memory that the cache uses."),
+        ("tradewind_cache_limit_bytes", store.limit, "Memory that the cache may use now."),
+        ("tradewind_cache_entries", store.entries, "Keys in the cache."),
+    ];
+    for (name, value, help) in gauges {
+        metric_text::value(name, "gauge", help, value, out);
+    }
+    let counters = [
+        ("tradewind_cache_evictions_total", store.evictions, "Keys removed for lack of room."),
+        ("tradewind_cache_purges_total", store.purges, "Purges that were applied."),
+        ("tradewind_cache_emptied_total", store.emptied, "How often the whole cache was dropped."),
+    ];
+    for (name, value, help) in counters {
+        metric_text::value(name, "counter", help, value, out);
+    }
 }

@@ -1,6 +1,6 @@
 //! What a node reports about itself: metrics, problems, traffic summaries and the dashboard.
 
-mod cache_summary;
+pub(super) mod cache_summary;
 pub(super) mod dashboard;
 pub(super) mod limit_reports;
 pub(super) mod metrics;

@@ -27,6 +27,7 @@ use crate::model::traffic::{
 use crate::node::activation::Activator;
 use crate::node::message::Message;
 use crate::node::view::View;
+use crate::proxy::cache::store::CacheStore;
 use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
 use crate::proxy::routes::auth_sources::AuthSources;
@@ -35,19 +36,25 @@ use crate::routing::cell::Standing;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::request_metrics::RequestMetrics;
 
+/// The parts of a node that summaries are made from.
+pub(crate) struct SummarySources {
+    pub(crate) routes: Arc<ArcSwap<Routes>>,
+    pub(crate) requests: Arc<RequestMetrics>,
+    pub(crate) limiter: Arc<RateLimiter>,
+    pub(crate) auth_sources: Arc<AuthSources>,
+    pub(crate) cache_store: Arc<CacheStore>,
+    pub(crate) activator: Activator,
+    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) clock: Clock,
+}
+
 /// Makes the summaries.
 pub(crate) struct Summarizer {
-    routes: Arc<ArcSwap<Routes>>,
-    requests: Arc<RequestMetrics>,
-    limiter: Arc<RateLimiter>,
-    auth_sources: Arc<AuthSources>,
+    node: SummarySources,
     relay_problems: RelayProblems,
-    view: Arc<ArcSwap<View>>,
-    clock: Clock,
     certificates: OwnCertificates,
     /// What was read before of the rules in the last summary, or of all if they are few.
     before: BTreeMap<RuleId, Vec<Reading>>,
-    activator: Activator,
     recent: RecentFigures,
     sites: SiteFigures,
     refusals: RefusalSummarizer,
@@ -92,26 +99,16 @@ pub(crate) async fn run(
 
 impl Summarizer {
     pub(crate) fn new(
-        (routes, requests): (Arc<ArcSwap<Routes>>, Arc<RequestMetrics>),
-        limiter: Arc<RateLimiter>,
-        auth_sources: Arc<AuthSources>,
+        node: SummarySources,
         relay_problems: RelayProblems,
-        activator: Activator,
-        view: Arc<ArcSwap<View>>,
-        (clock, certificates): (Clock, OwnCertificates),
+        certificates: OwnCertificates,
     ) -> Summarizer {
-        let (before, last) = (BTreeMap::new(), clock.now());
+        let last = node.clock.now();
         Summarizer {
-            routes,
-            requests,
-            limiter,
-            auth_sources,
+            node,
             relay_problems,
-            view,
-            clock,
             certificates,
-            before,
-            activator,
+            before: BTreeMap::new(),
             recent: RecentFigures::default(),
             sites: SiteFigures::default(),
             refusals: RefusalSummarizer::default(),
@@ -121,9 +118,10 @@ impl Summarizer {
     }
 
     fn interval(&self) -> Duration {
-        let rules = u32::try_from(self.routes.load().len()).unwrap_or(u32::MAX);
-        let mut wanted = self.view.load().summary_interval.max(MIN_INTERVAL);
-        if self.activator.staged().iter().any(|(_, staged)| staged.uses_new && staged.is_single) {
+        let rules = u32::try_from(self.node.routes.load().len()).unwrap_or(u32::MAX);
+        let mut wanted = self.node.view.load().summary_interval.max(MIN_INTERVAL);
+        let staged = self.node.activator.staged();
+        if staged.iter().any(|(_, staged)| staged.uses_new && staged.is_single) {
             // A rollout waits for this node.
             wanted = MIN_INTERVAL;
         }
@@ -132,11 +130,11 @@ impl Summarizer {
 
     /// What happened since the last summary.
     fn summarize(&mut self) -> TrafficSummary {
-        let now = self.clock.now();
-        let routes = self.routes.load_full();
+        let now = self.node.clock.now();
+        let routes = self.node.routes.load_full();
         let relay_problems = self.relay_problems.update(&routes, now);
         let is_small = routes.len() <= SMALL;
-        let mut total = self.requests.unrouted.newly_answered();
+        let mut total = self.node.requests.unrouted.newly_answered();
         // The failures of requests without a rule are those of their clients.
         total.failed = 0;
         let mut busy: Vec<(Requests, &Arc<ActiveRoute>)> = Vec::new();
@@ -154,8 +152,8 @@ impl Summarizer {
                 busy.push((new, route));
             }
         }
-        let refusals = self.refusals.summarize(&self.requests, &busy, sites, now);
-        let cache = cache_summary::summarize(&busy, Default::default());
+        let refusals = self.refusals.summarize(&self.node.requests, &busy, sites, now);
+        let cache = cache_summary::summarize(&busy, self.node.cache_store.statistics());
         busy.sort_by_key(|(new, _)| std::cmp::Reverse((new.failed, new.answered)));
         if !is_small {
             busy.truncate(SHOWN);
@@ -181,7 +179,7 @@ impl Summarizer {
         }
         let window = now.since(std::mem::replace(&mut self.last, now));
         let (rollouts, distances) = (self.rollouts(&routes, &mut rules), self.distances());
-        let made = self.clock.wall();
+        let made = self.node.clock.wall();
         TrafficSummary {
             window,
             total,
@@ -192,9 +190,9 @@ impl Summarizer {
             takes_rollouts: true,
             made,
             expiring: self.certificates.expiring(now, made),
-            refused: self.limiter.refused(),
+            refused: self.node.limiter.refused(),
             refusals: Some(refusals),
-            auth_problems: self.auth_sources.problems(&routes, now),
+            auth_problems: self.node.auth_sources.problems(&routes, now),
             relay_problems,
             not_ready: routes.readiness.answers(&routes).find_map(|(_, answer)| answer),
             file_certificates: Some(self.certificates.files()),
@@ -205,8 +203,8 @@ impl Summarizer {
     /// The figures of all rules in a rollout, those with requests first. A summary may have no room for
     /// all: another one is the first each time.
     fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<RolloutFigures> {
-        let staged = self.activator.staged();
-        if let Some(ledger) = &self.view.load().status.rule_set.ledger {
+        let staged = self.node.activator.staged();
+        if let Some(ledger) = &self.node.view.load().status.rule_set.ledger {
             self.sites.follow(ledger);
         }
         // Before the next reading, which may have requests of a new version already.
@@ -245,7 +243,7 @@ impl Summarizer {
     /// The shortest round trip to a neighbour in each other region.
     fn distances(&self) -> Vec<(String, Duration)> {
         let mut shortest: BTreeMap<String, Duration> = BTreeMap::new();
-        for neighbour in &self.view.load().neighbours {
+        for neighbour in &self.node.view.load().neighbours {
             if let Some(rtt) = neighbour.rtt.filter(|_| !neighbour.card.region.is_empty()) {
                 let held = shortest.entry(neighbour.card.region.clone()).or_insert(rtt);
                 *held = rtt.min(*held);
