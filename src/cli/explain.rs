@@ -130,7 +130,9 @@ fn other_remarks(value: &Value, status: &Value) -> Vec<String> {
 
 /// The targets with their shares, and what is wrong with them.
 fn targets_text(value: &Value) -> String {
-    let rows = list(&value["targets"]).iter().flat_map(|target| {
+    let used = list(&value["targets"]).iter().filter(|target| target["leftOut"].is_null());
+    let has_levels = used.clone().any(|target| target["level"].is_string());
+    let rows = used.flat_map(|target| {
         let ms = |name: &str| target[name].as_f64().map_or("-".into(), |ms| format!("{ms:.1} ms"));
         let share = target["share"].as_f64().map_or("-".into(), |n| format!("{:.1} %", n * 1e2));
         // Without a relay, the state of the target says nothing about the target.
@@ -149,12 +151,25 @@ fn targets_text(value: &Value) -> String {
             let [region, set, share, cost, net] = std::array::from_fn(|_| String::new());
             vec![address, region, set, share, state, cost, net]
         });
-        std::iter::once(own).chain(relay_rows(target)).chain(addresses).collect::<Vec<_>>()
+        let mut rows: Vec<_> =
+            std::iter::once(own).chain(relay_rows(target)).chain(addresses).collect();
+        if has_levels {
+            rows.iter_mut().for_each(|row| row.insert(2, String::new()));
+            rows[0][2] = word(target, "level");
+        }
+        rows
     });
-    let heading = ["TARGET", "REGION", "SET", "SHARE", "STATE", "COST", "NETWORK"];
+    let mut heading = vec!["TARGET", "REGION", "SET", "SHARE", "STATE", "COST", "NETWORK"];
+    if has_levels {
+        heading.insert(2, "LEVEL");
+    }
     let mut text = output::table(&heading, rows.collect());
     text.push_str(&pools::origins_text(list(&value["targets"])));
     for target in list(&value["targets"]) {
+        if let Some(why) = target["leftOut"].as_str() {
+            let (url, why) = (word(target, "url"), one_line(why));
+            text.push_str(&format!("\n{} is left out: {why}", one_line(&url)));
+        }
         if let Some(why) = target["handicap"].as_str() {
             let (url, why) = (word(target, "url"), one_line(why));
             text.push_str(&format!("\nrequests go farther than {}: {why}", one_line(&url)));

@@ -26,6 +26,7 @@ pub mod fleet_traffic;
 pub mod followers;
 pub mod groups;
 pub mod known_heads;
+pub mod level_problems;
 pub mod log_copy;
 pub mod log_entry;
 pub mod merge;

@@ -59,6 +59,7 @@ pub(super) fn reported_for_rule<'a>(
         // Summaries have no labels, so those of the selector are taken to match.
         regions.contains(&problem.region.as_str())
             && rule.nodes.selects(own_region, &rule.nodes.labels)
+            && rule.allows_region(own_region, &problem.region)
     })
 }
 

@@ -9,6 +9,7 @@ use super::followers::Follower;
 use super::protection::warnings::Warning;
 use super::relay_problems::reported;
 use super::relay_regions::{Diagnosis, RelayRegions, names};
+use crate::model::balance::RegionPreference;
 use crate::model::ids::RuleId;
 use crate::model::moment::Moment;
 use crate::model::relay_problem::{RelayFault, RelayProblem};
@@ -23,6 +24,8 @@ pub struct RelayUse {
     pub nodes: NodeSelector,
     /// The regions of its targets that have `via: region` and get traffic.
     pub regions: BTreeSet<String>,
+    /// Its `balance.regions`, which may keep some nodes from those targets.
+    pub preferences: Vec<RegionPreference>,
 }
 
 /// The warnings about these rules. Of several rules with the same warning, the first one gets it.
@@ -35,7 +38,8 @@ pub fn relay_warnings(
     let mut alike: BTreeMap<_, Vec<&RelayUse>> = BTreeMap::new();
     for one in written {
         for region in &one.regions {
-            alike.entry((region, &one.nodes.regions, &one.nodes.labels)).or_default().push(one);
+            let key = (region, &one.nodes.regions, &one.nodes.labels, &one.preferences);
+            alike.entry(key).or_default().push(one);
         }
     }
     let mut warnings = Vec::new();
@@ -68,7 +72,8 @@ fn obstacles(
         let hello = &node.hello;
         // A release without relays rejects the rule, which is a problem of its own.
         let knows_relays = !hello.relay_address.is_empty();
-        let is_selected = written.nodes.selects(&hello.region, &hello.labels);
+        let is_selected = written.nodes.selects(&hello.region, &hello.labels)
+            && RegionPreference::allows(&written.preferences, &hello.region, region);
         knows_relays && is_selected && !node.shut_down && hello.region != region
     };
     let (certified, uncertified): (Vec<&Follower>, Vec<&Follower>) = regions

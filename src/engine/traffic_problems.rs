@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use super::auth_problems;
 use super::fleet_traffic::FleetTraffic;
+use super::level_problems::level_problems;
 use super::node_state::Severity;
 use super::overview::{Failure, Overview, Rules, TargetState};
 use super::problems::Problem;
@@ -75,6 +76,7 @@ pub fn traffic_problems(
     targets.truncate(NAMED);
     problems.append(&mut targets);
     problems.extend(traffic.recent_cache(now).problems());
+    problems.extend(level_problems(overview, rules));
     problems
 }
 

@@ -43,7 +43,7 @@ pub struct BalanceOptions {
 }
 
 /// The regions whose targets some nodes use. Names of regions are compared without regard to case.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RegionPreference {
     /// The regions of these nodes; empty means all nodes.
     pub from: Vec<String>,
@@ -52,7 +52,7 @@ pub struct RegionPreference {
 }
 
 /// An item of a step.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RegionName {
     /// The region of the node.
     Own,
@@ -71,6 +71,12 @@ impl RegionPreference {
         })
     }
 
+    /// Whether these entries let a node use the targets in a region. Without entries it uses all.
+    pub fn allows(entries: &[Self], node_region: &str, target_region: &str) -> bool {
+        let entry = RegionPreference::of_node(entries, node_region);
+        entries.is_empty() || entry.is_some_and(|it| it.step(node_region, target_region).is_some())
+    }
+
     /// The first step that has the region of a target; none if the target is left out.
     pub fn step(&self, node_region: &str, target_region: &str) -> Option<usize> {
         let has_target = |name: &RegionName| match name {
@@ -85,6 +91,13 @@ impl RegionPreference {
 }
 
 impl RegionName {
+    /// `own` and `any` in any case, or else the region with this name.
+    pub fn of(text: &str) -> RegionName {
+        let mut words = [RegionName::Own, RegionName::Any].into_iter();
+        let word = words.find(|word| text.eq_ignore_ascii_case(word.as_str()));
+        word.unwrap_or_else(|| RegionName::Named(text.to_owned()))
+    }
+
     /// As a rule has it.
     pub fn as_str(&self) -> &str {
         match self {

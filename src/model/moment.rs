@@ -59,7 +59,7 @@ pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Milliseconds since the Unix epoch on some machine's wall clock. Displayed, never used for
-/// decisions.
+/// Milliseconds since the Unix epoch on some machine's wall clock. Displayed, and never used
+/// to order events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WallTime(pub u64);

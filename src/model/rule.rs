@@ -499,9 +499,7 @@ impl Rule {
 
     /// Whether `balance.regions` lets a node use the targets in a region.
     pub fn allows_region(&self, node_region: &str, target_region: &str) -> bool {
-        let entries = self.region_preferences();
-        let entry = RegionPreference::of_node(entries, node_region);
-        entries.is_empty() || entry.is_some_and(|it| it.step(node_region, target_region).is_some())
+        RegionPreference::allows(self.region_preferences(), node_region, target_region)
     }
 
     /// The cookie that keeps a visitor on one target.

@@ -13,6 +13,7 @@ use crate::model::follow::{Hello, Settled};
 use crate::model::head::{Head, Position, SignedHead};
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::overrides::Override;
+use crate::orchestrator::indexes::balance::BalanceUnknown;
 use crate::orchestrator::indexes::pools::PoolsUnknown;
 use crate::wire::rules::readiness::NoHealthCheck;
 
@@ -100,6 +101,9 @@ pub(crate) enum DriverError {
     /// A `ready` rule would name a rule without health checks; nothing was touched.
     #[error("{0}")]
     NoHealthCheck(NoHealthCheck),
+    /// Known nodes do not understand levels or a sticky cookie; nothing was touched.
+    #[error("{0}")]
+    BalanceUnknown(BalanceUnknown),
     /// Too many writes wait already; nothing was touched.
     #[error("too many writes wait for the fleet to report")]
     Busy,

@@ -23,7 +23,7 @@ use crate::proxy::phases::auth::{self, state::AuthState};
 use crate::proxy::phases::rate_limit::{self, limiter::RateLimiter};
 use crate::proxy::phases::{
     access, admission, affinity, compress, edit_response, error_page, keep_alive, local, observe,
-    preconditions, ready, redirect, refusal, relayed, rewrite, route,
+    preconditions, ready, redirect, refusal, relayed, rewrite, route, sticky,
 };
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::failure::Failure;
@@ -91,6 +91,7 @@ impl Pipeline {
         rewrite::apply(exchange)?;
         local::answer_without_targets(exchange)?;
         affinity::set_hash_key(exchange);
+        sticky::read_cookie(exchange);
         preconditions::restore_tags(exchange);
         Ok(())
     }
@@ -107,6 +108,10 @@ impl Pipeline {
         }
         let mut response = result.unwrap_or_else(|failure| error_page::render(exchange, failure));
         edit_response::apply(exchange, &mut response, failure);
+        if failure.is_none() {
+            // After the edits, which could otherwise remove the cookie or make the response public.
+            sticky::set_cookie(exchange, &mut response);
+        }
         compress::apply(exchange, &mut response);
         if let Some(alt_svc) = &self.alt_svc {
             alt_svc.announce(exchange, &mut response);

@@ -67,7 +67,7 @@ impl Eligible<'_> {
                 scores[count] = self.score(index, &profile);
                 count += 1;
             }
-            return self.choose(&scores[..count], selector, rng);
+            return self.choose(&mut scores[..count], selector, rng);
         }
         let list = selector.short_list(self.set, count, self.now);
         let list = list.unwrap_or_else(|| self.shorten(selector, rng));
@@ -76,7 +76,7 @@ impl Eligible<'_> {
         if scores.is_empty() {
             scores.extend(self.usable().map(|index| self.score(index, &profile)));
         }
-        self.choose(&scores, selector, rng)
+        self.choose(&mut scores, selector, rng)
     }
 
     fn score(&self, index: usize, profile: &Profile) -> Score {
@@ -87,6 +87,7 @@ impl Eligible<'_> {
         let standing = self.candidates[index].standing(self.now);
         let is_unknown = standing == Standing::Unknown;
         let full = if is_unknown { !cell.is_free() } else { cell.is_full() };
+        let is_placed = self.stays_near && estimate.net > 0.0;
         Score {
             index,
             total: cost.total,
@@ -97,11 +98,17 @@ impl Eligible<'_> {
             half_open: standing == Standing::HalfOpen && !self.ignores_ejection(),
             full,
             is_stalled: estimate.is_stalled(),
-            is_new: is_unknown && !full && !estimate.is_stalled(),
+            is_new: is_unknown && !full && !estimate.is_stalled() && !is_placed,
         }
     }
 
-    fn choose(&self, scores: &[Score], selector: &Selector, rng: &mut impl Rng) -> Option<usize> {
+    fn choose(
+        &self,
+        scores: &mut [Score],
+        selector: &Selector,
+        rng: &mut impl Rng,
+    ) -> Option<usize> {
+        let scores = if self.stays_near { near(scores) } else { &*scores };
         // Unknown targets are tried first, one request each.
         let new = scores.iter().filter(|score| score.is_new).map(|score| score.index);
         if let Some(new) = draw(new, |_| 1.0, rng) {
@@ -152,7 +159,8 @@ impl Eligible<'_> {
         // A trial that takes long is replaced by another one.
         let on_trial = (0..self.candidates.len()).filter(|index| {
             let cell = self.candidates[*index].cell;
-            !cell.is_free()
+            !self.stays_near
+                && !cell.is_free()
                 && self.is_tried_out(*index)
                 && cell.estimate(&profile, self.now).hoped_cost() <= cheapest.total
         });
@@ -192,6 +200,22 @@ impl Eligible<'_> {
         let (made, set, of) = (self.now, self.set, self.count());
         selector.set_short_list(ShortList { made, set, of, indexes })
     }
+}
+
+/// Moves the targets that are about as near as the cheapest one to the front, and returns them.
+/// Those of unknown distance are among them, as only a first request finds that out.
+fn near(scores: &mut [Score]) -> &[Score] {
+    let is_placed = |score: &&Score| !score.half_open && score.net > 0.0;
+    let placed = scores.iter().filter(is_placed);
+    let cheapest = Cheapest::of(placed.map(|score| (score.total, score.net)));
+    let mut count = 0;
+    for at in 0..scores.len() {
+        if is_nearby(scores[at].net, cheapest.net) {
+            scores.swap(count, at);
+            count += 1;
+        }
+    }
+    &scores[..count]
 }
 
 /// Targets that cost at most this share more than the cheapest, plus `TOLERANCE_MS`, are as good.

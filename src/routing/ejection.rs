@@ -219,8 +219,13 @@ impl Ejection {
 
     /// Whether it was out of service a short while ago, or is.
     pub(super) fn is_recent(&self, now: Moment) -> bool {
+        self.has_ended_within(BACKOFF_KEPT, now)
+    }
+
+    /// Whether its last pause has ended less than this time ago, or has yet to end.
+    pub(super) fn has_ended_within(&self, time: Duration, now: Moment) -> bool {
         let until = Moment::from_nanos(self.phase.load(Relaxed) >> 1);
-        until > Moment::START && now < until + BACKOFF_KEPT
+        until > Moment::START && now < until + time
     }
 
     /// How many requests it may have at once during its slow start; none after it.

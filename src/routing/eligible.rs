@@ -20,6 +20,8 @@ pub(super) struct Eligible<'a> {
     pub(super) kept_out: KeptOut,
     /// No other target is left: those tried before are tried again.
     pub(super) again: bool,
+    /// The choice binds a visitor for long, so it is not used to find out about far targets.
+    pub(super) stays_near: bool,
 }
 
 impl<'a> Eligible<'a> {
@@ -70,7 +72,7 @@ impl<'a> Eligible<'a> {
         }
         // With only ejected targets left, one of them is better than none.
         let kept_out = if again { KeptOut::None } else { kept_out };
-        Ok(Eligible { candidates, tried, now, set, kept_out, again })
+        Ok(Eligible { candidates, tried, now, set, kept_out, again, stays_near: false })
     }
 
     /// How many there are to look at.

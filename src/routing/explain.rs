@@ -7,6 +7,8 @@ use super::by_latency::Cheapest;
 use super::cell::Standing;
 use super::eligible::Eligible;
 use super::estimate::Cost;
+use super::level_choice::LevelChoice;
+use super::levels::Levels;
 use super::pick::{Candidate, Criteria};
 use super::selector::Selector;
 use super::sets::Sets;
@@ -36,6 +38,17 @@ pub fn explain(
     selector: &Selector,
     now: Moment,
 ) -> Vec<Explained> {
+    explain_levels(criteria, None, candidates, selector, now)
+}
+
+/// The same for a rule that may have levels.
+pub fn explain_levels(
+    criteria: Criteria<'_>,
+    levels: Option<&Levels>,
+    candidates: &[Candidate<'_>],
+    selector: &Selector,
+    now: Moment,
+) -> Vec<Explained> {
     let profile = selector.profile();
     let compares_costs = matches!(criteria.balance, Balance::Latency) && candidates.len() > 1;
     let explained = |candidate: &Candidate<'_>| {
@@ -51,8 +64,15 @@ pub fn explain(
         }
     };
     let mut all: Vec<Explained> = candidates.iter().map(explained).collect();
-    let sets = Sets { criteria, candidates, now, tried: &[] };
-    let sets = if sets.exist() {
+    let sets = Sets { criteria, candidates, now, tried: &[], turn: None };
+    let mut narrowed = Vec::new();
+    let sets = if let Some(levels) = levels {
+        if let Ok(choice) = LevelChoice::new(levels, sets) {
+            let shares = choice.shares().into_iter();
+            narrowed.extend(shares.map(|(set, share)| (choice.narrow(set), share)));
+        }
+        narrowed.iter().map(|(targets, share)| (targets.eligible(now, &[]), *share)).collect()
+    } else if sets.exist() {
         sets.shares()
     } else {
         let whole = Eligible::look(criteria.outlier, candidates, None, now, &[]);

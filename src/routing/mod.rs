@@ -22,6 +22,8 @@ pub mod estimate;
 pub mod explain;
 pub mod handicap;
 pub mod hash;
+mod level_choice;
+pub mod levels;
 pub mod outcome;
 pub(crate) mod path_prefix;
 pub mod pick;
@@ -35,6 +37,7 @@ pub mod rejected;
 pub mod selector;
 pub mod sets;
 pub mod shadowing;
+pub mod sticky;
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! Chooses a target among a rule's.
 //!
 //! Reads cells and a selector, draws from the randomness handed in, and says which. Starting the
-//! attempt is the caller's. No lock, and no allocation below 33 targets.
+//! attempt is the caller's. No lock, and for a rule without levels no allocation below 33 targets.
 
 use rand::Rng;
 
@@ -9,7 +9,9 @@ use super::cell::Standing;
 use super::draw::{better_of_two, draw};
 use super::eligible::Eligible;
 use super::hash;
-use super::selector::Selector;
+use super::level_choice::LevelChoice;
+use super::levels::Levels;
+use super::selector::{Selector, SetNumber};
 use super::sets::{Position, Sets};
 use crate::model::moment::Moment;
 use crate::model::rule::Balance;
@@ -29,6 +31,26 @@ pub enum Picked {
     NoneReady(NoneReady),
 }
 
+/// What a choice goes by besides the policy.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Steering<'a> {
+    /// The levels of the rule's targets, where they differ.
+    pub levels: Option<&'a Levels>,
+    /// Whether a cookie will keep the visitor on the chosen target.
+    pub is_sticky: bool,
+    /// The result of `choose_set`, which the first attempt follows while that set is available.
+    pub set: Option<ChosenSet>,
+}
+
+/// The set of a request whose target is not chosen yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChosenSet {
+    /// Its number.
+    pub number: SetNumber,
+    /// The turn that led to it. Taking another one for the target would distort the shares.
+    turn: u64,
+}
+
 /// Chooses a target; `tried` are those that this request was sent to before.
 pub fn pick(
     criteria: Criteria<'_>,
@@ -45,28 +67,87 @@ pub fn pick(
             return Picked::Target(0);
         }
     }
-    let sets = Sets { criteria, candidates, now, tried };
+    let sets = Sets { criteria, candidates, now, tried, turn: None };
+    without_levels(sets, false, selector, rng)
+}
+
+/// The same for a rule with levels or a sticky cookie, and for a request whose set is chosen.
+pub fn pick_steered(
+    criteria: Criteria<'_>,
+    steering: Steering<'_>,
+    candidates: &[Candidate<'_>],
+    selector: &Selector,
+    now: Moment,
+    rng: &mut impl Rng,
+    tried: &[usize],
+) -> Picked {
+    let turn = steering.set.map(|set| set.turn);
+    let sets = Sets { criteria, candidates, now, tried, turn };
+    let Some(levels) = steering.levels else {
+        return without_levels(sets, steering.is_sticky, selector, rng);
+    };
+    let found = LevelChoice::new(levels, sets).and_then(|choice| {
+        let (set, turn) = choice.set(selector, rng)?;
+        Ok((choice.narrow(set), turn, choice.has_ejected_target()))
+    });
+    let (narrowed, turn, has_ejected_target) = match found {
+        Ok(found) => found,
+        Err(none) => return Picked::NoneReady(none),
+    };
+    if has_ejected_target && !matches!(criteria.balance, Balance::Latency) {
+        // Paid trials are at most a few seconds apart, so a standby does not serve for long after
+        // an outage. The latency policy earns by itself.
+        selector.earn(now);
+    }
+    if let Some(trial) = narrowed.trial {
+        return Picked::Target(trial);
+    }
+    let eligible = Eligible { stays_near: steering.is_sticky, ..narrowed.eligible(now, tried) };
+    eligible.by_policy(criteria, turn, selector, rng)
+}
+
+/// Chooses the set of a request before its target, after regions and priorities. None where the rule
+/// has one set, or no target is available.
+pub fn choose_set(
+    criteria: Criteria<'_>,
+    levels: Option<&Levels>,
+    candidates: &[Candidate<'_>],
+    selector: &Selector,
+    now: Moment,
+    rng: &mut impl Rng,
+) -> Option<ChosenSet> {
+    let sets = Sets { criteria, candidates, now, tried: &[], turn: None };
+    if !sets.exist() {
+        return None;
+    }
+    let turn = selector.turn();
+    let sets = Sets { turn: Some(turn), ..sets };
+    let number = match levels {
+        Some(levels) => LevelChoice::new(levels, sets).ok()?.set(selector, rng).ok()?.0,
+        None => sets.choose(selector, rng).ok()?.0.set,
+    };
+    Some(ChosenSet { number: number?, turn })
+}
+
+#[inline]
+fn without_levels(
+    sets: Sets<'_>,
+    stays_near: bool,
+    selector: &Selector,
+    rng: &mut impl Rng,
+) -> Picked {
+    let Sets { criteria, candidates, now, tried, .. } = sets;
     let found = if sets.exist() {
         sets.choose(selector, rng)
     } else {
         Eligible::look(criteria.outlier, candidates, None, now, tried).map(|all| (all, None))
     };
-    let (eligible, turn) = match found {
-        Ok(found) => found,
-        Err(none) => return Picked::NoneReady(none),
-    };
-    let chosen = match (criteria.balance, criteria.key) {
-        (Balance::Latency, _) => eligible.by_latency(selector, rng),
-        (Balance::RoundRobin, _) => {
-            eligible.with_slow_start(eligible.in_turn(turn, selector, rng), rng)
+    match found {
+        Ok((eligible, turn)) => {
+            Eligible { stays_near, ..eligible }.by_policy(criteria, turn, selector, rng)
         }
-        (Balance::First, _) => eligible.usable().next(),
-        (Balance::Hash(_), Some(key)) => hash::choose(eligible.candidates, eligible.usable(), key),
-        (Balance::LeastRequests | Balance::Hash(_), _) => {
-            eligible.with_slow_start(eligible.least_requests(rng), rng)
-        }
-    };
-    chosen.map_or(Picked::NoneReady(NoneReady::AllTried), Picked::Target)
+        Err(none) => Picked::NoneReady(none),
+    }
 }
 
 /// The targets whose distance the caller shall measure with a connection, after `chosen` was picked
@@ -78,6 +159,27 @@ pub fn unmeasured(
     selector: &Selector,
     now: Moment,
 ) -> Vec<usize> {
+    due_for_measurement(candidates, chosen, selector, now, &[Standing::Ready])
+}
+
+/// The same for a rule with levels or a sticky cookie, whose unknown targets may get no request.
+pub fn unmeasured_steered(
+    candidates: &[Candidate<'_>],
+    chosen: usize,
+    selector: &Selector,
+    now: Moment,
+) -> Vec<usize> {
+    due_for_measurement(candidates, chosen, selector, now, &[Standing::Ready, Standing::Unknown])
+}
+
+#[inline]
+fn due_for_measurement(
+    candidates: &[Candidate<'_>],
+    chosen: usize,
+    selector: &Selector,
+    now: Moment,
+    standings: &[Standing],
+) -> Vec<usize> {
     if !selector.claim_survey(now) {
         return Vec::new();
     }
@@ -85,13 +187,35 @@ pub fn unmeasured(
         let Candidate { cell, weight, .. } = candidates[*index];
         // The first request to a target opens a connection itself, and an unknown target gets one.
         let is_first = *index == chosen && !cell.is_sampled(now);
-        let is_ready = candidates[*index].standing(now) == Standing::Ready;
+        let is_ready = standings.contains(&candidates[*index].standing(now));
         weight > 0 && is_ready && !is_first && cell.distance.claim_measurement(now)
     };
     (0..candidates.len()).filter(is_due).take(MAX_MEASURED).collect()
 }
 
 impl Eligible<'_> {
+    #[inline]
+    fn by_policy(
+        &self,
+        criteria: Criteria<'_>,
+        turn: Option<(usize, Position)>,
+        selector: &Selector,
+        rng: &mut impl Rng,
+    ) -> Picked {
+        let chosen = match (criteria.balance, criteria.key) {
+            (Balance::Latency, _) => self.by_latency(selector, rng),
+            (Balance::RoundRobin, _) => {
+                self.with_slow_start(self.in_turn(turn, selector, rng), rng)
+            }
+            (Balance::First, _) => self.usable().next(),
+            (Balance::Hash(_), Some(key)) => hash::choose(self.candidates, self.usable(), key),
+            (Balance::LeastRequests | Balance::Hash(_), _) => {
+                self.with_slow_start(self.least_requests(rng), rng)
+            }
+        };
+        chosen.map_or(Picked::NoneReady(NoneReady::AllTried), Picked::Target)
+    }
+
     /// `turn` is where the request's turn fell if that was for the choice of a set.
     fn in_turn(
         &self,

@@ -108,6 +108,8 @@ pub(super) struct Sets<'a> {
     pub(super) candidates: &'a [Candidate<'a>],
     pub(super) now: Moment,
     pub(super) tried: &'a [usize],
+    /// The request's turn, if it has taken one already.
+    pub(super) turn: Option<u64>,
 }
 
 /// The targets of the chosen set, and the target at the request's position.
@@ -147,7 +149,8 @@ impl<'a> Sets<'a> {
         let position = match self.key() {
             Some(key) => Position::Key(key),
             None if self.tried.is_empty() => {
-                Position::Turn(selector.turn().wrapping_mul(GOLDEN_RATIO))
+                let turn = self.turn.unwrap_or_else(|| selector.turn());
+                Position::Turn(turn.wrapping_mul(GOLDEN_RATIO))
             }
             // The turn of a repeat would be missed by the request after it.
             None => Position::Turn(rng.random()),
@@ -230,7 +233,7 @@ impl<'a> Sets<'a> {
 
     /// Whether so much is ejected or down that the rest could not bear its share. Sets count by
     /// weight, and one of them may always be out: a release that fails is no reason to use it.
-    fn in_panic(&self) -> bool {
+    pub(super) fn in_panic(&self) -> bool {
         let out = |index: usize| {
             matches!(self.candidates[index].standing(self.now), Standing::Ejected | Standing::Down)
         };
@@ -263,13 +266,13 @@ impl<'a> Sets<'a> {
         set: Option<SetNumber>,
         fallback: Fallback,
     ) -> Result<Eligible<'a>, NoneReady> {
-        let Sets { criteria, candidates, now, tried } = *self;
+        let Sets { criteria, candidates, now, tried, .. } = *self;
         if fallback <= Fallback::Busy || self.takes(set, Fallback::Healthy) {
             return Eligible::look(criteria.outlier, candidates, set, now, tried);
         }
         // All that are not down.
         let (kept_out, again) = (KeptOut::None, fallback == Fallback::Tried);
-        Ok(Eligible { candidates, tried, now, set, kept_out, again })
+        Ok(Eligible { candidates, tried, now, set, kept_out, again, stays_near: false })
     }
 }
 

@@ -181,6 +181,10 @@ pub(super) fn write(
             string(Some(reason.as_bytes()), line);
         }
     }
+    if let Some(sticky) = record.sticky {
+        line.extend_from_slice(b",\"sticky\":");
+        string(Some(sticky.as_str().as_bytes()), line);
+    }
     line.extend_from_slice(b",\"bytes\":");
     number(record.sent, line);
     line.extend_from_slice(b",\"duration_ms\":");

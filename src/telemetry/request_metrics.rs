@@ -17,6 +17,7 @@ use crate::telemetry::metric_text::{self, declare};
 use crate::telemetry::refusals::{NodeRefusals, ThreadRefusals};
 #[cfg(test)]
 use crate::telemetry::request_record::RequestRecord;
+use crate::telemetry::request_record::StickyResult;
 pub(crate) use crate::telemetry::rule_metrics::{AttemptEnd, Counted, CountedAt, RuleCounters};
 use crate::telemetry::rule_metrics::{Sums, write_attempts, write_requests};
 
@@ -64,6 +65,8 @@ pub(crate) struct Tally {
     pub(crate) duration: Histogram<14>,
     pub(crate) overhead: Histogram<11>,
     pub(crate) refusals: ThreadRefusals,
+    /// Responses of rules with a sticky cookie, in the order of `StickyResult`.
+    pub(crate) sticky: [Count; 3],
 }
 
 /// All rules, and which series show them.
@@ -98,6 +101,7 @@ impl Default for Tally {
             duration: Histogram::new(&DURATION_BOUNDS),
             overhead: Histogram::new(&FROM_50_MICROSECONDS),
             refusals: ThreadRefusals::default(),
+            sticky: Default::default(),
         }
     }
 }
@@ -155,6 +159,7 @@ impl RequestMetrics {
         let sum = Tally::default();
         for tally in &*self.tallies.lock().unwrap_or_else(PoisonError::into_inner) {
             sum.by_status.iter().zip(&tally.by_status).for_each(|(sum, own)| sum.add(own.get()));
+            sum.sticky.iter().zip(&tally.sticky).for_each(|(sum, own)| sum.add(own.get()));
             sum.duration.take_in(&tally.duration);
             sum.overhead.take_in(&tally.overhead);
         }
@@ -239,7 +244,8 @@ impl RequestMetrics {
         cache_counters::write_results(name, "_other", &other.cache, out);
         self.unstored.write(out);
         self.collected_refusals().write(out);
-        let Tally { duration, overhead, .. } = self.together();
+        let Tally { duration, overhead, sticky, .. } = self.together();
+        write_sticky(&sticky, out);
         let help = "From the request's head to the response's last byte.";
         histogram::write("tradewind_request_duration_seconds", help, &[("", &duration)], out);
         let help = "To the response head, without the time spent waiting for the target.";
@@ -297,6 +303,14 @@ impl RequestMetrics {
         for (name, counter, help) in counters {
             metric_text::value(name, "counter", help, counter.load(Relaxed), out);
         }
+    }
+}
+
+fn write_sticky(counts: &[Count; 3], out: &mut String) {
+    let name = "tradewind_sticky_requests_total";
+    declare(name, "counter", "Responses of targets under rules with a sticky cookie.", out);
+    for (result, count) in StickyResult::ALL.iter().zip(counts) {
+        out.push_str(&format!("{name}{{result=\"{}\"}} {}\n", result.as_str(), count.get()));
     }
 }
 

@@ -42,6 +42,8 @@ pub(crate) struct RequestRecord {
     pub(crate) refusal: Option<Refusal>,
     /// Present if the request came to the cache of its rule.
     pub(crate) cache: Option<CacheUse>,
+    /// Present if a target of a rule with a sticky cookie has responded.
+    pub(crate) sticky: Option<StickyResult>,
 }
 
 /// How a request ended.
@@ -59,6 +61,31 @@ pub(crate) enum Outcome {
     Truncated,
     /// The client closed its connection or stopped reading, or this node shut down.
     Cancelled,
+}
+
+/// Whether the target that responded is the one that the sticky cookie named.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StickyResult {
+    /// It is.
+    Kept,
+    /// The request had no cookie that could be read.
+    New,
+    /// The cookie named another target, or one that the rule no longer has.
+    Moved,
+}
+
+impl StickyResult {
+    pub(crate) const ALL: [StickyResult; 3] =
+        [StickyResult::Kept, StickyResult::New, StickyResult::Moved];
+
+    /// Its word in the access log and in metrics.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            StickyResult::Kept => "kept",
+            StickyResult::New => "new",
+            StickyResult::Moved => "moved",
+        }
+    }
 }
 
 impl RequestRecord {
@@ -79,6 +106,7 @@ impl RequestRecord {
             auth_failure: None,
             refusal: None,
             cache: None,
+            sticky: None,
         }
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
+use super::fleet_balance;
 use super::fleet_cache;
 use super::fleet_figures::{rate, rounded};
 use super::fleet_refusals;
@@ -25,7 +26,7 @@ use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::latencies::Latencies;
 use crate::model::moment::{Moment, WallTime, millis};
 use crate::model::rule::{
-    Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, TargetAddress,
+    Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
 };
 use crate::model::traffic::{Requests, share};
 use crate::routing::sets;
@@ -353,6 +354,7 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
             labels.push(json!({ "kind": "no_traffic" }));
         }
         labels.extend(canary(id, rule, facts.overview, targets));
+        labels.extend(fleet_balance::labels(id, rule, facts.overview));
         let used = rule.targets().iter();
         let used = used.filter_map(|target| targets.places.get(&target.address).copied());
         for (name, value) in [
@@ -380,7 +382,11 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
 fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) -> Option<Value> {
     let used = rule.targets();
     let mut sums: BTreeMap<_, (u64, u64, Vec<&TargetAddress>)> = BTreeMap::new();
-    for (target, set) in used.iter().zip(sets::number(used)).filter(|(one, _)| one.weight > 0) {
+    // Standbys and leaving targets have no share while all is well.
+    let rank = |target: &Target| (target.leaving, target.priority);
+    let first = used.iter().filter(|target| target.weight > 0).map(rank).min()?;
+    let has_share = |target: &Target| target.weight > 0 && rank(target) == first;
+    for (target, set) in used.iter().zip(sets::number(used)).filter(|(one, _)| has_share(one)) {
         let set = sums.entry(set?).or_default();
         set.0 += u64::from(target.weight);
         let key = (id.clone(), target.address.clone());

@@ -9,6 +9,7 @@ pub(crate) mod admin_proto;
 pub(crate) mod certificate_proto;
 pub(crate) mod commit_note;
 pub(crate) mod delta_parts;
+mod fleet_balance;
 mod fleet_cache;
 pub(crate) mod fleet_document;
 mod fleet_figures;

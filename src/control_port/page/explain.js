@@ -85,6 +85,7 @@ function targetProblems(found) {
   return [
     (found.relayProblems ?? []).map((problem) =>
       h("p", { class: "note" }, `${visible(problem.text)}. Next: `, next(problem.next))),
+    about("leftOut", "This node leaves out"),
     about("relaysDisagree", "The relays disagree about"),
     about("handicap", "Requests go farther than"),
   ];
@@ -99,7 +100,7 @@ function withCode(text) {
 
 /** Each region's targets: at a node what it would choose, else where the last requests went. */
 function destinations(found) {
-  const own = (found.targets ?? []).filter((target) => isKnown(target.share));
+  const own = (found.targets ?? []).filter((target) => isKnown(target.share) && !target.leftOut);
   const rows = (found.regions ?? []).flatMap(({ region, targets }) =>
     targets.map((target) => ({ region, ...target })));
   const here = own.length > 0;
@@ -112,7 +113,8 @@ function destinations(found) {
       .map((title) => h("th", { scope: "col" }, title)),
     ["share", "latency"].map((title) => h("th", { scope: "col", class: "number" }, title)))),
     h("tbody", {}, (here ? own : rows).map((row) => h("tr", {},
-      h("td", {}, here ? shortUrl(row.url) : regionName(row.region ?? "")),
+      h("td", {}, here ? shortUrl(row.url) : regionName(row.region ?? ""),
+        row.level ? h("small", {}, ` ${visible(row.level)}`) : null),
       h("td", {}, here ? regionName(row.region ?? "") : shortUrl(row.url)),
       h("td", { class: "number" }, percent(row.share)),
       h("td", { class: "number" }, duration(row.latencyMs ?? row.costMs))))));

@@ -159,7 +159,8 @@ function siteReach({ hosts, rulesAffected }) {
 }
 
 /** A rule without effect, or a canary that gets half or twice its share. */
-function isOdd({ kind, wanted, actual }) {
+function isOdd({ kind, wanted, actual, warns }) {
+  if (warns !== undefined) return warns;
   if (kind !== "canary") return kind !== "no_traffic";
   return isKnown(actual) && (actual < wanted / 2 || actual > wanted * 2);
 }
@@ -174,7 +175,7 @@ function labelText(label, fleet) {
       return `canary${url ? ` ${shortUrl(url)}` : ""}: ${percent(label.wanted)} wanted, `
         + `${percent(label.actual)} actual`;
     }
-    default: return words(label.kind);
+    default: return label.text ? visible(label.text) : words(label.kind);
   }
 }
 

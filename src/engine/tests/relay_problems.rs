@@ -62,7 +62,12 @@ fn lines(traffic: &FleetTraffic, followers: &Followers) -> Vec<String> {
 fn written(rule: &str, region: &str, only_in: &[&str]) -> RelayUse {
     let regions = only_in.iter().map(ToString::to_string).collect();
     let nodes = NodeSelector { regions, ..NodeSelector::default() };
-    RelayUse { rule: RuleId::parse(rule).unwrap(), nodes, regions: [region.to_owned()].into() }
+    RelayUse {
+        rule: RuleId::parse(rule).unwrap(),
+        nodes,
+        regions: [region.to_owned()].into(),
+        preferences: Vec::new(),
+    }
 }
 
 fn warnings(rules: &[RelayUse], followers: &Followers, traffic: &FleetTraffic) -> Vec<String> {

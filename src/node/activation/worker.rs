@@ -104,6 +104,9 @@ impl Worker {
                 set.ids().into_iter().chain(known.chain(&states.elsewhere).cloned()).collect()
             }
         };
+        // The rules of a former cluster serve until this one has any, and so do its cookies.
+        let ledger = set.former.as_ref().or(set.ledger.as_ref());
+        lock(&self.routes).set_cluster(ledger.map(|ledger| ledger.head().cluster));
         ids.extend(self.refused.drain(..self.refused.len().min(RETRIED)));
         let before = self.before(&ids);
         let mut changes = Vec::new();

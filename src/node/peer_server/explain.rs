@@ -53,7 +53,9 @@ fn answer(server: &PeerState, request: &Request<()>) -> Value {
     body["node"] = json!(server.node.as_str());
     if let Some(rule) = &found.rule {
         let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
-        targets.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
+        targets.sort_by(|a, b| {
+            a.level.cmp(&b.level).then(a.now.cost.total.total_cmp(&b.now.cost.total))
+        });
         body["setsOut"] = json!(sets_out(&targets));
         body["relayProblems"] = relay_problems(server, rule, &found.targets).into();
         body["targets"] = targets.into_iter().map(|it| target_json(server, rule, it)).collect();
@@ -63,8 +65,13 @@ fn answer(server: &PeerState, request: &Request<()>) -> Value {
 
 /// The sets without a usable target, whose share the other sets take over.
 fn sets_out(targets: &[&ExplainedTarget]) -> BTreeSet<String> {
+    // A standby or a leaving target has no share to give away.
+    let rank =
+        |one: &ExplainedTarget| one.level.and_then(Result::ok).map(|it| (it.leaving, it.priority));
+    let last_in_use = targets.iter().filter(|one| one.now.share > 0.0).map(|one| rank(one)).max();
     let sets = |has_share: bool| {
-        let such = targets.iter().filter(move |one| (one.now.share > 0.0) == has_share);
+        let in_use = targets.iter().filter(|one| Some(rank(one)) <= last_in_use);
+        let such = in_use.filter(move |one| (one.now.share > 0.0) == has_share);
         such.filter_map(|one| one.set.clone())
     };
     let served: BTreeSet<String> = sets(true).collect();
@@ -150,6 +157,19 @@ fn target_json(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> V
         "errorMs": round(cost.err),
         "inFlight": in_flight,
     });
+    match target.level {
+        Some(Ok(level)) => {
+            json["priority"] = json!(level.priority);
+            json["step"] = json!(level.step + 1);
+            json["leaving"] = json!(level.leaving);
+            json["level"] = json!(level.to_string());
+        }
+        Some(Err(why)) => {
+            json["leftOut"] = json!(why.to_string());
+            return json;
+        }
+        None => {}
+    }
     if !target.address.is_reached_from(&server.region) {
         json["relays"] = json!(server.relays.count(&target.region));
         json["behindRelayMs"] = json!(target.behind_relay_ms.map(round));

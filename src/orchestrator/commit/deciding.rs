@@ -22,6 +22,7 @@ use crate::model::ledger::Ledger;
 use crate::model::limits;
 use crate::orchestrator::command::{Command, DriverError, Outcome, Reply, Request};
 use crate::orchestrator::expressions::Expressions;
+use crate::orchestrator::indexes::balance;
 use crate::orchestrator::indexes::pools;
 use crate::orchestrator::indexes::protection::ProtectionChanges;
 use crate::orchestrator::records::Records;
@@ -216,6 +217,8 @@ impl State {
             checked.map_err(DriverError::PoolsUnknown)?;
             let changes = ProtectionChanges::of(before, &write.intents);
             changes.check_formats(&shared.fleet.followers()).map_err(DriverError::NodesTooOld)?;
+            let checked = balance::check_formats(before, &write.intents, &shared.fleet.followers());
+            checked.map_err(DriverError::BalanceUnknown)?;
             if changes.has_sites() && has_older_nodes(&shared.fleet.followers()) {
                 // The index follows the published ledger; `before` may have writes that are not stored.
                 let protection = shared.records.protection.of(&shared.records.view().ledger);

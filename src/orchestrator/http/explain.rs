@@ -227,6 +227,7 @@ fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
         adding.into_iter().filter_map(|id| change(ledger.record(id)?)).collect();
     changes.extend(adding);
     let mut state = RoutesState::new(Arc::default());
+    state.set_cluster(Some(ledger.head().cluster));
     // Nodes reject a rule whose expressions cannot be compiled, too.
     state.apply(changes);
     state.publish();

@@ -1,6 +1,7 @@
 //! What the rules of the ledger say about certificates, maintenance, protection and rollouts, kept up
 //! to date by each commit.
 
+pub(super) mod balance;
 pub(super) mod certificate_records;
 pub(super) mod ledger_index;
 pub(super) mod maintenance;

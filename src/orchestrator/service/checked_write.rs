@@ -8,6 +8,7 @@ use crate::engine::write::{Answer, Intent, Write};
 use crate::model::record_kind::RecordKind;
 use crate::orchestrator::command::DriverError;
 use crate::orchestrator::fleet::state::{FleetState, relay_regions};
+use crate::orchestrator::indexes::balance::shared_cookies;
 use crate::orchestrator::indexes::protection::ProtectionChanges;
 use crate::orchestrator::records::Records;
 use crate::wire::rules::relay_use::relay_use;
@@ -46,6 +47,7 @@ fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning
     let has_rollouts = !records.rollouts_under_way().is_empty();
     let mut warnings = records.protection.warnings(&view.ledger, intents, &changes, has_rollouts);
     warnings.extend(changes.unused(&fleet.followers()));
+    warnings.extend(shared_cookies(&view.ledger, intents));
     warnings.extend(warnings_about_relays(fleet, intents));
     warnings
 }

@@ -32,7 +32,7 @@ use crate::telemetry::auth_failure::AuthFailure;
 use crate::telemetry::cache_counters::CacheUse;
 use crate::telemetry::refusals::Refusal;
 use crate::telemetry::request_metrics::{CountedAt, RuleCounters};
-use crate::telemetry::request_record::{Outcome, RequestRecord};
+use crate::telemetry::request_record::{Outcome, RequestRecord, StickyResult};
 
 /// The record of a running request.
 pub(crate) struct RequestRecorder {
@@ -189,6 +189,11 @@ impl RequestRecorder {
         self.target.set(target);
     }
 
+    /// The target of the last attempt, or of the one whose response the client gets.
+    pub(crate) fn responding_target(&self) -> Option<usize> {
+        (self.record.borrow().attempts > 0).then(|| self.target.get())
+    }
+
     /// The current attempt has ended: with the head of a response, or without.
     pub(crate) fn attempt_ended(&self, result: Result<u16, Failure>) {
         if let Some(trace) = self.trace.get() {
@@ -251,6 +256,12 @@ impl RequestRecorder {
     /// Bytes of the response body, or of what a tunnel carries, were passed on to the client.
     pub(crate) fn sent(&self, bytes: usize) {
         self.record.borrow_mut().sent += bytes as u64;
+    }
+
+    /// A target of a rule with a sticky cookie has responded.
+    pub(crate) fn sticky(&self, result: StickyResult) {
+        self.record.borrow_mut().sticky = Some(result);
+        self.worker.tally.sticky[result as usize].add(1);
     }
 
     /// Authentication refuses the request for this reason.

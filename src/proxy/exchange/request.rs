@@ -33,6 +33,8 @@ use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::headers::{REQUEST_ID, TrustedForwarding};
 use crate::proxy::transport::received_stream::Interim;
 use crate::routing::matcher::MatchInput;
+use crate::routing::pick::ChosenSet;
+use crate::routing::sticky::Visit;
 
 /// One request. The first group of fields is known from the start; phases fill in the others.
 pub(crate) struct Exchange {
@@ -74,6 +76,10 @@ pub(crate) struct Exchange {
     pub(crate) auth_cookies: Vec<HeaderValue>,
     /// The key by which a hash policy selects the target.
     pub(crate) hash_key: Option<u64>,
+    /// What the sticky cookies of the request say.
+    pub(crate) sticky: Visit,
+    /// The set of targets, where it was chosen before the target.
+    pub(crate) chosen_set: Option<ChosenSet>,
     /// How long to wait for the head of a response: the rule's timeout, or that of a gRPC caller
     /// where it is shorter.
     pub(crate) head_timeout: Duration,
@@ -143,6 +149,8 @@ impl Exchange {
             challenge: None,
             auth_cookies: Vec::new(),
             hash_key: None,
+            sticky: Visit::default(),
+            chosen_set: None,
             head_timeout: Duration::ZERO,
             deadline: None,
         }

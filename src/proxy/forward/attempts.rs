@@ -8,25 +8,19 @@ use http::{Response, Version};
 use http_body::Body;
 use tokio::time::Instant;
 
-use crate::model::moment::Moment;
-use crate::model::rule::Balance;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::worker::Worker;
 use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
-use crate::proxy::forward::distances::measure_distance;
 use crate::proxy::forward::response;
 use crate::proxy::forward::retry::{self, Retries};
+use crate::proxy::forward::selection::{first_target, no_target, pick_target};
 use crate::proxy::forward::take_in::take_in;
-use crate::proxy::forward::witness;
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::transport::body::{BodyTimeouts, Progress, RequestBody};
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::headers;
 use crate::proxy::transport::unused_body;
-use crate::routing::cell::Standing;
-use crate::routing::pick::{self, Candidate, Criteria, Picked};
 
 /// Sends the request to the targets of its rule, and returns the response with its body still on
 /// the way.
@@ -48,7 +42,7 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
     }
     let mut retries = Retries::begin(route, &exchange.parts.method, &body, now);
     let Some(mut target) = first_target(route, exchange, now) else {
-        return Err(read_unsent_body(body, exchange, Failure::NoTarget).await);
+        return Err(read_unsent_body(body, exchange, no_target(route)).await);
     };
     let (mut waited, mut refused) = (Duration::ZERO, RefusedResponse(None));
     loop {
@@ -132,17 +126,6 @@ pub(crate) fn request_body(
     )
 }
 
-fn first_target(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Option<usize> {
-    if let Some(authenticated) = authenticated_at(route, exchange, now) {
-        return Some(authenticated);
-    }
-    let chosen = pick_target(&exchange.worker, route, exchange.hash_key, &[], now)?;
-    let Some(avoided) = witness::compare_elsewhere(route, exchange, chosen) else {
-        return Some(chosen);
-    };
-    pick_target(&exchange.worker, route, exchange.hash_key, &avoided, now).or(Some(chosen))
-}
-
 /// The target in place of one that its relays have just reported as down. This uses no retry.
 fn replace_down_target(
     attempt: &TargetAttempt<'_>,
@@ -154,8 +137,7 @@ fn replace_down_target(
     if !is_unsent || !retries.may_replace_target() {
         return None;
     }
-    let Exchange { worker, hash_key, .. } = exchange;
-    pick_target(worker, attempt.route, *hash_key, retries.tried(), worker.clock.now())
+    pick_target(attempt.route, exchange, retries.tried(), exchange.worker.clock.now())
 }
 
 /// The target for another attempt, after the pause that this takes; none where no time, no
@@ -167,14 +149,8 @@ async fn next_target(
     waited: &mut Duration,
 ) -> Option<usize> {
     retries.failed_at(failed);
-    let route = retries.route;
-    let target = pick_target(
-        &exchange.worker,
-        route,
-        exchange.hash_key,
-        retries.tried(),
-        exchange.worker.clock.now(),
-    )?;
+    let target =
+        pick_target(retries.route, exchange, retries.tried(), exchange.worker.clock.now())?;
     let pause = retries.backoff(target, &mut *exchange.worker.rng.borrow_mut());
     // Without time left, the next target would be blamed for the slowness of the last one.
     let latest = exchange.begun() + exchange.head_timeout;
@@ -187,43 +163,6 @@ async fn next_target(
         *waited += pause;
     }
     Some(target)
-}
-
-fn pick_target(
-    worker: &Worker,
-    route: &ActiveRoute,
-    key: Option<u64>,
-    tried: &[usize],
-    now: Moment,
-) -> Option<usize> {
-    let rule = &route.payload;
-    let upstreams = &rule.upstreams;
-    let of = |at: usize| upstreams[at].candidate();
-    let rng = &mut *worker.rng.borrow_mut();
-    let last = upstreams.len().checked_sub(1)?;
-    let how = Criteria { balance: &rule.policy.balance, outlier: &rule.policy.outlier, key };
-    let selector = &rule.stats.selector;
-    let mut among = |candidates: &[Candidate<'_>]| {
-        let picked = pick::pick(how, candidates, selector, now, rng, tried);
-        if let (Balance::Latency, Picked::Target(chosen)) = (how.balance, picked) {
-            for index in pick::unmeasured(candidates, chosen, selector, now) {
-                measure_distance(worker, &upstreams[index]);
-            }
-        }
-        picked
-    };
-    let picked = if last == 0 {
-        pick::pick(how, &[of(0)], selector, now, rng, tried)
-    } else if upstreams.len() <= ON_STACK {
-        let few: [Candidate<'_>; ON_STACK] = std::array::from_fn(|at| of(at.min(last)));
-        among(&few[..=last])
-    } else {
-        among(&(0..=last).map(of).collect::<Vec<_>>())
-    };
-    match picked {
-        Picked::Target(index) => Some(index),
-        Picked::NoneReady(_) => None,
-    }
 }
 
 /// A response that the rule does not accept as the last one, while another target is tried.
@@ -239,19 +178,6 @@ impl<'a> RefusedResponse<'a> {
     }
 }
 
-/// The target to which the client has a connection that it may be authenticated on: at another one it
-/// would have to begin anew.
-fn authenticated_at(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Option<usize> {
-    let bound = exchange.client.known_bound_connections()?;
-    route.payload.upstreams.iter().position(|upstream| {
-        let known = &upstream.known;
-        let in_service = upstream.weight > 0
-            && !upstream.is_down()
-            && known.cell.standing(now) != Standing::Ejected;
-        in_service && bound.include(&known.endpoint)
-    })
-}
-
 /// Reads a body that no target has got, so that the client's connection may be kept.
 async fn read_unsent_body(mut body: RequestBody, exchange: &Exchange, failure: Failure) -> Failure {
     if exchange.parts.version < Version::HTTP_2 && !body.is_end_stream() {
@@ -259,6 +185,3 @@ async fn read_unsent_body(mut body: RequestBody, exchange: &Exchange, failure: F
     }
     failure
 }
-
-/// Up to so many candidates are laid out on the stack.
-const ON_STACK: usize = 32;

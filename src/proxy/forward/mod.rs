@@ -9,6 +9,7 @@ mod relay_health;
 pub(super) mod response;
 pub(super) mod retry;
 mod returned_urls;
+pub(super) mod selection;
 pub(super) mod send;
 mod take_in;
 pub(super) mod way;

@@ -22,4 +22,5 @@ pub(super) mod relayed;
 pub(super) mod rewrite;
 mod rewrite_protection;
 pub(super) mod route;
+pub(super) mod sticky;
 mod url_template;

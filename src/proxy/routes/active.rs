@@ -10,16 +10,23 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
+use http::HeaderMap;
+
+use crate::filters::cookies;
 use crate::model::ids::Version;
+use crate::model::moment::Moment;
 use crate::model::traffic::Figures;
 use crate::proxy::routes::checks::Check;
 use crate::proxy::routes::policy::RulePolicy;
+use crate::proxy::routes::steering::{RuleSteering, StickyCookie};
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::routing::budget::Budget;
 use crate::routing::cell::TargetCell;
+use crate::routing::levels::keeps_client;
 use crate::routing::pick::Candidate;
 use crate::routing::selector::Selector;
 use crate::routing::sets::SetNumber;
+use crate::routing::sticky::Visit;
 use crate::routing::table::Route;
 use crate::telemetry::prefetch::prefetch;
 use crate::telemetry::request_metrics::{Counted, CountedAt, RuleCounters};
@@ -43,7 +50,8 @@ pub(crate) struct ActiveRule {
 pub(crate) enum Upstreams {
     /// By far the most frequent case.
     One(Upstream),
-    Many(Box<[Upstream]>),
+    /// Any number of targets, with the levels and the sticky cookie if the rule has such.
+    Many(Box<[Upstream]>, Option<Arc<RuleSteering>>),
 }
 
 /// One target of one rule.
@@ -53,6 +61,7 @@ pub(crate) struct Upstream {
     pub(crate) counted_at: CountedAt,
     /// The active health check, if the rule has one.
     pub(crate) check: Option<Arc<Check>>,
+    /// 0 also for a target that `balance.regions` leaves out at this node.
     pub(crate) weight: u32,
     pub(crate) set: Option<SetNumber>,
 }
@@ -94,18 +103,33 @@ impl Deref for Upstreams {
     fn deref(&self) -> &[Upstream] {
         match self {
             Upstreams::One(upstream) => std::slice::from_ref(upstream),
-            Upstreams::Many(upstreams) => upstreams,
+            Upstreams::Many(upstreams, _) => upstreams,
         }
     }
 }
 
-impl FromIterator<Upstream> for Upstreams {
-    fn from_iter<I: IntoIterator<Item = Upstream>>(upstreams: I) -> Upstreams {
-        let upstreams: Vec<Upstream> = upstreams.into_iter().collect();
+impl Upstreams {
+    pub(crate) fn new(upstreams: Vec<Upstream>, steering: Option<RuleSteering>) -> Upstreams {
+        if steering.is_some() {
+            return Upstreams::Many(upstreams.into(), steering.map(Arc::new));
+        }
         match <[Upstream; 1]>::try_from(upstreams) {
             Ok([only]) => Upstreams::One(only),
-            Err(upstreams) => Upstreams::Many(upstreams.into()),
+            Err(upstreams) => Upstreams::Many(upstreams.into(), None),
         }
+    }
+
+    /// None for a rule without levels, left-out targets and sticky cookie.
+    pub(crate) fn steering(&self) -> Option<&RuleSteering> {
+        match self {
+            Upstreams::One(_) => None,
+            Upstreams::Many(_, steering) => steering.as_deref(),
+        }
+    }
+
+    /// The rule's sticky cookie.
+    pub(crate) fn sticky(&self) -> Option<&StickyCookie> {
+        self.steering()?.sticky.as_ref()
     }
 }
 
@@ -135,6 +159,21 @@ impl ActiveRoute {
 }
 
 impl ActiveRule {
+    /// Whether a client that a cookie or a connection binds to this target stays there.
+    pub(crate) fn keeps_client(&self, index: usize, now: Moment) -> bool {
+        let upstreams = &self.upstreams;
+        let levels = upstreams.steering().and_then(|steering| steering.levels.as_ref());
+        let candidate = |index: usize| upstreams[index].candidate();
+        keeps_client(levels, index, upstreams.len(), candidate, &self.policy.outlier, now)
+    }
+
+    /// What the sticky cookies of a request say; nothing for a rule without such a cookie.
+    pub(crate) fn visit(&self, headers: &HeaderMap, now: Moment) -> Visit {
+        let Some(sticky) = self.upstreams.sticky() else { return Visit::default() };
+        let values = cookies(headers, &sticky.settings.cookie);
+        sticky.values.load().read(values, |index| self.keeps_client(index, now))
+    }
+
     /// The limits of requests at once that apply, with how many there are: its own and those of its
     /// sites.
     pub(crate) fn limits(&self) -> impl Iterator<Item = (u32, &AtomicU32)> {

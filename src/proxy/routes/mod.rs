@@ -17,4 +17,5 @@ mod report_poller;
 pub(in crate::proxy) mod service_watch;
 pub(crate) mod sites;
 pub(crate) mod source;
+pub(in crate::proxy) mod steering;
 pub(crate) mod table;

@@ -16,7 +16,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 
 use self::pools::PoolState;
-use crate::model::ids::{RuleId, Version};
+use crate::model::ids::{ClusterId, RuleId, Version};
 use crate::model::latency::{AddressLatency, LatencyInfoRow};
 use crate::model::moment::{Moment, WallTime};
 use crate::model::rule::{Alternative, Rule, Target, TargetAddress};
@@ -32,15 +32,18 @@ use crate::proxy::routes::protection::{Protection, RejectedVersion};
 use crate::proxy::routes::readiness_state::Readiness;
 use crate::proxy::routes::relay_routes::RelayRoutes;
 use crate::proxy::routes::sites::Routes;
+use crate::proxy::routes::steering::{RuleSteering, is_used_from_elsewhere};
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::routing::cell::{Standing, TargetCell};
 use crate::routing::expression::RegexRefused;
 use crate::routing::handicap::Handicap;
 use crate::routing::hash;
+use crate::routing::levels;
 use crate::routing::prior::Prior;
 use crate::routing::sets::{self};
+use crate::routing::sticky::CookieKey;
 use crate::routing::table::{Route, Table};
-use crate::telemetry::request_metrics::RequestMetrics;
+use crate::telemetry::request_metrics::{CountedAt, RequestMetrics};
 
 /// A rule to be activated, replaced or removed.
 pub(crate) struct RouteChange {
@@ -70,6 +73,9 @@ pub(crate) struct RoutesState {
     /// Present if this node is a relay.
     relay_routes: Option<Arc<RelayRoutes>>,
     readiness: Arc<Readiness>,
+    /// The cluster whose rules this node has, and the key of sticky cookies that follows from it.
+    cluster: Option<ClusterId>,
+    cookie_key: CookieKey,
 }
 
 /// An address, the TLS server name, and whether the target is limited to HTTP/1.1.
@@ -101,6 +107,8 @@ impl RoutesState {
             metrics,
             region: Arc::default(),
             relay_routes: None,
+            cluster: None,
+            cookie_key: CookieKey::of(None),
             readiness,
         }
     }
@@ -110,6 +118,19 @@ impl RoutesState {
         self.region = region.into();
         self.readiness = Arc::new(Readiness::new(region));
         self.publish();
+    }
+
+    /// Says to which cluster the node belongs, whose nodes agree on the values of sticky cookies.
+    pub(crate) fn set_cluster(&mut self, cluster: Option<ClusterId>) {
+        if std::mem::replace(&mut self.cluster, cluster) == cluster {
+            return;
+        }
+        self.cookie_key = CookieKey::of(cluster);
+        for route in self.table.routes() {
+            if let Some(sticky) = route.payload.upstreams.sticky() {
+                sticky.set_key(&route.rule, &self.cookie_key);
+            }
+        }
     }
 
     /// Makes this node serve the targets of its region to other nodes. Call it after `set_region` and
@@ -276,20 +297,35 @@ impl RoutesState {
     }
 
     fn upstreams(&mut self, rule: &Rule, stats: &RuleStats) -> Upstreams {
-        let known: Vec<Arc<TargetState>> = rule.targets().iter().map(|it| self.known(it)).collect();
-        let addresses = known.iter().map(|known| known.endpoint.address.clone());
-        let counted_at = stats.counters.targets(addresses.collect());
+        let steering = RuleSteering::of(rule, &self.region, &self.cookie_key);
+        let weights = steering.as_ref().map(|it| levels::weights(rule, &it.placed));
+        // A relay also checks the targets that only other nodes use, and reports the results.
+        let serves_others = self.relay_routes.is_some()
+            && is_used_from_elsewhere(rule.region_preferences(), &self.region);
         let sets = sets::number(rule.targets());
         if sets.iter().any(Option::is_some) {
             stats.selector.start_at(rand::random());
         }
-        let targets = rule.targets().iter().zip(sets);
-        let upstream =
-            |(((target, set), known), counted_at): (((&Target, _), Arc<TargetState>), _)| {
+        let mut upstreams = Vec::with_capacity(sets.len());
+        for (index, (target, set)) in rule.targets().iter().zip(sets).enumerate() {
+            let is_used = steering.as_ref().is_none_or(|it| it.placed[index].is_ok());
+            let is_relayed = serves_others && target.address.via.as_ref() == Some(&self.region);
+            let (known, check) = if is_used || is_relayed {
+                let known = self.known(target);
                 let check = self.checks.of_rule(rule, target, &known.endpoint);
-                Upstream { known, counted_at, check, weight: target.weight, set }
+                (known, check)
+            } else {
+                // It is not among `targets`, so that nothing probes it or asks peers about it.
+                (new_state(target, Arc::new(target.address.clone())), None)
             };
-        targets.zip(known).zip(counted_at).map(upstream).collect()
+            let weight = weights.as_ref().map_or(target.weight, |weights| weights[index]);
+            upstreams.push(Upstream { known, counted_at: CountedAt::Rule, check, weight, set });
+        }
+        let addresses = upstreams.iter().map(|it| it.known.endpoint.address.clone()).collect();
+        for (upstream, counted_at) in upstreams.iter_mut().zip(stats.counters.targets(addresses)) {
+            upstream.counted_at = counted_at;
+        }
+        Upstreams::new(upstreams, steering)
     }
 
     fn known(&mut self, target: &Target) -> Arc<TargetState> {
@@ -302,14 +338,7 @@ impl RoutesState {
             }
             return known;
         }
-        let text = target.address.to_string();
-        let known = Arc::new(TargetState {
-            endpoint: Endpoint::new(key.0.clone(), key.1.clone(), key.2),
-            identity: hash::identity(text.as_bytes()),
-            text: text.into_boxed_str(),
-            cell: TargetCell::new(target.latency_hint),
-        });
-        known.endpoint.learned.idle_limit.state(target.idle_timeout);
+        let known = new_state(target, key.0.clone());
         self.targets.insert(key, Arc::downgrade(&known));
         known
     }
@@ -447,6 +476,19 @@ impl RoutesState {
         }
         taken
     }
+}
+
+/// The state of a target about which nothing has been learned.
+fn new_state(target: &Target, address: Arc<TargetAddress>) -> Arc<TargetState> {
+    let text = address.to_string();
+    let endpoint = Endpoint::new(address, target.server_name.clone(), target.http1_only);
+    endpoint.learned.idle_limit.state(target.idle_timeout);
+    Arc::new(TargetState {
+        endpoint,
+        identity: hash::identity(text.as_bytes()),
+        text: text.into_boxed_str(),
+        cell: TargetCell::new(target.latency_hint),
+    })
 }
 
 fn has_requests(route: &ActiveRoute) -> bool {

@@ -19,6 +19,8 @@ pub(crate) enum Failure {
     Loop,
     /// No target is available.
     NoTarget,
+    /// The same where `balance.regions` leaves targets out at this node.
+    NoAllowedTarget,
     /// Only another region reaches the target, and no node of it passes requests on.
     NoRelay,
     /// The target's name has no address.
@@ -89,6 +91,7 @@ impl Failure {
             Failure::NoRoute => StatusCode::NOT_FOUND,
             Failure::Loop => StatusCode::LOOP_DETECTED,
             Failure::NoTarget
+            | Failure::NoAllowedTarget
             | Failure::AuthUnavailable
             | Failure::ProtectionRejected
             | Failure::RuleFull
@@ -130,9 +133,10 @@ impl Failure {
             | Failure::Closed => "http_request_denied",
             Failure::NoRoute => "destination_not_found",
             Failure::Loop => "proxy_loop_detected",
-            Failure::NoTarget | Failure::AuthUnavailable | Failure::NoRelay => {
-                "destination_unavailable"
-            }
+            Failure::NoTarget
+            | Failure::NoAllowedTarget
+            | Failure::AuthUnavailable
+            | Failure::NoRelay => "destination_unavailable",
             Failure::ProtectionRejected => "proxy_configuration_error",
             Failure::NameUnknown => "dns_error",
             Failure::AddressRefused => "destination_ip_prohibited",
@@ -159,6 +163,9 @@ impl Failure {
             Failure::NoRoute => "no rule matches the request",
             Failure::Loop => "the request has passed this proxy, or other proxies, too often",
             Failure::NoTarget => "no target is available",
+            Failure::NoAllowedTarget => {
+                "no target is available in the regions that this node may use"
+            }
             Failure::NoRelay => "no relay of the target's region is available",
             Failure::NameUnknown => "the target's host name has no address",
             Failure::AddressRefused => "the target's address is not allowed",

@@ -1,5 +1,6 @@
 //! Rules as documents: YAML, JSON and protobuf to typed rules with canonical bytes, and back.
 
+pub(crate) mod balance_use;
 pub(crate) mod by_id;
 pub(crate) mod combined_settings;
 pub(crate) mod counted;

@@ -5,6 +5,7 @@
 //! is asked to: nodes read rules without it.
 
 mod authentication;
+mod balance;
 
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use crate::wire::rules::variables;
 pub(crate) fn warnings(data: &[u8]) -> Vec<Problem> {
     let mut warnings = variables::warnings(data);
     let Ok(data) = proto::RuleData::decode(data) else { return Vec::new() };
+    balance::check(&data, &mut warnings);
     let timeouts = data.timeouts.unwrap_or_default();
     let retry = data.retry.unwrap_or_default();
     unreachable_limits(&timeouts, &mut warnings);

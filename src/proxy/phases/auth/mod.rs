@@ -24,3 +24,4 @@ mod token_source;
 pub(crate) mod users_file;
 
 pub(crate) use check::{add_response_headers, authenticate};
+pub(super) use shared_caches::make_private;

@@ -21,7 +21,7 @@ pub(super) fn varies_by(identity: &Identity, response: &HeaderMap) -> bool {
 }
 
 /// Forbids shared caches to store the response. Browsers may still store it.
-pub(super) fn make_private(response: &mut HeaderMap) {
+pub(crate) fn make_private(response: &mut HeaderMap) {
     for name in CDN_HEADERS {
         response.remove(name);
     }

@@ -8,6 +8,7 @@ use super::explanation::{Flow, Step, TARGETS, Trace, Verdict};
 use super::response::edit_headers;
 use super::routed::Routed;
 use super::targets::{self, ExplainedTarget};
+use crate::model::moment::Moment;
 use crate::model::plural::plural;
 use crate::model::pool::PoolName;
 use crate::model::readiness::NotReady;
@@ -140,6 +141,17 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
         None => rule.targets().iter().any(|target| target.weight > 0),
     };
     if !is_available {
+        let left_out = known.iter().filter_map(|target| target.level?.err());
+        if let Some(why) = left_out.clone().next() {
+            let text = match left_out.count() {
+                count if count == known.len() => format!("every target is left out: {why}"),
+                count => format!(
+                    "no target is available: balance.regions leaves {count} out at this node, and each \
+                     other one fails its health check or has weight 0"
+                ),
+            };
+            return step(text).refuses(TARGETS, Failure::NoAllowedTarget);
+        }
         let text = "no target is available: each one fails its health check or has weight 0";
         return step(text.to_owned()).refuses(TARGETS, Failure::NoTarget);
     }
@@ -150,9 +162,35 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
         Balance::First => "in their order",
         Balance::Hash(_) => "by a hash",
     };
-    let text = match rule.targets() {
+    let mut text = match rule.targets() {
         [only] => format!("sends the request to {}", only.address),
         several => format!("chooses one of {} {policy}", plural(several.len(), "target")),
     };
-    step(text).decides(TARGETS)
+    if known.iter().any(|target| target.level.is_some()) {
+        text.push_str(", from the first level that has an available one");
+    }
+    step(with_sticky_cookie(request, text)).decides(TARGETS)
+}
+
+/// What the sticky cookie of a rule changes about the choice that `by_policy` describes.
+fn with_sticky_cookie(request: &Routed<'_>, by_policy: String) -> String {
+    let rule = &request.route.payload;
+    let Some(sticky) = rule.upstreams.sticky() else { return by_policy };
+    let cookie = &sticky.settings.cookie;
+    let now = request.node.map_or(Moment::START, |node| node.clock.now());
+    let visit = rule.visit(&request.parts.headers, now);
+    let Some(index) = visit.target else {
+        let why = if visit.has_cookie { ", which names no target of the rule now" } else { "" };
+        return format!("{by_policy}, and sets the cookie `{cookie}`{why}");
+    };
+    let target = &rule.upstreams[index].known.text;
+    if request.node.is_none() {
+        format!(
+            "sends the request to {target}, which the cookie `{cookie}` names, if the node uses it"
+        )
+    } else if rule.keeps_client(index, now) {
+        format!("sends the request to {target}, which the cookie `{cookie}` names")
+    } else {
+        format!("{by_policy}, because the cookie `{cookie}` names {target}, which is not in use")
+    }
 }

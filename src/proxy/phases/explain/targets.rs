@@ -10,6 +10,7 @@ use crate::model::rule::{Balance, TargetAddress};
 use crate::proxy::routes::active::{ActiveRoute, Upstream};
 use crate::routing::explain::{self, Explained};
 use crate::routing::handicap::Handicap;
+use crate::routing::levels::{LeftOut, Level};
 use crate::routing::pick::{Candidate, Criteria};
 use crate::routing::sets::SetName;
 
@@ -22,6 +23,8 @@ pub(crate) struct ExplainedTarget {
     pub(crate) region: String,
     /// Its pool and the rule that added it, if it is from a pool.
     pub(crate) added_by: Option<(PoolName, RuleId)>,
+    /// Its level, or why it is left out; none where the rule treats all of its targets alike.
+    pub(crate) level: Option<Result<Level, LeftOut>>,
     pub(crate) now: Explained,
     /// Why its traffic goes to a farther target.
     pub(crate) handicap: Option<Handicap>,
@@ -42,10 +45,18 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
         running.upstreams.iter().map(Upstream::candidate).collect();
     let policy = &running.policy;
     let how = Criteria { balance: &policy.balance, outlier: &policy.outlier, key: None };
-    let explained = explain::explain(how, &candidates, &running.stats.selector, now);
+    let steering =
+        running.upstreams.steering().filter(|it| it.levels.is_some() || it.has_left_out());
+    let levels = steering.and_then(|steering| steering.levels.as_ref());
+    let level = |index: usize| steering.map(|steering| steering.placed[index]);
+    let explained = explain::explain_levels(how, levels, &candidates, &running.stats.selector, now);
     let is_rival = |own: usize, other: usize| {
+        let is_same_level = level(own) == level(other);
         let (own, other) = (&candidates[own], &candidates[other]);
-        policy.balance == Balance::Latency && own.weight > 0 && own.set == other.set
+        policy.balance == Balance::Latency
+            && is_same_level
+            && own.weight > 0
+            && own.set == other.set
     };
     let handicaps = Handicap::of_rule(&explained, is_rival);
     let has_sets = |upstream: &Upstream| {
@@ -63,6 +74,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             set: has_sets(upstream).then(|| SetName::of(target).to_string()),
             region: target.region.clone(),
             added_by: route.rule.added_by(index).cloned(),
+            level: level(index),
             now: explained,
             handicap,
             behind_relay_ms: upstream.known.endpoint.learned.behind_relay.milliseconds(),

@@ -193,8 +193,9 @@ fn before_target(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     forwarding::rewrite(request, trace)?;
     // Phase: local::answer_without_targets
     forwarding::answer_without_targets(request, trace)?;
-    // These two end no request.
+    // These end no request.
     // Phase: affinity::set_hash_key
+    // Phase: sticky::read_cookie
     // Phase: preconditions::restore_tags
     forwarding::prepare_attempts(request, trace)
 }

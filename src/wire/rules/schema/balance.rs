@@ -184,11 +184,7 @@ fn node_region(text: &str) -> Result<String, Flaw> {
 }
 
 fn region_name(text: &str) -> Result<RegionName, Flaw> {
-    let mut words = [RegionName::Own, RegionName::Any].into_iter();
-    match words.find(|word| text.eq_ignore_ascii_case(word.as_str())) {
-        Some(word) => Ok(word),
-        None => text::label(text).map(RegionName::Named),
-    }
+    text::label(text).map(|label| RegionName::of(&label))
 }
 
 impl Normal for RegionName {

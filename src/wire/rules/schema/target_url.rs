@@ -18,7 +18,7 @@ impl Normal for TargetAddress {
 }
 
 /// Reads `SCHEME://HOST[:PORT]` and fills the port in.
-pub(super) fn target_address(text: &str) -> Result<TargetAddress, Flaw> {
+pub(in crate::wire::rules) fn target_address(text: &str) -> Result<TargetAddress, Flaw> {
     let wrong = |why: &str| Flaw::new(format!("{}: {why}", quoted(text)));
     let Some((scheme, rest)) = text.split_once("://") else {
         let flaw = wrong("a target begins with http://, https:// or h2c://");

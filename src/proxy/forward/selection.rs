@@ -1,0 +1,144 @@
+//! Selects the set and the target of a request, from the state of its rule at this node.
+//!
+//! `routing` decides. This file adds what binds a client to a target, and starts the measurements of
+//! distances that a choice asks for.
+
+use crate::model::moment::Moment;
+use crate::model::rule::Balance;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::forward::distances::measure_distance;
+use crate::proxy::forward::witness;
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule, Upstream};
+use crate::proxy::routes::steering::RuleSteering;
+use crate::proxy::transport::failure::Failure;
+use crate::routing::cell::Standing;
+use crate::routing::pick::{self, Candidate, Criteria, Picked, Steering};
+use crate::routing::sets::SetNumber;
+
+/// Up to so many candidates are laid out on the stack.
+const ON_STACK: usize = 32;
+
+/// Chooses the set of a request before its target, after regions and priorities. The first attempt
+/// goes to that set. None where the rule has one set, or no target is available.
+pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
+    let rule = &exchange.route.as_deref()?.payload;
+    let upstreams = &rule.upstreams;
+    if upstreams.first()?.set.is_none() || rule.policy.balance == Balance::First {
+        return None;
+    }
+    let now = exchange.recorder.begun_at();
+    if let Some(named) = named_by_cookie(rule, exchange, now) {
+        return upstreams[named].set;
+    }
+    let levels = upstreams.steering().and_then(|steering| steering.levels.as_ref());
+    let chosen = with_candidates(upstreams, |candidates| {
+        let rng = &mut *exchange.worker.rng.borrow_mut();
+        let criteria = criteria(rule, exchange);
+        pick::choose_set(criteria, levels, candidates, &rule.stats.selector, now, rng)
+    });
+    exchange.chosen_set = chosen;
+    chosen.map(|set| set.number)
+}
+
+/// The target of a request's first attempt.
+pub(super) fn first_target(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Option<usize> {
+    if let Some(authenticated) = authenticated_at(&route.payload, exchange, now) {
+        return Some(authenticated);
+    }
+    let chosen = match named_by_cookie(&route.payload, exchange, now) {
+        Some(named) => named,
+        None => pick_target(route, exchange, &[], now)?,
+    };
+    let Some(avoided) = witness::compare_elsewhere(route, exchange, chosen) else {
+        return Some(chosen);
+    };
+    pick_target(route, exchange, &avoided, now).or(Some(chosen))
+}
+
+/// The target that the policy chooses; `tried` are those that have had the request.
+pub(super) fn pick_target(
+    route: &ActiveRoute,
+    exchange: &Exchange,
+    tried: &[usize],
+    now: Moment,
+) -> Option<usize> {
+    let rule = &route.payload;
+    let (upstreams, selector) = (&rule.upstreams, &rule.stats.selector);
+    let criteria = criteria(rule, exchange);
+    let rng = &mut *exchange.worker.rng.borrow_mut();
+    let picked = match &upstreams[..] {
+        [] => return None,
+        [only] => pick::pick(criteria, &[only.candidate()], selector, now, rng, tried),
+        several => with_candidates(several, |candidates| {
+            let of_rule = upstreams.steering();
+            let picked = if of_rule.is_none() && exchange.chosen_set.is_none() {
+                pick::pick(criteria, candidates, selector, now, rng, tried)
+            } else {
+                let steering = Steering {
+                    levels: of_rule.and_then(|it| it.levels.as_ref()),
+                    is_sticky: upstreams.sticky().is_some(),
+                    set: exchange.chosen_set,
+                };
+                pick::pick_steered(criteria, steering, candidates, selector, now, rng, tried)
+            };
+            if let (Balance::Latency, Picked::Target(chosen)) = (criteria.balance, picked) {
+                let unmeasured = match of_rule {
+                    None => pick::unmeasured(candidates, chosen, selector, now),
+                    Some(_) => pick::unmeasured_steered(candidates, chosen, selector, now),
+                };
+                for index in unmeasured {
+                    measure_distance(&exchange.worker, &several[index]);
+                }
+            }
+            picked
+        }),
+    };
+    match picked {
+        Picked::Target(index) => Some(index),
+        Picked::NoneReady(_) => None,
+    }
+}
+
+/// The failure of a request for which no target is available.
+pub(crate) fn no_target(route: &ActiveRoute) -> Failure {
+    if route.payload.upstreams.steering().is_some_and(RuleSteering::has_left_out) {
+        Failure::NoAllowedTarget
+    } else {
+        Failure::NoTarget
+    }
+}
+
+fn criteria<'r>(rule: &'r ActiveRule, exchange: &Exchange) -> Criteria<'r> {
+    let policy = &rule.policy;
+    Criteria { balance: &policy.balance, outlier: &policy.outlier, key: exchange.hash_key }
+}
+
+#[inline]
+fn with_candidates<T>(upstreams: &[Upstream], choose: impl FnOnce(&[Candidate<'_>]) -> T) -> T {
+    let (few, many): ([Candidate<'_>; ON_STACK], Vec<Candidate<'_>>);
+    let candidates = if (1..=ON_STACK).contains(&upstreams.len()) {
+        let last = upstreams.len() - 1;
+        few = std::array::from_fn(|at| upstreams[at.min(last)].candidate());
+        &few[..=last]
+    } else {
+        many = upstreams.iter().map(Upstream::candidate).collect();
+        &many[..]
+    };
+    choose(candidates)
+}
+
+/// The target that the sticky cookie names, if the visitor stays there.
+fn named_by_cookie(rule: &ActiveRule, exchange: &Exchange, now: Moment) -> Option<usize> {
+    exchange.sticky.target.filter(|index| rule.keeps_client(*index, now))
+}
+
+/// The target to which the client has a connection that it may be authenticated on: at another one it
+/// would have to begin anew.
+fn authenticated_at(rule: &ActiveRule, exchange: &Exchange, now: Moment) -> Option<usize> {
+    let bound = exchange.client.known_bound_connections()?;
+    rule.upstreams.iter().enumerate().position(|(index, upstream)| {
+        bound.include(&upstream.known.endpoint)
+            && upstream.known.cell.standing(now) != Standing::Ejected
+            && rule.keeps_client(index, now)
+    })
+}

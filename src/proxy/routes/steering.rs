@@ -1,0 +1,71 @@
+//! What steers the requests of a rule besides its policy: levels and the sticky cookie, as compiled
+//! for this node. Rules without these settings have none of this.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use crate::model::balance::{RegionName, RegionPreference, Sticky};
+use crate::model::rule::Rule;
+use crate::routing::levels::{LeftOut, Level, Levels};
+use crate::routing::sticky::{CookieKey, CookieValues};
+
+/// The levels and the sticky cookie of a rule.
+#[derive(Debug)]
+pub(crate) struct RuleSteering {
+    /// The level of each target, or why it is left out.
+    pub(crate) placed: Box<[Result<Level, LeftOut>]>,
+    /// None where all targets in use have the same level.
+    pub(crate) levels: Option<Levels>,
+    pub(crate) sticky: Option<StickyCookie>,
+}
+
+/// The sticky cookie of a rule.
+#[derive(Debug)]
+pub(crate) struct StickyCookie {
+    pub(crate) settings: Sticky,
+    /// Replaced when the node learns the id of its cluster.
+    pub(crate) values: ArcSwap<CookieValues>,
+}
+
+impl RuleSteering {
+    /// For the nodes of a region. None for a rule without any of these settings.
+    pub(super) fn of(rule: &Rule, region: &str, key: &CookieKey) -> Option<RuleSteering> {
+        let has_ranks = rule.targets().iter().any(|target| target.priority > 0 || target.leaving);
+        if rule.balance_options.is_none() && !has_ranks {
+            return None;
+        }
+        let placed = Level::of_targets(rule, region);
+        let sticky = rule.sticky().map(|settings| StickyCookie {
+            settings: settings.clone(),
+            values: ArcSwap::from_pointee(cookie_values(rule, key)),
+        });
+        Some(RuleSteering { levels: Levels::compile(rule, &placed), placed: placed.into(), sticky })
+    }
+
+    /// Whether this node never uses one of the targets.
+    pub(crate) fn has_left_out(&self) -> bool {
+        self.placed.iter().any(Result::is_err)
+    }
+}
+
+impl StickyCookie {
+    /// Makes the values of its rule with another key.
+    pub(super) fn set_key(&self, rule: &Rule, key: &CookieKey) {
+        self.values.store(Arc::new(cookie_values(rule, key)));
+    }
+}
+
+/// Whether `balance.regions` lets nodes of other regions use the targets of this one.
+pub(super) fn is_used_from_elsewhere(entries: &[RegionPreference], region: &str) -> bool {
+    let names_it = |name: &RegionName| match name {
+        RegionName::Any => true,
+        RegionName::Own => false,
+        RegionName::Named(named) => named.eq_ignore_ascii_case(region),
+    };
+    entries.iter().any(|entry| entry.steps.iter().flatten().any(names_it))
+}
+
+fn cookie_values(rule: &Rule, key: &CookieKey) -> CookieValues {
+    CookieValues::new(key, rule.targets().iter().map(|target| &target.address))
+}
