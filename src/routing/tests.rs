@@ -18,9 +18,11 @@ use crate::model::rule::{Balance, HashKey, Outlier};
 
 mod ejection;
 mod evidence;
+mod levels;
 mod long_lists;
 mod returning;
 mod sets;
+mod sticky;
 mod waiting;
 
 const SUCCESS: Outcome = Outcome::Success;

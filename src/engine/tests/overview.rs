@@ -189,3 +189,31 @@ fn lost_relays_are_suspected_when_older_nodes_blame_the_target() {
         assert_eq!(problems[0].next.starts_with("first start sin1"), is_suspected, "{problems:?}");
     }
 }
+
+#[test]
+fn a_standby_is_a_warning_while_it_gets_requests_and_so_is_a_region_without_targets() {
+    let rules = |steps: &str| {
+        let text = format!(
+            "{{ id: shop, data: {{ balance: {{ regions: [{steps}] }}, targets: [\
+             {{ url: 'http://a', region: fra }}, {{ url: 'http://b', region: ams, priority: 1 }}] }} }}"
+        );
+        let rule = crate::wire::rules::document::rules_from_yaml_or_json(&text).unwrap().remove(0);
+        Rules::from([(rule.id, (Version::new(7).unwrap(), Arc::new(rule.rule)))])
+    };
+    for (steps, place, failed, expected) in [
+        ("{ use: [[any]] }", 0, 0, None),
+        ("{ use: [[any]] }", 1, 0, Some("shop: requests go to the standby http://b:80 (priority 1)")),
+        ("{ use: [[ams]] }", 1, 0, None),
+        ("{ from: [ams], use: [[any]] }", 9, 10, Some("shop: the nodes in fra answer 503, because no")),
+    ] {
+        let (mut traffic, node) = (FleetTraffic::default(), NodeId::parse("fra1").unwrap());
+        for now in 0..5 {
+            traffic.heard(&node, "fra", &second(place, failed, TargetCondition::Used), at(now));
+        }
+        let texts = texts(&traffic, &rules(steps), 5);
+        match expected {
+            Some(text) => assert!(texts.iter().any(|it| it.starts_with(text)), "{texts:?}"),
+            None => assert!(texts.is_empty(), "{steps}: {texts:?}"),
+        }
+    }
+}

@@ -218,3 +218,49 @@ async fn protection_is_not_removed_ahead_of_a_rule_that_is_rolled_out_with_it() 
     let both = json!({ "shop-app": null, "site": null });
     assert!(stage(&orchestrator, both).await.unwrap().is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn levels_and_sticky_cookies_are_refused_while_a_node_does_not_know_them() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let rule = |mut target: Value, balance: Value| {
+        target["url"] = json!("http://127.0.0.1:9");
+        json!({ "targets": [target], "balance": balance })
+    };
+    let regions = rule(json!({}), json!({ "regions": [{ "use": [["any"]] }] }));
+    let _current = Node::join_with_format(&orchestrator, "current", 6).await;
+    apply(&orchestrator, json!({ "a": regions })).await.unwrap();
+    let _old = Node::join_with_format(&orchestrator, "old", 5).await;
+    apply(&orchestrator, json!({ "a": regions, "b": rule(json!({}), json!({})) })).await.unwrap();
+    for (field, data) in [
+        ("balance.regions", regions.clone()),
+        ("balance.sticky", rule(json!({}), json!({ "sticky": { "cookie": "at" } }))),
+        ("targets[].priority", rule(json!({ "priority": 1 }), json!({}))),
+        ("targets[].leaving", rule(json!({ "leaving": true }), json!({}))),
+    ] {
+        let refused = apply(&orchestrator, json!({ "b": data })).await.unwrap_err();
+        let parts = [field, "at old,", "--force"];
+        assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_of_a_host_that_overwrite_each_others_sticky_cookie_are_warned_of() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let rule = |host: &str, port: u16, cookie: &str| {
+        let targets = json!([{ "url": format!("http://127.0.0.1:{port}") }]);
+        let balance = json!({ "sticky": { "cookie": cookie } });
+        json!({ "match": { "hosts": [host] }, "targets": targets, "balance": balance })
+    };
+    apply(&orchestrator, json!({ "a": rule("a.example", 1, "at") })).await.unwrap();
+    for (other, is_warned_of) in [
+        (rule("a.example", 1, "at"), false),
+        (rule("a.example", 2, "other"), false),
+        (rule("b.example", 2, "at"), false),
+        (rule("*.example", 2, "at"), true),
+    ] {
+        let warnings = apply(&orchestrator, json!({ "b": other })).await.unwrap();
+        assert_eq!(warnings.contains("rule a sets the sticky cookie at"), is_warned_of, "{other}");
+    }
+}

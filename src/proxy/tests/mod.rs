@@ -58,6 +58,7 @@ mod retries;
 mod rule_changes;
 mod sites;
 mod spellings;
+mod steering;
 mod target_outcomes;
 mod targets;
 mod targets_tls;

@@ -243,3 +243,61 @@ impl Normal for SameSite {
         Cow::Borrowed(self.as_str())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::wire::rules::document::{ParsedRule, rule_data_to_json, rules_from_yaml_or_json};
+    use crate::wire::rules::warnings::warnings;
+
+    fn read(url: &str, balance: &str) -> Result<ParsedRule, String> {
+        let targets = format!("[{{ url: '{url}', region: fra }}]");
+        let text = format!("{{ id: a, data: {{ targets: {targets}, balance: {{ {balance} }} }} }}");
+        rules_from_yaml_or_json(&text).map(|mut rules| rules.remove(0)).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn a_step_is_read_in_both_forms_and_shown_as_a_list() {
+        let plain = read("http://a", "regions: [{ use: [[OWN], [fra, ams]] }]").unwrap();
+        let mapped = read("http://a", "regions: [{ use: [{ regions: [own] }, [fra, ams]] }]");
+        assert_eq!(plain.data, mapped.unwrap().data);
+        let shown: Value = rule_data_to_json(&plain.data).unwrap();
+        assert_eq!(shown["balance"]["regions"], json!([{ "use": [["own"], ["fra", "ams"]] }]));
+    }
+
+    #[test]
+    fn mistakes_are_refused_with_their_cause() {
+        for (balance, cause) in [
+            ("regions: [{ use: [own, any] }]", "expected lists in the list"),
+            ("regions: [{ use: [] }]", "has no step"),
+            ("regions: [{ use: [[]] }]", "this list is empty"),
+            ("regions: [{ use: [[a], [b], [c], [d], [any]] }]", "at most 4"),
+            ("regions: [{ from: [any], use: [[any]] }]", "not the name of a region"),
+            ("regions: [{ from: [fra, iad], use: [[own]] }]", "no target for the nodes in iad"),
+            ("regions: [{ use: [[iad]] }]", "no target for any node"),
+            ("regions: [{ use: [[any]] }, { from: [fra], use: [[own]] }]", "never applies"),
+            ("sticky: { cookie: a }, policy: hash, hash: { clientIp: true }", "policy: hash"),
+            ("sticky: { cookie: 'a b' }", "not a cookie name"),
+            ("sticky: { cookie: a, maxAge: 1500ms }", "whole number of seconds"),
+            ("sticky: { cookie: a, maxAge: 25h }", "more than a day"),
+            ("sticky: { cookie: a, path: '/a;Domain=b' }", "path of a cookie"),
+            ("sticky: { cookie: __Host-a, path: /a }", "only with the path /"),
+        ] {
+            let problems = read("http://a", balance).err().unwrap_or_default();
+            assert!(problems.contains(cause), "{balance}: {problems}");
+        }
+    }
+
+    #[test]
+    fn a_name_behind_a_sticky_cookie_and_spilling_without_levels_are_warned_of() {
+        for (url, balance, count) in [
+            ("http://shop.internal", "sticky: { cookie: a }", 1),
+            ("http://10.0.0.1", "sticky: { cookie: a }", 0),
+            ("http://a", "spillBelow: 50%", 1),
+            ("http://a", "spillBelow: 50%, regions: [{ use: [[own], [any]] }]", 0),
+        ] {
+            assert_eq!(warnings(&read(url, balance).unwrap().data).len(), count, "{balance}");
+        }
+    }
+}
