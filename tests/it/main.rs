@@ -56,6 +56,7 @@ mod shares;
 mod site_changes;
 mod specification;
 mod starting;
+mod steering;
 mod sync_prefix;
 mod tidy;
 mod uploads;
