@@ -56,9 +56,10 @@ def origin():
 
 def ask(port, times):
     clients = [socket.create_connection(("127.0.0.1", port)) for _ in range(CONNECTIONS)]
+    request = REQUEST
     for _ in range(times):
         for client in clients:
-            client.sendall(REQUEST)
+            client.sendall(request)
         for client in clients:
             answer = b""
             while not answer.endswith(b"x" * 1024):
@@ -66,6 +67,8 @@ def ask(port, times):
                 assert data, answer
                 answer += data
             assert answer.startswith(b"HTTP/1.1 200 "), answer
+            if sticky := re.search(rb"set-cookie: ([^;]+)", answer):
+                request = REQUEST.replace(b"Cookie: ", b"Cookie: " + sticky[1] + b"; ")
     for client in clients:
         client.close()
 
@@ -146,6 +149,7 @@ FILTERS = {
     "errors, no error": rule_filter('{ errors: { pages: [{ statuses: ["5xx"], html: soon }] } }'),
     "responseHeaders, security": rule_filter(SECURITY),
     "rewrite, pathTemplate": rule_filter('{ rewrite: { pathTemplate: "/v1{path}" } }'),
+    "a sticky cookie that is kept": "  balance: { sticky: { cookie: at } }\n",
     "a site without filters": ("", "  limits: { maxRequestBody: 10MiB }\n"),
     "a site with security": ("", rule_filter(SECURITY)),
 }
