@@ -9,6 +9,7 @@ use super::order::Order;
 use super::placement::Regions;
 use super::sticky::cookie_name;
 use super::weights::{Set, targets};
+use crate::model::pool::NO_ENDPOINTS_HOST;
 use crate::schema::problems::Problems;
 use crate::wire::rules::document::{ParsedRule, rules_from_yaml_or_json};
 
@@ -157,7 +158,7 @@ impl Draft {
 
 /// The targets of a rule without endpoints. No release contacts a target whose weight is 0.
 fn no_endpoints() -> Value {
-    json!([{ "url": "http://no-endpoints.invalid", "weight": 0 }])
+    json!([{ "url": format!("http://{NO_ENDPOINTS_HOST}"), "weight": 0 }])
 }
 
 fn remove_in(data: &mut Map<String, Value>, section: &str, key: &str) {

@@ -163,7 +163,7 @@ fn a_cookie_has_the_same_name_in_every_cluster() {
         let choices = placed(Some("prod"), Some(region));
         let ingresses = [ingress("shop", "/", &[AFFINITY])];
         let rules = rules(&synced(choices, &ingresses, &[service("shop", ready, &[])]));
-        rules["default.shop.01"]["balance"]["sticky"]["cookie"].as_str().unwrap().to_owned()
+        rules["default.shop.ingress.01"]["balance"]["sticky"]["cookie"].as_str().unwrap().to_owned()
     };
     assert_eq!(name("fra", &[1]), name("iad", &[]));
 }
