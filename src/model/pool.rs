@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::ids::RuleId;
 use super::rule::{Action, Rule, Target};
+use super::traffic::Figures;
 
 /// The longest name of a pool, in bytes. It has room for the names of a Kubernetes service.
 pub const POOL_NAME_BYTES: usize = 253;
@@ -46,6 +47,9 @@ pub struct UsedPools {
     pub origins: Vec<TargetOrigin>,
     /// How many targets of the pools were left out, because the rule would have too many.
     pub omitted: usize,
+    /// The latencies and responses of targets that have left the pools since a node activated this
+    /// version of the rule. A rollout judges the version by them, too.
+    pub departed: Option<Box<Figures>>,
 }
 
 /// An entry of `targets` that stands for all targets of a pool.

@@ -77,7 +77,7 @@ pub trait OutlineReader {
     /// Whether the rule has a filter that refuses requests. Much cheaper than `outline`.
     fn protects(&self, data: &[u8]) -> bool;
 
-    /// None if the data is not a rule.
+    /// None if the data is not a rule, or is a pool: that has no hosts, yet takes no requests.
     fn outline(&self, data: &[u8]) -> Option<Outline>;
 }
 

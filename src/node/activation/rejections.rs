@@ -132,8 +132,7 @@ impl Worker {
     }
 
     fn outline(&self, data: &Bytes) -> Option<Outline> {
-        let version = self.node.meant_version(data).filter(|version| !is_pool(version))?;
-        let outline = StoredRules.outline(&version)?;
+        let outline = StoredRules.outline(&self.node.meant_version(data)?)?;
         // Other nodes do not matter here.
         Some(Outline { nodes: NodeSelector::default(), ..outline })
     }

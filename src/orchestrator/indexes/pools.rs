@@ -15,6 +15,7 @@ use crate::model::ids::RuleId;
 use crate::model::ledger::Ledger;
 use crate::model::limits::TARGETS_PER_RULE;
 use crate::model::moment::{WallTime, millis};
+use crate::model::plural::plural;
 use crate::model::pool::{POOLS_FORMAT, PoolName};
 use crate::model::record::Record;
 use crate::model::record_kind::RecordKind;
@@ -81,6 +82,11 @@ impl PoolIndex {
         let listed = faults.iter().take(MAX_LISTED);
         let mut problems: Vec<Problem> =
             listed.map(|(it, ids)| it.problem(ids, &state.pools)).collect();
+        if let more @ 1.. = faults.len().saturating_sub(MAX_LISTED) {
+            let text = format!("{} with the targets of rules", plural(more, "more problem"));
+            let next = "tradewind rule list".to_owned();
+            problems.push(Problem::new(Severity::Notice, "more", text, next));
+        }
         problems.extend(state.differing_homes(now));
         problems
     }

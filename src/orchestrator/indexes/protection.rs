@@ -28,7 +28,6 @@ use crate::model::ledger::Ledger;
 use crate::model::moment::WallTime;
 use crate::model::record::Record;
 use crate::model::record_kind::RecordKind;
-use crate::wire::rules::pools::is_pool;
 use crate::wire::rules::protection::{StoredRules, has_cache, is_site, newest};
 use crate::wire::rules::rollout_proto::{self, StagedData};
 use crate::wire::rules::scope;
@@ -142,9 +141,7 @@ impl Protection {
         let warning = |intent: &Intent| {
             let data = intent.body.data().filter(|data| staged_data(data).is_none())?;
             let is_changed = held_data(ledger, &intent.id) != Some(data);
-            let rule = StoredRules
-                .outline(data)
-                .filter(|rule| is_changed && !rule.is_site && !is_pool(data))?;
+            let rule = StoredRules.outline(data).filter(|rule| is_changed && !rule.is_site)?;
             let Held { id, outline, .. } = *by_host.overlapping_rule(&rule).first()?;
             let text = format!(
                 "it is in force at all nodes, but the {} of {} {id} is still being rolled out",

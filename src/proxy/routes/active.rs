@@ -139,10 +139,11 @@ impl ActiveRoute {
         !self.payload.upstreams.is_empty() || self.rule.pools.is_some()
     }
 
-    /// What its requests were like so far: the latencies are those of its present targets.
+    /// What its requests were like so far. Targets that an edit of the rule has removed are left out.
     pub(crate) fn figures(&self) -> Figures {
         let counters = &self.payload.stats.counters;
-        let mut figures = Figures { requests: counters.answered(), ..Figures::default() };
+        let mut figures =
+            Figures { requests: counters.answered(), ..self.figures_of_targets(|_| true) };
         if !self.forwards() {
             // The rule itself responds so.
             figures.requests.failed = 0;
@@ -150,7 +151,15 @@ impl ActiveRoute {
         if let Some(cache) = counters.used_cache() {
             figures.requests = cache.at_targets(figures.requests);
         }
-        for upstream in self.payload.upstreams.iter() {
+        figures
+    }
+
+    /// The latencies and responses of the `wanted` targets, and of those that have left its pools.
+    pub(super) fn figures_of_targets(&self, wanted: impl Fn(&Upstream) -> bool) -> Figures {
+        let counters = &self.payload.stats.counters;
+        let departed = self.rule.pools.as_ref().and_then(|pools| pools.departed.as_deref());
+        let mut figures = departed.copied().unwrap_or_default();
+        for upstream in self.payload.upstreams.iter().filter(|upstream| wanted(upstream)) {
             figures.latencies += &counters.readings(&upstream.counted_at).1;
             figures.responses += &counters.responses(&upstream.counted_at);
         }

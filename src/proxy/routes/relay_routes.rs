@@ -7,7 +7,7 @@
 //! Invariant: a request goes only to a target that a current version of its rule names for this
 //! region, or that one named until `GRACE_PERIOD` ago.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -114,7 +114,7 @@ impl RelayRoutes {
         let candidates = before.current().map(|route| (route.clone(), until));
         let candidates = candidates.chain(before.replaced.iter().cloned());
         // Most edits change no target, and leave nothing to keep.
-        let mut covered: Vec<_> = after.current().flat_map(|route| self.keys(route)).collect();
+        let mut covered: BTreeSet<_> = after.current().flat_map(|route| self.keys(route)).collect();
         after.replaced.clear();
         for (route, until) in candidates {
             let added: Vec<_> = self.keys(&route).filter(|key| !covered.contains(key)).collect();

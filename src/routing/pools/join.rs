@@ -55,10 +55,11 @@ impl Pools {
 
         // A pool's targets stand where its entry does, because the policy `first` goes by order.
         let mut joined = Vec::with_capacity(own.len() + members.len());
+        let groups: Vec<_> = entries.iter().map(|entry| entry.name.group()).collect();
         for member in &members {
             let entry = &entries[member.entry];
             let weight = member.weight(entry, &totals, factor);
-            let group = Some(entry.name.group());
+            let group = Some(groups[member.entry].clone());
             let target =
                 Target { weight, group, priority: member.priority, ..member.target.clone() };
             let added_by = Some((entry.name.clone(), member.added_by.clone()));
@@ -74,7 +75,12 @@ impl Pools {
             origins.push(TargetOrigin { added_by, place });
             targets.push(target);
         }
-        let pools = Some(Box::new(UsedPools { entries: entries.clone(), origins, omitted }));
+        let pools = Some(Box::new(UsedPools {
+            entries: entries.clone(),
+            origins,
+            omitted,
+            departed: None,
+        }));
         Some(Rule { action: Action::Forward(targets), pools, ..rule.clone() })
     }
 

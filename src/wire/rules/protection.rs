@@ -32,6 +32,9 @@ impl OutlineReader for StoredRules {
     fn outline(&self, data: &[u8]) -> Option<Outline> {
         let data = shown(data);
         let (rule, decoded) = (Encoded::rule(&data), proto::RuleData::decode(&*data).ok()?);
+        if decoded.pool.is_some() {
+            return None;
+        }
         let hosts = decoded.r#match.unwrap_or_default().hosts;
         let nodes = decoded.nodes.unwrap_or_default();
         let auth_rule = |one: &proto::Filter| RuleId::parse(&one.forward_auth.as_ref()?.rule);
@@ -148,7 +151,9 @@ mod tests {
         #[test]
         fn an_outline_agrees_with_its_rule(document in any_rule()) {
             let parsed = rule_data_from_json("a", &document).unwrap();
-            let (rule, outline) = (parsed.rule, StoredRules.outline(&parsed.data).unwrap());
+            let (rule, outline) = (parsed.rule, StoredRules.outline(&parsed.data));
+            prop_assert_eq!(outline.is_none(), matches!(rule.action, Action::Pool(_)));
+            let outline = outline.unwrap_or_default();
             let protecting = rule.filters.iter().filter(|one| one.parts().0.protects());
             prop_assert_eq!(outline.protections.len(), protecting.count());
             prop_assert_eq!(StoredRules.protects(&parsed.data), rule.protects());

@@ -1,7 +1,7 @@
 //! How a node joins rules with their pools, and which rule it prefers by `home`. No test here opens a
 //! connection.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::*;
 use crate::model::limits::TARGETS_PER_RULE;
@@ -121,6 +121,21 @@ fn targets_leave_a_pool_with_the_rule_that_added_them() {
     node.write("fra", "");
     node.write("iad", &pool("shop", &[]));
     assert!(node.targets("shop").is_empty() && node.route("shop").forwards());
+}
+
+#[test]
+fn the_figures_that_a_rollout_reads_keep_the_responses_of_departed_targets() {
+    let mut node = Node::new("fra");
+    node.write("shop", "targets: [{ pool: shop }]");
+    for number in 1..=3 {
+        node.write("fra", &pool("shop", &[number, number + 1]));
+        let route = node.route("shop");
+        for upstream in route.payload.upstreams.iter() {
+            let exchanges = route.payload.stats.counters.exchanges(&upstream.counted_at);
+            exchanges.responded(Duration::from_millis(5));
+        }
+    }
+    assert_eq!(node.route("shop").figures().latencies.0.iter().sum::<u64>(), 6);
 }
 
 #[test]

@@ -11,7 +11,8 @@ use super::{RouteChange, RoutesState};
 use crate::model::ids::{RuleId, Version};
 use crate::model::pool::Pool;
 use crate::model::rule::{Action, Rule};
-use crate::proxy::routes::active::ActiveRule;
+use crate::model::traffic::Figures;
+use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
 use crate::routing::distance_hints::expect_distances;
 use crate::routing::pools::{PoolUsers, Pools};
 
@@ -108,7 +109,11 @@ impl RoutesState {
             let (Some(written), Some(held)) = (written, self.table.route(&id).cloned()) else {
                 continue;
             };
-            let rule = self.pools.localized(written, &self.region);
+            let mut rule = self.pools.localized(written, &self.region);
+            let departed = departed_figures(&held, &rule);
+            if let Some(pools) = &mut Arc::make_mut(&mut rule).pools {
+                pools.departed = (departed != Figures::default()).then(|| Box::new(departed));
+            }
             let ActiveRule { stats, policy, version, .. } = &held.payload;
             let payload = ActiveRule {
                 upstreams: self.upstreams(&rule, stats),
@@ -126,4 +131,10 @@ impl RoutesState {
             }
         }
     }
+}
+
+/// The figures of the targets that a route has had, and that `next` no longer has.
+fn departed_figures(route: &ActiveRoute, next: &Rule) -> Figures {
+    let staying: BTreeSet<_> = next.targets().iter().map(|target| &target.address).collect();
+    route.figures_of_targets(|upstream| !staying.contains(&*upstream.known.endpoint.address))
 }
