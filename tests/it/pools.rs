@@ -83,7 +83,7 @@ fn a_service_in_two_regions_works_until_both_have_no_targets() {
     eventually(TIMEOUT, "check counts the 503 as a failure", || {
         await_status(fra.traffic, 503);
         let checked = cluster.run(&["check"]);
-        let said = String::from_utf8_lossy(&checked.stdout).into_owned();
+        let said = String::from_utf8_lossy(&checked.stderr).into_owned();
         assert_eq!(checked.status.code(), Some(3), "{said}");
         assert!(said.contains("no target in pool prod/shop"), "{said}");
         said.contains("requests fail with 503").then_some(())
