@@ -224,6 +224,23 @@ def certificate_and_relay(setting):
                         rf"fra1 fra\s+live\s+127\.0\.0\.1:{relay}")
 
 
+@claim("page", "it shows the targets of a pool with the rule that added them", modules=["websockets"])
+def pools(setting):
+    with running(setting) as fleet:
+        fleet.add_node("fra1", "fra")
+        fleet.apply("shop", {"home": "fra", "targets": [{"pool": "prod/shop"}]})
+        fleet.tab.finds(r"no target in pool prod/shop", r"pool prod/shop: 0 targets", r"preferred in fra")
+        port, = free_ports(1)
+        targets = [{"url": f"http://127.0.0.1:{port}"}]
+        fleet.apply("fra-shop", {"pool": {"name": "prod/shop"}, "targets": targets})
+        fleet.tab.finds(r"pool prod/shop: 1 target", r"adds 1 target to pool prod/shop")
+        fleet.click("#rule-shop")
+        fleet.tab.finds(rf"fra-shop adds to pool prod/shop: \S*{port}")
+        fleet.tab.run("""const form = document.getElementById("explain-form");
+            form.elements.url.value = "http://shop.test/"; form.requestSubmit()""")
+        fleet.tab.finds(rf"Rule fra-shop adds to pool prod/shop: \S*{port}")
+
+
 class EmptyDocker(http.server.BaseHTTPRequestHandler):
     """A Docker daemon without containers, whose stream of events stays silent."""
 
