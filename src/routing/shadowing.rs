@@ -82,6 +82,11 @@ impl Shadowing {
         self.rules.insert(id.clone(), Entry { holder, conditions });
     }
 
+    /// Whether a rule was added, and can hide others or be hidden.
+    pub fn contains(&self, id: &RuleId) -> bool {
+        self.rules.contains_key(id)
+    }
+
     /// Removes a rule.
     pub fn remove(&mut self, id: &RuleId) {
         let Some(entry) = self.rules.remove(id) else { return };

@@ -88,7 +88,8 @@ fn respond(mut stream: TcpStream, state: &State) {
     }
     if !state.is_killed.load(SeqCst) {
         let port = stream.local_addr().unwrap().port();
-        let text = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 5\r\n\r\n{port:05}");
+        let text =
+            format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 5\r\n\r\n{port:05}");
         // The node may have left.
         let _ = stream.write_all(text.as_bytes());
     }
@@ -106,8 +107,11 @@ fn explain(peer: SocketAddr, more: &[&str]) -> String {
 #[test]
 fn no_get_fails_when_all_primaries_are_killed_and_the_standby_is_left_when_they_are_back() {
     let (mut primaries, standby) = ([Target::new(), Target::new()], Target::new());
-    let targets =
-        [primaries[0].with(json!({})), primaries[1].with(json!({})), standby.with(json!({ "priority": 1 }))];
+    let targets = [
+        primaries[0].with(json!({})),
+        primaries[1].with(json!({})),
+        standby.with(json!({ "priority": 1 })),
+    ];
     let settings = json!({
         "retry": { "attempts": 3, "on": ["connect_failure", "502"] },
         "health": { "active": { "path": "/healthz", "interval": "1s" } },
@@ -170,7 +174,8 @@ fn a_region_that_is_left_out_sees_no_connection_whatever_fails() {
         "health": { "active": { "path": "/healthz", "interval": "1s" } },
     });
     let rules = rule(settings, &targets);
-    let start = |region: &str| RulesNode::serving_with(region, &rules, &["--region", region], PATIENCE);
+    let start =
+        |region: &str| RulesNode::serving_with(region, &rules, &["--region", region], PATIENCE);
     let nodes = ["fra", "ams"].map(start);
     for delay_ms in [2, 20] {
         allowed.iter().for_each(|target| target.state.delay_ms.store(delay_ms, SeqCst));
@@ -182,7 +187,10 @@ fn a_region_that_is_left_out_sees_no_connection_whatever_fails() {
         }
     }
     let explained = explain(nodes[0].peer, &[]);
-    assert!(explained.contains(&format!("{} is left out: balance.regions", iad.address)), "{explained}");
+    assert!(
+        explained.contains(&format!("{} is left out: balance.regions", iad.address)),
+        "{explained}"
+    );
     allowed[0].kill();
     assert_eq!(http(nodes[0].traffic, "GET", "/", None).unwrap().status, 200, "from ams");
     allowed[1].kill();
@@ -245,7 +253,8 @@ fn visitors_keep_their_targets(count: usize, requests: usize) {
     apply(&fleet, &listed[..3]);
     assert_eq!(browse(&mut visitors), 0);
     assert_eq!(visitors.iter().map(|one| one.port).collect::<BTreeSet<_>>().len(), 3);
-    let explained = explain(fleet.nodes[1].peer, &["-H", &format!("cookie: {}", visitors[0].cookie)]);
+    let explained =
+        explain(fleet.nodes[1].peer, &["-H", &format!("cookie: {}", visitors[0].cookie)]);
     assert!(explained.contains(&format!("{}, which the cookie", visitors[0].port)), "{explained}");
 
     listed.reverse();

@@ -202,9 +202,19 @@ fn a_standby_is_a_warning_while_it_gets_requests_and_so_is_a_region_without_targ
     };
     for (steps, place, failed, expected) in [
         ("{ use: [[any]] }", 0, 0, None),
-        ("{ use: [[any]] }", 1, 0, Some("shop: requests go to the standby http://b:80 (priority 1)")),
+        (
+            "{ use: [[any]] }",
+            1,
+            0,
+            Some("shop: requests go to the standby http://b:80 (priority 1)"),
+        ),
         ("{ use: [[ams]] }", 1, 0, None),
-        ("{ from: [ams], use: [[any]] }", 9, 10, Some("shop: the nodes in fra answer 503, because no")),
+        (
+            "{ from: [ams], use: [[any]] }",
+            9,
+            10,
+            Some("shop: the nodes in fra answer 503, because no"),
+        ),
     ] {
         let (mut traffic, node) = (FleetTraffic::default(), NodeId::parse("fra1").unwrap());
         for now in 0..5 {

@@ -134,7 +134,10 @@ fn a_canary_is_a_second_pool_with_the_protection_of_its_main_ingress() {
         { "pool": "prod/default/shop/80", "weight": 95 },
     ]);
     assert_eq!(rules[ROUTE]["targets"], expected);
-    assert_eq!(rules["default.next.ingress.01"]["targets"], json!([{ "pool": "prod/default/next/80" }]));
+    assert_eq!(
+        rules["default.next.ingress.01"]["targets"],
+        json!([{ "pool": "prod/default/next/80" }])
+    );
     for route in rules.values().filter(|rule| rule["pool"].is_null()) {
         assert!(route["filters"][0]["access"].is_object() && route["home"] == "fra", "{route}");
     }

@@ -21,7 +21,7 @@ use crate::model::record::Record;
 use crate::orchestrator::view::Published;
 use crate::routing::shadowing::Shadowing;
 use crate::wire::rules::document::decode_rule_data;
-use crate::wire::rules::pools::is_same_route;
+use crate::wire::rules::pools::{is_pool, is_same_route};
 use crate::wire::rules::protection::StoredRules;
 
 /// Rules that can never match, each with the one that takes its requests.
@@ -106,7 +106,17 @@ impl NeverMatching {
         }
         match state.at.filter(|at| at.epoch == position.epoch) {
             Some(at) => {
-                ledger.changed_after(at.revision).iter().for_each(|record| state.take(record));
+                let mut changed = ledger.changed_after(at.revision);
+                // Pools may change many times a second, and hide no rule.
+                changed.retain(|record| {
+                    state.shadowing.contains(&record.id)
+                        || !record.body.data().is_some_and(|data| is_pool(data))
+                });
+                if changed.is_empty() {
+                    state.at = Some(position);
+                    return self.found();
+                }
+                changed.iter().for_each(|record| state.take(record));
             }
             None => {
                 state.shadowing = Shadowing::default();

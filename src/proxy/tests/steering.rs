@@ -56,7 +56,10 @@ fn port(response: &str) -> u16 {
 
 /// The value of the `Set-Cookie` field for the sticky cookie.
 fn set_cookie(response: &str) -> Option<&str> {
-    response.lines().filter_map(|line| line.strip_prefix("set-cookie: ")).find(|it| it.starts_with("at="))
+    response
+        .lines()
+        .filter_map(|line| line.strip_prefix("set-cookie: "))
+        .find(|it| it.starts_with("at="))
 }
 
 /// The field with which a browser returns that cookie.
@@ -137,13 +140,15 @@ fn neither_a_cookie_nor_an_authenticated_connection_opens_a_standby_or_a_left_ou
         let mut bed = in_fra(sticky(&[target(other.address, json!({}))]));
         let mut client = bed.client();
         let mut ask = |fields: &str| {
-            let request = format!("GET / HTTP/1.1\r\nhost: a\r\nauthorization: NTLM a\r\n{fields}\r\n");
+            let request =
+                format!("GET / HTTP/1.1\r\nhost: a\r\nauthorization: NTLM a\r\n{fields}\r\n");
             client.write_all(request.as_bytes()).unwrap();
             read_until(&mut client, "\r\n\r\n").unwrap()
         };
         let cookie = cookie(&ask(""));
         other.next();
-        let targets = [target(other.address, closed), target(own.address, json!({ "region": "fra" }))];
+        let targets =
+            [target(other.address, closed), target(own.address, json!({ "region": "fra" }))];
         let balance = json!({ "regions": [{ "use": [["own"]] }], "sticky": { "cookie": "at" } });
         bed.put("one", rule(&json!({ "targets": targets, "balance": balance })));
         assert_eq!(port(&ask(&cookie)), own.address.port());
@@ -156,7 +161,8 @@ fn a_left_out_target_has_no_check_and_no_state_and_the_503_names_the_cause() {
     let far = Origin::start(named);
     let targets = [target(far.address, json!({ "region": "iad" }))];
     let balance = json!({ "regions": [{ "use": [["own"]] }] });
-    let data = json!({ "targets": targets, "balance": balance, "health": { "active": { "tcp": true } } });
+    let data =
+        json!({ "targets": targets, "balance": balance, "health": { "active": { "tcp": true } } });
     let mut bed = in_fra(rule(&data));
     let response = bed.get();
     let cause = field(&response, "proxy-status").unwrap();

@@ -69,12 +69,18 @@ impl Node {
         Criteria { balance: &self.rule.balance, outlier: &self.rule.health.outlier, key }
     }
 
-    fn pick_in(&mut self, set: Option<ChosenSet>, key: Option<u64>, tried: &[usize]) -> Option<usize> {
+    fn pick_in(
+        &mut self,
+        set: Option<ChosenSet>,
+        key: Option<u64>,
+        tried: &[usize],
+    ) -> Option<usize> {
         let mut rng = self.rng.clone();
         let is_sticky = self.rule.sticky().is_some();
         let steering = Steering { levels: self.levels.as_ref(), is_sticky, set };
         let (criteria, all) = (self.criteria(key), self.candidates());
-        let picked = pick_steered(criteria, steering, &all, &self.selector, self.now, &mut rng, tried);
+        let picked =
+            pick_steered(criteria, steering, &all, &self.selector, self.now, &mut rng, tried);
         self.rng = rng;
         if let Picked::Target(index) = picked { Some(index) } else { None }
     }
@@ -251,7 +257,8 @@ fn a_canary_keeps_its_share_in_another_region_and_whether_or_not_its_set_is_chos
         assert_eq!(explained.iter().map(|it| it.share).collect::<Vec<_>>(), [0.9, 0.0, 0.1, 0.0]);
         let mut canary = 0;
         for _ in 0..1_000 {
-            let (levels, all, rng) = (node.levels.as_ref(), node.candidates(), &mut node.rng.clone());
+            let (levels, all, rng) =
+                (node.levels.as_ref(), node.candidates(), &mut node.rng.clone());
             let set = choose_set(node.criteria(None), levels, &all, &node.selector, node.now, rng);
             let target = node.pick_in(set, None, &[]).unwrap();
             assert_eq!(node.sets[target], set.map(|set| set.number));
@@ -339,7 +346,8 @@ fn arbitrary(seed: u64) -> (Node, Vec<Condition>) {
     use Condition::{Down, Ejected, HalfOpen, Tried, Well};
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let count = if seed.is_multiple_of(50) { 40 } else { rng.random_range(2..9) };
-    let mut one_of = |values: Value| values[rng.random_range(0..values.as_array().unwrap().len())].clone();
+    let mut one_of =
+        |values: Value| values[rng.random_range(0..values.as_array().unwrap().len())].clone();
     let mut targets = vec![json!({ "region": "fra", "weight": 0 })];
     targets.extend((1..count).map(|_| {
         json!({
@@ -356,7 +364,8 @@ fn arbitrary(seed: u64) -> (Node, Vec<Condition>) {
     let mut node = Node::new("fra", targets.into(), &balance(policy.as_str().unwrap(), more));
     let all = [Well, Well, Well, Tried, Down, Ejected, HalfOpen];
     let conditions: Vec<Condition> = (0..count).map(|_| all[rng.random_range(0..7)]).collect();
-    let with = |wanted: Condition| (0..count).filter(|at| conditions[*at] == wanted).collect::<Vec<_>>();
+    let with =
+        |wanted: Condition| (0..count).filter(|at| conditions[*at] == wanted).collect::<Vec<_>>();
     with(HalfOpen).into_iter().for_each(|at| node.eject(at));
     node.now = node.now + Duration::from_secs(10);
     with(Ejected).into_iter().for_each(|at| node.eject(at));

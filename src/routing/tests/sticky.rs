@@ -76,7 +76,8 @@ fn a_cookie_wins_over_steps_and_sets_but_opens_no_standby_and_nothing_left_out()
         { "region": "iad" },
         { "region": "fra", "weight": 0 },
     ]);
-    let balance = json!({ "regions": [{ "use": [["own"], ["ams"]] }], "sticky": { "cookie": "a" } });
+    let balance =
+        json!({ "regions": [{ "use": [["own"], ["ams"]] }], "sticky": { "cookie": "a" } });
     let mut node = Node::new("fra", targets, &balance);
     let kept = |node: &Node| (0..6).filter(|index| node.keeps(*index)).collect::<Vec<_>>();
     assert_eq!(kept(&node), [0, 1, 2]);
