@@ -206,6 +206,24 @@ fn a_region_that_is_left_out_sees_no_connection_whatever_fails() {
     assert_eq!(response.body, iad.address.port().to_string(), "the target works");
 }
 
+#[test]
+fn a_node_is_ready_only_with_a_target_that_it_may_use() {
+    let target = Target::new();
+    let settings = json!({
+        "balance": { "regions": [{ "use": [["own"]] }] },
+        "health": { "active": { "path": "/healthz" } },
+    });
+    let app = rule(settings, &[target.with(json!({ "region": "fra" }))]);
+    let ready = "{ match: { any: [{ path: { exact: /ready } }] }, ready: { rules: [app] } }";
+    let rules = format!("- {app}\n- {{ id: ready, data: {ready} }}\n");
+    for (region, expected) in [("fra", "ready"), ("iad", "no_target")] {
+        let node = RulesNode::serving_with(region, &rules, &["--region", region], PATIENCE);
+        eventually(PATIENCE, expected, || {
+            (http(node.traffic, "GET", "/ready", None)?.body.trim() == expected).then_some(())
+        });
+    }
+}
+
 /// A browser: its cookie, and the target that it had last.
 #[derive(Clone, Default)]
 struct Visitor {

@@ -76,7 +76,8 @@ impl<'r> Retries<'r> {
     pub(crate) fn allows_timeout(&self, now: Moment) -> bool {
         let ActiveRule { policy, stats, upstreams, .. } = &self.route.payload;
         let left = || stats.budget.remaining(&policy.retry.budget, now) != Some(0.0);
-        self.allows_status(Failure::ResponseTimeout.status()) && upstreams.len() > 1 && left()
+        let has_other = || upstreams.iter().filter(|it| it.weight > 0).nth(1).is_some();
+        self.allows_status(Failure::ResponseTimeout.status()) && has_other() && left()
     }
 
     /// Whether another attempt follows this failure. A status that the rule names also stands for
