@@ -169,6 +169,25 @@ pub(super) fn write(
     if let Some(refusal) = record.refusal {
         write_refusal(refusal, texts.refused_by, line);
     }
+    write_results(record, line);
+    line.extend_from_slice(b",\"bytes\":");
+    number(record.sent, line);
+    line.extend_from_slice(b",\"duration_ms\":");
+    json_text::millis(record.duration, line);
+    line.extend_from_slice(b",\"overhead_ms\":");
+    match record.overhead {
+        Some(overhead) => json_text::millis(overhead, line),
+        None => line.extend_from_slice(b"null"),
+    }
+    line.extend_from_slice(match record.outcome.is_complete() {
+        true => b",\"complete\":true}\n".as_slice(),
+        false => b",\"complete\":false}\n",
+    });
+}
+
+/// What authentication, the cache and the sticky cookie did, where the rule has them.
+#[inline]
+fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
     if let Some(reason) = record.auth_failure {
         line.extend_from_slice(b",\"auth_failure\":");
         string(Some(reason.as_str().as_bytes()), line);
@@ -185,19 +204,6 @@ pub(super) fn write(
         line.extend_from_slice(b",\"sticky\":");
         string(Some(sticky.as_str().as_bytes()), line);
     }
-    line.extend_from_slice(b",\"bytes\":");
-    number(record.sent, line);
-    line.extend_from_slice(b",\"duration_ms\":");
-    json_text::millis(record.duration, line);
-    line.extend_from_slice(b",\"overhead_ms\":");
-    match record.overhead {
-        Some(overhead) => json_text::millis(overhead, line),
-        None => line.extend_from_slice(b"null"),
-    }
-    line.extend_from_slice(match record.outcome.is_complete() {
-        true => b",\"complete\":true}\n".as_slice(),
-        false => b",\"complete\":false}\n",
-    });
 }
 
 fn write_refusal(refusal: Refusal, by: Option<&[u8]>, line: &mut Vec<u8>) {
