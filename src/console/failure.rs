@@ -69,11 +69,6 @@ impl Failure {
         self.kind == Kind::Configuration
     }
 
-    /// Whether the input is not valid, so that sending it again does not help.
-    pub(crate) fn is_configuration(&self) -> bool {
-        self.kind == Kind::Configuration
-    }
-
     /// The cause in a line, for one of several attempts.
     pub(crate) fn reason(&self) -> &str {
         self.evidence.as_deref().unwrap_or(&self.cause)
