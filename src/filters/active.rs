@@ -90,7 +90,16 @@ pub(crate) trait EditHead: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// The same without its edits of these fields; none where it has no such edit.
+    /// Visits the fields that it writes for this request and that belong in a cache key: all but those
+    /// with the client's address.
+    fn keyed_fields(
+        &self,
+        _request: &ReceivedRequest<'_>,
+        _visit: &mut dyn FnMut(&HeaderName, &[u8]),
+    ) {
+    }
+
+    /// A copy without its edits of these fields; none where it has no such edit.
     fn without(&self, _names: &[HeaderName]) -> Option<Arc<dyn EditHead>> {
         None
     }

@@ -35,6 +35,7 @@ use self::wire::{Received, Recorded, Sent, until_quiet};
 use crate::model::moment::WallTime;
 use crate::model::network::Network;
 use crate::model::rule::Scheme;
+use crate::proxy::cache::Cache;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::bounds::Bounds;
@@ -137,7 +138,8 @@ impl Bench {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime without sockets needs nothing");
-        Bench { runtime, pipeline: pipeline(&config, Arc::new(Semaphore::new(1))) }
+        let cache = Arc::new(Cache::new(config.cache_store.clone()));
+        Bench { runtime, pipeline: pipeline(&config, cache, Arc::new(Semaphore::new(1))) }
     }
 
     /// A request that goes on is never answered, so it is the last one that is read.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use http::{Response, request};
 
+use crate::proxy::cache::{self, Cache};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::client::Client;
@@ -37,6 +38,7 @@ pub(crate) struct Pipeline {
     pub(crate) https_port: Option<u16>,
     pub(crate) limiter: Arc<RateLimiter>,
     pub(crate) auth: Arc<AuthState>,
+    pub(crate) cache: Arc<Cache>,
     /// Present where HTTP/3 is served.
     pub(crate) alt_svc: Option<AltSvc>,
 }
@@ -58,6 +60,10 @@ impl Pipeline {
         observe::begin(exchange);
 
         let result = match self.before_target(exchange).await {
+            // The cache forwards what it cannot answer.
+            Ok(()) if cache::phase::is_configured(exchange) => {
+                cache::phase::serve(&self.cache, exchange).await
+            }
             // `maxInFlight`, target selection, timeouts and retries.
             Ok(()) => attempts::forward(exchange).await,
             Err(reply) => local::deliver(exchange, reply),

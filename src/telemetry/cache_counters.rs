@@ -28,6 +28,9 @@ pub(crate) struct CacheCounters {
     hidden_failures: AtomicU64,
     /// Stored responses with a status from 500 on that were used again.
     reused_errors: AtomicU64,
+    /// Fetches that no client has waited for, and those of them that have failed.
+    background: AtomicU64,
+    background_failures: AtomicU64,
     /// Since the last summary.
     unstored: ReasonCounts,
     summarized: Mutex<CacheRequests>,
@@ -52,6 +55,14 @@ impl CacheCounters {
         }
     }
 
+    /// Counts a fetch that no client has waited for.
+    pub(crate) fn count_background(&self, status: u16) {
+        self.background.fetch_add(1, Relaxed);
+        if status >= 500 {
+            self.background_failures.fetch_add(1, Relaxed);
+        }
+    }
+
     /// All requests so far.
     pub(crate) fn requests(&self) -> CacheRequests {
         CacheRequests {
@@ -66,8 +77,12 @@ impl CacheCounters {
         let requests = self.requests();
         let reused_errors = self.reused_errors.load(Relaxed);
         Requests {
-            answered: all.answered.saturating_sub(requests.reused()) + requests.hidden_failures,
-            failed: all.failed.saturating_sub(reused_errors) + requests.hidden_failures,
+            answered: all.answered.saturating_sub(requests.reused())
+                + requests.hidden_failures
+                + self.background.load(Relaxed),
+            failed: all.failed.saturating_sub(reused_errors)
+                + requests.hidden_failures
+                + self.background_failures.load(Relaxed),
         }
     }
 

@@ -11,7 +11,7 @@ use crate::filters::kind::RuleMatch;
 use crate::filters::received_request::ReceivedRequest;
 use crate::filters::template;
 use crate::model::limits::HEADER_EDITS;
-use crate::model::rule::{HeaderEdits, HeaderText, TemplatePart};
+use crate::model::rule::{HeaderEdits, HeaderText, RequestValue, TemplatePart};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
@@ -219,6 +219,23 @@ impl EditHead for ActiveEdits {
     fn names(&self) -> Vec<HeaderName> {
         let texts = self.set.iter().chain(&self.add).map(|(name, _)| name);
         self.remove.iter().chain(texts).cloned().collect()
+    }
+
+    fn keyed_fields(
+        &self,
+        request: &ReceivedRequest<'_>,
+        visit: &mut dyn FnMut(&HeaderName, &[u8]),
+    ) {
+        let client_address = TemplatePart::Value(RequestValue::ClientAddress);
+        for (name, text) in self.set.iter().chain(&self.add) {
+            match text {
+                ActiveText::Fixed(value) => visit(name, value.as_bytes()),
+                ActiveText::Template(parts) if parts.contains(&client_address) => {}
+                ActiveText::Template(parts) => {
+                    visit(name, template::filled(parts, request).as_ref())
+                }
+            }
+        }
     }
 
     fn without(&self, names: &[HeaderName]) -> Option<Arc<dyn EditHead>> {

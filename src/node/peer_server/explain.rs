@@ -37,6 +37,7 @@ fn answer(server: &PeerState, request: &Request<()>) -> Value {
     let tls = server.traffic.tls(&server.traffic.listeners());
     let node = NodeState {
         limiter: &server.shared_limits.limiter,
+        cache: &server.cache_store,
         clock: server.clock,
         https_port: tls.and_then(|tls| tls.redirect_port),
     };

@@ -1,3 +1,31 @@
 //! The response cache. Its decisions that need no IO are in `routing/cache/`.
+//!
+//! Begin with `phase`, which the pipeline calls. It computes the `key` and answers fresh hits. `serve`
+//! does the rest: it joins one of the running `fetches`, or begins a `fetch`, whose `receiver` writes a
+//! `shared_body` and stores it. `deliver` makes each client's response.
+
+pub(super) mod phase;
+
+pub(super) mod bypass;
+mod compression;
+mod invalidation;
+pub(super) mod key;
+pub(super) mod serve;
+
+mod fetch;
+mod receiver;
+mod upstream;
+
+pub(super) mod bodies;
+mod deliver;
+mod range;
+pub(super) mod request;
+mod state;
+pub(super) mod status;
+
+mod fetches;
+mod shared_body;
 
 pub(crate) mod store;
+
+pub(crate) use state::Cache;

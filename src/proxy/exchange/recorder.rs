@@ -62,6 +62,18 @@ pub(crate) struct RequestRecorder {
     is_omitted: Cell<bool>,
     /// The rule or site that refused the request.
     refused_by: Cell<Option<RuleId>>,
+    role: Cell<Role>,
+}
+
+/// Which sides of a request a recorder counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// The client's request and its exchange with a target.
+    Whole,
+    /// Only the exchange with a target: the cache has made the request.
+    Fetch,
+    /// Only the client's request: a fetch of the cache has counted the exchange with the target.
+    Client,
 }
 
 impl RequestRecorder {
@@ -92,7 +104,33 @@ impl RequestRecorder {
             from: OnceCell::new(),
             is_omitted: Cell::new(false),
             refused_by: Cell::new(None),
+            role: Cell::new(Role::Whole),
         })
+    }
+
+    /// The recorder of a fetch that the cache makes for this request. It does not keep the client's
+    /// connection busy, and its attempts belong to the trace of this request.
+    pub(crate) fn for_fetch(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
+        let fetch = RequestRecorder::begin(&self.worker, &Rc::new(Activity::new()), parts, true);
+        fetch.role.set(Role::Fetch);
+        if let Some(route) = self.route.get() {
+            fetch.matched(route.clone());
+        }
+        if let Some(trace) = self.trace.get() {
+            fetch.trace.get_or_init(|| trace.clone());
+        }
+        fetch
+    }
+
+    /// Shows the attempts of a fetch as those of this request, which has waited for it.
+    pub(crate) fn adopt(&self, fetch: &RequestRecorder) {
+        let (mut record, fetched) = (self.record.borrow_mut(), fetch.record.borrow());
+        record.attempts += fetched.attempts;
+        record.overhead = fetched.overhead;
+        record.responded = fetched.responded;
+        self.target.set(fetch.target.get());
+        self.relay.set(fetch.relay.take());
+        self.role.set(Role::Client);
     }
 
     /// When the head was complete.
@@ -175,6 +213,14 @@ impl RequestRecorder {
         Ok(())
     }
 
+    /// Undoes `enter_limit`, if that has succeeded.
+    pub(crate) fn leave_limit(&self) {
+        if let Some(route) = self.route.get().filter(|_| self.limited.take()) {
+            let limits = route.payload.limits();
+            limits.for_each(|(_, in_flight)| _ = in_flight.fetch_sub(1, Relaxed));
+        }
+    }
+
     /// An attempt at a target of the rule begins.
     pub(crate) fn attempt(&self, target: usize) {
         self.record.borrow_mut().attempts += 1;
@@ -223,7 +269,7 @@ impl RequestRecorder {
     pub(crate) fn respond(&self, status: StatusCode) {
         let mut record = self.record.borrow_mut();
         record.status = status.as_u16();
-        if self.is_omitted.get() {
+        if self.is_omitted.get() || self.role.get() == Role::Fetch {
             return;
         }
         if self.from.get().is_some() {
@@ -243,7 +289,8 @@ impl RequestRecorder {
         }
         for site in rule.payload.policy.levels.iter().filter(|level| level.is_site) {
             // A rule without targets responds with its status on purpose.
-            let has_failed = status.is_server_error() && rule.forwards();
+            let has_failed = status.is_server_error() && rule.forwards()
+                || record.cache.is_some_and(|cache| cache.hides_failure);
             site.stats.counters.site().count(has_failed, record.refusal.is_some());
         }
     }
@@ -307,14 +354,8 @@ impl RequestRecorder {
     fn finish(&self) {
         let record = &*self.record.borrow();
         let Worker { tally, access_log, .. } = &*self.worker;
-        let (relay, from) = (self.relay.take(), self.from.get());
-        if from.is_none() {
-            tally.duration.observe(record.duration);
-        }
-        if let Some(overhead) = record.overhead {
-            tally.overhead.observe(overhead);
-        }
         if record.responded.is_some()
+            && self.role.get() != Role::Client
             && let Some((counters, counted_at)) = self.counted()
         {
             let exchanges = counters.exchanges(counted_at);
@@ -322,6 +363,16 @@ impl RequestRecorder {
             if let Some(place) = record.place() {
                 exchanges.ended(place);
             }
+        }
+        if self.role.get() == Role::Fetch {
+            return;
+        }
+        let (relay, from) = (self.relay.take(), self.from.get());
+        if from.is_none() {
+            tally.duration.observe(record.duration);
+        }
+        if let Some(overhead) = record.overhead {
+            tally.overhead.observe(overhead);
         }
         let rule = self.route.get().map(|route| route.id.as_str());
         if let (Some(access_log), Some(mut texts)) = (access_log, self.texts.take()) {
@@ -357,10 +408,7 @@ impl Drop for RequestRecorder {
     fn drop(&mut self) {
         let now = Instant::now();
         self.worker.metrics.in_flight.fetch_sub(1, Relaxed);
-        if let Some(route) = self.route.get().filter(|_| self.limited.get()) {
-            let limits = route.payload.limits();
-            limits.for_each(|(_, in_flight)| _ = in_flight.fetch_sub(1, Relaxed));
-        }
+        self.leave_limit();
         self.activity.ends(now);
         if std::thread::panicking() && self.record.get_mut().status == 0 {
             // The connection sends this response in place of the phase that panicked.

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Uri, request};
 use http_body::Body;
@@ -23,7 +24,7 @@ use super::url::{RequestUrl, StoredUrl};
 use super::worker::Worker;
 use crate::filters::entity_tag::CompressedTag;
 use crate::filters::{
-    ActiveFilters, EditHead, FilterInput, ReceivedRequest, Stage, TemplateHeaders,
+    ActiveFilters, Coding, EditHead, FilterInput, ReceivedRequest, Stage, TemplateHeaders,
 };
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::transport::activity::Activity;
@@ -53,6 +54,8 @@ pub(crate) struct Exchange {
     pub(crate) interim: Option<Rc<Interim>>,
     /// Whether this node has made the request itself, see `subrequest`.
     pub(crate) is_subrequest: bool,
+    /// Whether the cache has made the request, see `for_fetch`.
+    pub(crate) is_fetch: bool,
 
     /// The request id that this node generated, because the client sent none.
     pub(crate) generated_id: Option<HeaderValue>,
@@ -74,6 +77,8 @@ pub(crate) struct Exchange {
     pub(crate) challenge: Option<HeaderValue>,
     /// The values of `Set-Cookie` with which auth services have approved the request.
     pub(crate) auth_cookies: Vec<HeaderValue>,
+    /// The body of the response in a coding of `compression`, if the cache has it.
+    pub(crate) precompressed: Option<Box<(Coding, Bytes)>>,
     /// The key by which a hash policy selects the target.
     pub(crate) hash_key: Option<u64>,
     /// What the sticky cookies of the request say.
@@ -88,7 +93,7 @@ pub(crate) struct Exchange {
 }
 
 /// The path, query and Host that a target receives.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct OutgoingUrl {
     pub(crate) uri: Uri,
     /// `None` stands for the target's own authority.
@@ -137,6 +142,7 @@ impl Exchange {
             upgrade,
             call,
             is_subrequest: false,
+            is_fetch: false,
             generated_id: None,
             trace: None,
             stored_url: StoredUrl::default(),
@@ -148,6 +154,7 @@ impl Exchange {
             added_headers: Vec::new(),
             challenge: None,
             auth_cookies: Vec::new(),
+            precompressed: None,
             hash_key: None,
             sticky: Visit::default(),
             chosen_set: None,
@@ -171,6 +178,31 @@ impl Exchange {
         };
         subrequest.set_route(route);
         subrequest
+    }
+
+    /// A copy of a request without a body that has passed all phases, which the cache sends to a
+    /// target. It may outlive the request, and its timeout for the response head begins now.
+    pub(crate) fn for_fetch(&self) -> Exchange {
+        let (worker, client) = (self.worker.clone(), self.client.clone());
+        let recorder = self.recorder.for_fetch(&self.parts);
+        Exchange {
+            trusted: self.trusted.clone(),
+            is_fetch: true,
+            generated_id: self.generated_id.clone(),
+            trace: self.trace.clone(),
+            stored_url: self.stored_url.clone(),
+            route: self.route.clone(),
+            prefix: self.prefix,
+            input: self.input.clone(),
+            outgoing: self.outgoing.clone(),
+            added_headers: self.added_headers.clone(),
+            hash_key: self.hash_key,
+            chosen_set: self.chosen_set,
+            sticky: self.sticky,
+            head_timeout: self.head_timeout,
+            deadline: self.deadline,
+            ..Exchange::new(worker, client, recorder, self.parts.clone(), ClientBody::Empty)
+        }
     }
 
     /// Assigns the request to a rule, whose timeouts apply from the beginning of the request.

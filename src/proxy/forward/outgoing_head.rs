@@ -51,20 +51,7 @@ impl TargetAttempt<'_> {
                 out,
             );
         }
-        let hop = Hop {
-            client: exchange.client.text(),
-            trusted: exchange.trusted.as_deref(),
-            scheme: exchange.scheme(),
-            host: exchange.outgoing.host.as_ref().or(own.as_ref()),
-            received_host: exchange.stored_url.authority.as_ref(),
-            own: &self.worker.own,
-            via: self.worker.via(exchange.parts.version),
-            request_id: exchange.generated_id.as_ref(),
-            traceparent: traceparent.as_ref(),
-            removed_prefix: exchange.outgoing.removed_prefix.as_deref(),
-        };
-        headers::for_target(&exchange.parts.headers, exchange.presence, &hop, out);
-        exchange.added_headers.iter().for_each(|(name, value)| out.add(name, value));
+        write_fields(exchange, own.as_ref(), traceparent.as_ref(), out);
     }
 
     /// All fields for the target, without those that frame the body.
@@ -116,4 +103,39 @@ impl TargetAttempt<'_> {
         http2::rewrite(&mut request, received, self.target().endpoint.address.scheme);
         request
     }
+}
+
+/// The fields that any target of the rule would receive, for the cache.
+pub(crate) fn outgoing_fields(exchange: &Exchange) -> HeaderMap {
+    let mut out = HeaderMap::with_capacity(exchange.parts.headers.len() + 8);
+    write_fields(exchange, None, None, &mut out);
+    if let Some(filters) = exchange.filters() {
+        exchange.edit(&filters.request, &mut out);
+    }
+    out
+}
+
+/// Writes the fields of a client's request before the filters edit them. `own_host` is the target's
+/// authority, for a request without a host.
+#[inline]
+fn write_fields(
+    exchange: &Exchange,
+    own_host: Option<&HeaderValue>,
+    traceparent: Option<&HeaderValue>,
+    out: &mut impl Fields,
+) {
+    let hop = Hop {
+        client: exchange.client.text(),
+        trusted: exchange.trusted.as_deref(),
+        scheme: exchange.scheme(),
+        host: exchange.outgoing.host.as_ref().or(own_host),
+        received_host: exchange.stored_url.authority.as_ref(),
+        own: &exchange.worker.own,
+        via: exchange.worker.via(exchange.parts.version),
+        request_id: exchange.generated_id.as_ref(),
+        traceparent,
+        removed_prefix: exchange.outgoing.removed_prefix.as_deref(),
+    };
+    headers::for_target(&exchange.parts.headers, exchange.presence, &hop, out);
+    exchange.added_headers.iter().for_each(|(name, value)| out.add(name, value));
 }

@@ -1,10 +1,11 @@
 //! The response of a target as the client sees it: checked, without the fields of the other hop,
 //! its body still on the way, or a tunnel where both sides agreed on one.
 
-use http::header::{HeaderName, SEC_WEBSOCKET_ACCEPT};
+use http::header::{CONTENT_LOCATION, HeaderName, LOCATION, SEC_WEBSOCKET_ACCEPT, SET_COOKIE};
 use http::{Response, StatusCode, Version, response};
 
 use crate::model::moment::Moment;
+use crate::model::rule::TargetAddress;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::{Ahead, OpenBody, ProxyBody, ResponseBody};
 use crate::proxy::exchange::body::tunnel::Tunnel;
@@ -53,14 +54,19 @@ pub(crate) fn for_client(
         let body = streamed(&attempt, named, lease, None, exchange);
         return Ok(Response::from_parts(parts, body));
     }
-    returned_urls::map(&mut parts.headers, presence, &attempt, exchange);
-    // The rest of an upload belongs to the connection that the response came over.
-    if attempt.progress.is_complete()
-        && let Some(page) = error_page::replace_targets(exchange, parts.status, &mut parts.headers)
-    {
-        retry::discard(lease);
-        exchange.recorder.ends(request_record::Outcome::Forwarded);
-        return Ok(Response::from_parts(parts, page));
+    // The cache stores what the target has sent, and calls `adapt` for each client.
+    if !exchange.is_fetch {
+        let target = &attempt.target().endpoint.address;
+        returned_urls::map(&mut parts.headers, presence, target, exchange);
+        // The rest of an upload belongs to the connection that the response came over.
+        if attempt.progress.is_complete()
+            && let Some(page) =
+                error_page::replace_targets(exchange, parts.status, &mut parts.headers)
+        {
+            retry::discard(lease);
+            exchange.recorder.ends(request_record::Outcome::Forwarded);
+            return Ok(Response::from_parts(parts, page));
+        }
     }
     let ahead = attempt.route.payload.policy.buffering.response.map(|bytes| {
         let buffers = attempt.worker.shedding.buffers.clone();
@@ -68,6 +74,27 @@ pub(crate) fn for_client(
     });
     let body = streamed(&attempt, named, lease, ahead, exchange);
     Ok(Response::from_parts(parts, body))
+}
+
+/// Maps the URLs and replaces the error of a response that the cache has from this target.
+/// Returns whether the body was replaced.
+pub(crate) fn adapt(
+    exchange: &Exchange,
+    target: &TargetAddress,
+    response: &mut Response<ProxyBody>,
+) -> bool {
+    let status = response.status();
+    let headers = response.headers_mut();
+    let presence = HeaderPresence {
+        location: headers.contains_key(LOCATION) || headers.contains_key(CONTENT_LOCATION),
+        set_cookie: headers.contains_key(SET_COOKIE),
+        ..HeaderPresence::default()
+    };
+    returned_urls::map(headers, presence, target, exchange);
+    let Some(page) = error_page::replace_targets(exchange, status, headers) else { return false };
+    exchange.recorder.ends(request_record::Outcome::Forwarded);
+    *response.body_mut() = page;
+    true
 }
 
 /// The body of a response as the target sends it, and how much of it is read ahead.

@@ -10,7 +10,6 @@ use http::header::{CONTENT_LOCATION, HeaderMap, HeaderName, HeaderValue, LOCATIO
 use crate::model::rule::{PathRewrite, Rewrite, TargetAddress};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::url;
-use crate::proxy::forward::attempt::TargetAttempt;
 use crate::proxy::transport::header_presence::HeaderPresence;
 
 /// What a response may call the target, and what the client calls it.
@@ -31,16 +30,15 @@ struct Mapping<'r> {
 pub(crate) fn map(
     headers: &mut HeaderMap,
     presence: HeaderPresence,
-    attempt: &TargetAttempt<'_>,
+    target: &TargetAddress,
     exchange: &Exchange,
 ) {
     // An auth service does not serve the requested host, so its URLs must not be mapped to it.
     if !presence.location && !presence.set_cookie || exchange.is_subrequest {
         return;
     }
-    let rewrites = &attempt.route.payload.policy.filters.rewrite;
-    let rewrite = rewrites.applying(&exchange.input).next();
-    let Some(mapping) = Mapping::of(attempt, exchange, rewrite) else { return };
+    let rewrite = exchange.filters().and_then(|it| it.rewrite.applying(&exchange.input).next());
+    let Some(mapping) = Mapping::of(target, exchange, rewrite) else { return };
     if presence.location {
         edit(headers, &LOCATION, |url| mapping.url(url));
         edit(headers, &CONTENT_LOCATION, |url| mapping.url(url));
@@ -64,7 +62,7 @@ fn edit(headers: &mut HeaderMap, name: &HeaderName, map: impl Fn(&str) -> Option
 impl<'r> Mapping<'r> {
     /// `None` where HTTP/1.0 named no host.
     fn of(
-        attempt: &'r TargetAttempt<'_>,
+        target: &'r TargetAddress,
         exchange: &'r Exchange,
         rewrite: Option<&'r Rewrite>,
     ) -> Option<Mapping<'r>> {
@@ -83,7 +81,7 @@ impl<'r> Mapping<'r> {
         let rewritten =
             exchange.outgoing.host.as_ref().filter(|_| rewrite.is_some_and(changes_host));
         Some(Mapping {
-            target: &attempt.target().endpoint.address,
+            target,
             rewritten: rewritten.and_then(|host| host.to_str().ok()),
             scheme: exchange.scheme(),
             requested,

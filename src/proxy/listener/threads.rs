@@ -22,6 +22,7 @@ use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::model::network::Network;
+use crate::proxy::cache::Cache;
 use crate::proxy::cache::store::CacheStore;
 #[cfg(test)]
 pub(crate) use crate::proxy::downstream::drain::ACCEPT_GRACE;
@@ -135,6 +136,7 @@ impl ProxyHandle {
         let mut datagrams = config.http3.as_mut().map(|http3| std::mem::take(&mut http3.rows));
         let (phase, watched) = watch::channel(Phase::Serving);
         let tracer = config.tracer.clone();
+        let cache = Arc::new(Cache::new(config.cache_store.clone()));
         let config = Arc::new(config);
         // All runtimes exist before the first thread starts: a socket from which no thread accepts
         // would still get its share of the connections.
@@ -145,10 +147,11 @@ impl ProxyHandle {
             .into_iter()
             .map(|mut reactor| {
                 let (config, watched) = (config.clone(), watched.clone());
+                let cache = cache.clone();
                 let row = datagrams.as_mut().and_then(Vec::pop);
                 reactor.http3 = endpoints.clone().zip(row).map(ThreadSockets::new);
                 let thread = std::thread::Builder::new().name("traffic".to_string());
-                thread.spawn(move || run(&config, reactor, watched)).map_err(fail)
+                thread.spawn(move || run(&config, cache, reactor, watched)).map_err(fail)
             })
             .collect::<Result<_, _>>()?;
         Ok(ProxyHandle { addresses, sockets, http3, phase, threads, tracer })
@@ -232,14 +235,19 @@ impl Drop for Reactor {
     }
 }
 
-fn run(config: &ProxyConfig, mut reactor: Reactor, phase: watch::Receiver<Phase>) {
+fn run(
+    config: &ProxyConfig,
+    cache: Arc<Cache>,
+    mut reactor: Reactor,
+    phase: watch::Receiver<Phase>,
+) {
     let Some(runtime) = reactor.runtime.take() else { return };
     let listeners = std::mem::take(&mut reactor.listeners);
     let http3 = reactor.http3.take();
     let bounds = config.bounds;
     let local = LocalSet::new();
     let connections = Arc::new(Semaphore::new(bounds.connections));
-    let pipeline = pipeline(config, connections.clone());
+    let pipeline = pipeline(config, cache, connections.clone());
     local.block_on(&runtime, async {
         tokio::task::spawn_local(pipeline.worker.pool.clone().keep());
         if let Some(log_sender) = pipeline.worker.access_log.clone() {
@@ -283,7 +291,11 @@ fn run(config: &ProxyConfig, mut reactor: Reactor, phase: watch::Receiver<Phase>
 }
 
 /// Creates the state of a traffic thread.
-pub(crate) fn pipeline(config: &ProxyConfig, connections: Arc<Semaphore>) -> Rc<Pipeline> {
+pub(crate) fn pipeline(
+    config: &ProxyConfig,
+    cache: Arc<Cache>,
+    connections: Arc<Semaphore>,
+) -> Rc<Pipeline> {
     let own = format!("tradewind-{}", config.node);
     // A node name that is no header value is left out.
     let via = |version: &str, without_name: &'static str| {
@@ -330,6 +342,7 @@ pub(crate) fn pipeline(config: &ProxyConfig, connections: Arc<Semaphore>) -> Rc<
         challenges: config.challenges.clone(),
         limiter: config.limiter.clone(),
         auth: config.logins.clone(),
+        cache,
         https_port: config.tls.as_ref().and_then(|tls| tls.redirect_port),
         alt_svc: config.http3.as_ref().map(|_| AltSvc::default()),
     })

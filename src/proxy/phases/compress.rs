@@ -10,6 +10,7 @@ use http::{Method, Response, StatusCode};
 use http_body::Body;
 
 use crate::filters::{AcceptEncoding, Coding, CompressResponse, compressed_head, vary_by};
+use crate::proxy::cache::bodies;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::compressed::compress;
 use crate::proxy::exchange::body::encoder::{self, Encoder};
@@ -51,6 +52,11 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
     let Some(coding) = AcceptEncoding::of(&request.headers).best(filter.codings()) else { return };
     if !has_body {
         return compressed_head::set_coding(response.headers_mut(), coding);
+    }
+    if let Some((_, bytes)) = exchange.precompressed.as_deref().filter(|it| it.0 == coding) {
+        compressed_head::set_coding(response.headers_mut(), coding);
+        *response.body_mut() = bodies::stored(exchange, bytes.clone());
+        return;
     }
     let encoder = match response.body() {
         ProxyBody::Streamed(_) => encoder_for_stream(exchange, filter, coding, length),

@@ -95,7 +95,7 @@ fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, 
     Ok(OutgoingUrl { uri: uri.into(), host, removed_prefix })
 }
 
-fn unchanged_path(parts: &request::Parts) -> Result<PathAndQuery, Failure> {
+pub(super) fn unchanged_path(parts: &request::Parts) -> Result<PathAndQuery, Failure> {
     Ok(match parts.uri.path_and_query() {
         // An empty path is sent as `/` (RFC 9113, section 8.3.1).
         Some(same) if same.as_str().starts_with('?') => {

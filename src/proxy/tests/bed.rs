@@ -48,6 +48,8 @@ pub(super) struct Bed {
 
 /// What a bed may have besides its rule.
 pub(super) struct Setup {
+    /// Traffic threads, unless `http3` says how many.
+    pub(super) threads: usize,
     pub(super) bounds: Bounds,
     pub(super) distance: Option<Distance>,
     pub(super) access_log: Option<Arc<AccessLog>>,
@@ -75,6 +77,7 @@ pub(super) struct Http3Setup {
 impl Default for Setup {
     fn default() -> Self {
         Setup {
+            threads: 1,
             bounds: Bounds::default(),
             distance: None,
             access_log: None,
@@ -117,7 +120,7 @@ impl Bed {
         }
         let clock = Clock::new();
         let (is_http3, threads) =
-            (setup.http3.is_some(), setup.http3.as_ref().map_or(1, |it| it.threads));
+            (setup.http3.is_some(), setup.http3.as_ref().map_or(setup.threads, |it| it.threads));
         let before = setup.http3.and_then(|http3| http3.before);
         let (listen, mut inherited) =
             before.unwrap_or((SocketAddr::from(([127, 0, 0, 1], 0)), Inherited::default()));

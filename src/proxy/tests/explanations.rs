@@ -82,7 +82,8 @@ impl Compared {
         if let Ok(address) = asked.client.parse() {
             request = request.extension(ClientAddress(address));
         }
-        let node = NodeState { limiter: &self.limiter, clock: self.bed.clock, https_port };
+        let cache = &Default::default();
+        let node = NodeState { limiter: &self.limiter, cache, clock: self.bed.clock, https_port };
         explain(&self.bed.state.published().load(), &request.body(()).unwrap(), Some(node))
     }
 

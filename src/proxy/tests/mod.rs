@@ -10,6 +10,7 @@ mod auth_service;
 mod bed;
 mod bounds;
 mod buffering;
+mod cache;
 mod clients;
 mod compression;
 mod connection_auth;

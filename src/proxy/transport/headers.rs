@@ -64,6 +64,13 @@ fn is_replaced(name: &HeaderName) -> bool {
     }
 }
 
+/// Whether a target receives this field as the client has sent it, unless `Connection` names it or
+/// a filter edits it.
+pub(crate) fn is_passed_unchanged(name: &HeaderName) -> bool {
+    let is_extended = [VIA, CDN_LOOP, REQUEST_ID, TRACEPARENT].contains(name);
+    !is_extended && !is_replaced(name) && !is_hop_by_hop(name)
+}
+
 /// Whether a target may take a field for a proxy's statement about the client.
 pub(crate) fn is_forwarding_header(name: &[u8]) -> bool {
     begins_as(name, b"x-forwarded-") || name.len() == REAL_IP.len() && begins_as(name, REAL_IP)
@@ -121,7 +128,7 @@ fn listed(headers: &HeaderMap, name: &HeaderName) -> bool {
 }
 
 /// Whether Connection names fields that are not hop-by-hop by definition; usually it does not.
-fn names_fields(headers: &HeaderMap) -> bool {
+pub(crate) fn names_fields(headers: &HeaderMap) -> bool {
     let usual: [&[u8]; 3] = [b"keep-alive", b"close", b"te"];
     let is_usual = |said: &[u8]| usual.iter().any(|usual| said.eq_ignore_ascii_case(usual));
     headers.get_all(CONNECTION).iter().any(|said| !is_usual(said.as_bytes()))

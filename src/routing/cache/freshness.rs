@@ -122,6 +122,11 @@ impl Freshness {
         !self.is_in_doubt && self.is_within(Duration::ZERO, now)
     }
 
+    /// Whether the response has no lifetime, so that each use needs a revalidation.
+    pub fn is_never_fresh(&self) -> bool {
+        self.lifetime.is_zero()
+    }
+
     /// The remaining lifetime for `Cache-Status`, which is negative for a stale response.
     pub fn ttl_seconds(&self, now: Moment) -> i64 {
         let whole = |time: Duration| i64::try_from(time.as_secs()).unwrap_or(i64::MAX);

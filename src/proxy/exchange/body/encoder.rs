@@ -127,7 +127,7 @@ impl Encoder {
     }
 
     /// Compresses a complete body.
-    pub(super) fn whole(mut self, bytes: &[u8]) -> io::Result<Vec<u8>> {
+    pub(crate) fn whole(mut self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         self.write(bytes)?;
         self.finish()
     }

@@ -56,7 +56,12 @@ enum Source {
     Target(Lease),
     /// A task that receives it ahead of the client.
     Ahead(ResponseAhead),
+    /// The cache: a stored body, or that of a fetch.
+    Cache(CacheSource),
 }
+
+/// A body as the cache delivers it.
+pub(crate) type CacheSource = Pin<Box<dyn Body<Data = Bytes, Error = ExchangeError>>>;
 
 /// How far ahead of its client a response is received.
 pub(crate) struct Ahead {
@@ -128,6 +133,28 @@ impl ResponseBody {
         whole
     }
 
+    /// A body that comes from the cache.
+    pub(crate) fn of_cache(
+        timeouts: BodyTimeouts,
+        source: CacheSource,
+        recorder: Rc<RequestRecorder>,
+        progress: Rc<Progress>,
+    ) -> ResponseBody {
+        recorder.activity.ends_by(timeouts.until);
+        let mut whole = ResponseBody {
+            watch: Watch::new(timeouts, Vec::new()),
+            broken: None,
+            source: Source::Cache(source),
+            counted: Some((None, recorder)),
+            progress,
+            is_counted_elsewhere: false,
+        };
+        if whole.source.is_end_stream() {
+            whole.ended();
+        }
+        whole
+    }
+
     /// Returns an error one poll late: hyper drops what it has not yet written when it sees one.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if let Some(error) = self.broken.take() {
@@ -182,6 +209,7 @@ impl Source {
         match self {
             Source::Target(lease) => lease.poll_frame(cx),
             Source::Ahead(ahead) => ahead.poll_frame(cx),
+            Source::Cache(source) => source.as_mut().poll_frame(cx),
         }
     }
 
@@ -189,6 +217,7 @@ impl Source {
         match self {
             Source::Target(lease) => lease.is_end_stream(),
             Source::Ahead(ahead) => ahead.is_end_stream(),
+            Source::Cache(source) => source.is_end_stream(),
         }
     }
 
@@ -196,6 +225,7 @@ impl Source {
         match self {
             Source::Target(lease) => lease.size_hint(),
             Source::Ahead(ahead) => ahead.size_hint(),
+            Source::Cache(source) => source.size_hint(),
         }
     }
 }

@@ -13,20 +13,24 @@ use crate::model::plural::plural;
 use crate::model::pool::PoolName;
 use crate::model::readiness::NotReady;
 use crate::model::rule::{Action, Balance, Respond};
+use crate::proxy::exchange::OutgoingUrl;
 use crate::proxy::phases::rewrite::{Rewriting, rewritten_within_protection};
 use crate::proxy::phases::{redirect, rewrite_protection};
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::headers;
 use crate::schema::quantity::show_size;
 
-/// The first `rewrite` that applies.
-pub(super) fn rewrite(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+/// The first `rewrite` that applies, and the URL that it makes.
+pub(super) fn rewrite(
+    request: &Routed<'_>,
+    trace: &mut Trace,
+) -> Result<Option<OutgoingUrl>, Box<Verdict>> {
     if !request.route.forwards() {
-        return Ok(());
+        return Ok(None);
     }
     let filters = request.filters();
     let mut rewrites = filters.rewrite.sourced(&request.input);
-    let Some(filter) = rewrites.find(|it| request.applies(it, trace)) else { return Ok(()) };
+    let Some(filter) = rewrites.find(|it| request.applies(it, trace)) else { return Ok(None) };
     let headers = request.authenticated_headers();
     let filler = request.filler(&headers);
     let Routed { routes, parts, prefix, .. } = *request;
@@ -42,11 +46,11 @@ pub(super) fn rewrite(request: &Routed<'_>, trace: &mut Trace) -> Flow {
         request.step(filter.source, text).refuses("rewrite", failure)
     })?;
     let mut text = format!("the target receives {}", outgoing.uri);
-    if let Some(host) = outgoing.host.filter(|host| host != request.url.authority.whole) {
+    if let Some(host) = outgoing.host.as_ref().filter(|host| *host != request.url.authority.whole) {
         text.push_str(&format!(" with the host {}", String::from_utf8_lossy(host.as_bytes())));
     }
     trace.steps.push(request.step(filter.source, text));
-    Ok(())
+    Ok(Some(outgoing))
 }
 
 /// A rule that redirects, has a fixed response or reports readiness.

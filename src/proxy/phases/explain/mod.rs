@@ -6,8 +6,10 @@
 //! - `explanation` is the result, and `walk` follows the order of `pipeline.rs`.
 //! - `request` is the request that is asked about, and `routed` adds its rule and its sites.
 //! - `protection` has access rules, rate limits and authentication, and `forwarding` what follows.
+//! - `cache` has the key and the entries of the cache.
 //! - `response` has the filters that change the response, and `targets` the state of the targets.
 
+mod cache;
 pub(crate) mod explanation;
 mod forwarding;
 mod protection;

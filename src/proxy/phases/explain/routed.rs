@@ -8,6 +8,7 @@ use super::explanation::{Step, StepResult, Trace};
 use super::request::DescribedHeaders;
 use crate::filters::{self, ActiveFilters, FilterInput, FilterSource, SourcedStep, condition_text};
 use crate::model::rule::Filter;
+use crate::proxy::cache::store::CacheStore;
 use crate::proxy::exchange::url::RequestUrl;
 use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::proxy::phases::url_template::Filler;
@@ -21,6 +22,7 @@ use crate::telemetry::clock::Clock;
 #[derive(Clone, Copy)]
 pub(crate) struct NodeState<'n> {
     pub(crate) limiter: &'n RateLimiter,
+    pub(crate) cache: &'n CacheStore,
     pub(crate) clock: Clock,
     /// The port of `--redirect-https`.
     pub(crate) https_port: Option<u16>,

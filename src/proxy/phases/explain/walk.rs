@@ -11,7 +11,7 @@ use super::explanation::{Explanation, Flow, Step, StepResult, Trace, Verdict};
 use super::request::{match_input, url_of};
 use super::routed::{NodeState, Routed};
 use super::targets::{self, ExplainedTarget};
-use super::{forwarding, protection, response};
+use super::{cache, forwarding, protection, response};
 use crate::filters::condition_text;
 use crate::model::ids::RuleId;
 use crate::model::rule::Alternative;
@@ -190,13 +190,14 @@ fn before_target(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     // Phase: auth::authenticate
     protection::authenticate(request, trace)?;
     // Phase: rewrite::apply
-    forwarding::rewrite(request, trace)?;
+    let rewritten = forwarding::rewrite(request, trace)?;
     // Phase: local::answer_without_targets
     forwarding::answer_without_targets(request, trace)?;
     // These end no request.
     // Phase: affinity::set_hash_key
     // Phase: sticky::read_cookie
     // Phase: preconditions::restore_tags
+    cache::look_up(request, rewritten, trace)?;
     forwarding::prepare_attempts(request, trace)
 }
 

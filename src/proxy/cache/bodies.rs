@@ -1,0 +1,94 @@
+//! The bodies that the cache gives to clients, counted and timed like those of targets.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::{CacheSource, ProxyBody, ResponseBody};
+use crate::proxy::transport::body::{BodyError, BodyTimeouts, Progress};
+use crate::proxy::transport::exchange_error::ExchangeError;
+use crate::telemetry::request_record::Outcome;
+
+/// The most that a connection gets at once. A longer body is sent in slices, so that its request lasts
+/// until the client has read it, and no connection copies all of it.
+const SLICE_BYTES: usize = 128 << 10;
+
+/// The rest of a stored body.
+struct Slices(Bytes);
+
+/// The body of a fetch that only one client gets.
+struct Unshared(ProxyBody);
+
+/// A stored body, or a part of one.
+pub(crate) fn stored(exchange: &Exchange, bytes: Bytes) -> ProxyBody {
+    if bytes.len() > SLICE_BYTES {
+        return streamed(exchange, Box::pin(Slices(bytes)));
+    }
+    exchange.recorder.ends(Outcome::Forwarded);
+    ProxyBody::full(bytes)
+}
+
+/// The body of a fetch, for the client that the fetch was made for.
+pub(super) fn unshared(exchange: &Exchange, body: ProxyBody) -> ProxyBody {
+    streamed(exchange, Box::pin(Unshared(body)))
+}
+
+/// A body from this source, with the timeouts of the request's rule.
+pub(super) fn streamed(exchange: &Exchange, source: CacheSource) -> ProxyBody {
+    let idle = exchange.route.as_ref().map_or(Duration::ZERO, |it| it.payload.policy.timeouts.idle);
+    let timeouts = BodyTimeouts { idle, until: exchange.deadline };
+    let progress = Progress::new(exchange.worker.clock, exchange.begun());
+    // The request has no body.
+    progress.set_discarded();
+    let body = ResponseBody::of_cache(timeouts, source, exchange.recorder.clone(), progress);
+    ProxyBody::Streamed(Box::new(body))
+}
+
+impl Body for Slices {
+    type Data = Bytes;
+    type Error = ExchangeError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
+        let rest = &mut self.get_mut().0;
+        let slice = rest.split_to(rest.len().min(SLICE_BYTES));
+        Poll::Ready((!slice.is_empty()).then(|| Ok(Frame::data(slice))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.0.len() as u64)
+    }
+}
+
+impl Body for Unshared {
+    type Data = Bytes;
+    type Error = ExchangeError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
+        Pin::new(&mut self.get_mut().0).poll_frame(cx).map_err(|error| match error {
+            BodyError::Exchange(error) => error,
+            _ => ExchangeError::Ended,
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
+    }
+}

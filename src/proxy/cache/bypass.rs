@@ -1,0 +1,96 @@
+//! Which requests go past the cache: they neither use nor fill it.
+
+use http::{HeaderName, Method, request};
+use http_body::Body;
+
+use crate::filters::header_spelling::is_read_as;
+use crate::proxy::exchange::Exchange;
+use crate::routing::cache::conditions;
+
+/// Fields with which frameworks serve another URL or method than the one in the key.
+const OVERRIDES: [&str; 5] = [
+    "x-original-url",
+    "x-rewrite-url",
+    "x-http-method-override",
+    "x-http-method",
+    "x-method-override",
+];
+
+/// Why a request goes past the cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bypass {
+    Method,
+    Body,
+    Upgrade,
+    Grpc,
+    Override,
+    Precondition,
+    ConnectionAuth,
+    Disabled,
+}
+
+impl Bypass {
+    /// The reason, if the head alone gives one.
+    pub(crate) fn of_head(parts: &request::Parts) -> Option<Bypass> {
+        if parts.method != Method::GET && parts.method != Method::HEAD {
+            Some(Bypass::Method)
+        } else if parts.headers.keys().any(is_override) {
+            Some(Bypass::Override)
+        } else if conditions::is_for_target(&parts.headers) {
+            Some(Bypass::Precondition)
+        } else {
+            None
+        }
+    }
+
+    /// The reason of a client's request, if it has one.
+    pub(super) fn of(exchange: &Exchange) -> Option<Bypass> {
+        if exchange.upgrade.is_tunnel() {
+            Some(Bypass::Upgrade)
+        } else if exchange.call.is_some() {
+            Some(Bypass::Grpc)
+        } else if let Some(reason) = Bypass::of_head(&exchange.parts) {
+            Some(reason)
+        } else if exchange.body.as_ref().is_some_and(|body| !body.is_end_stream()) {
+            Some(Bypass::Body)
+        } else if exchange.client.known_bound_connections().is_some() {
+            // After NTLM or Negotiate, a target knows the user although no field names one.
+            Some(Bypass::ConnectionAuth)
+        } else {
+            None
+        }
+    }
+
+    /// Its `detail` in `Cache-Status`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Bypass::Method => "method",
+            Bypass::Body => "body",
+            Bypass::Upgrade => "upgrade",
+            Bypass::Grpc => "grpc",
+            Bypass::Override => "override",
+            Bypass::Precondition => "precondition",
+            Bypass::ConnectionAuth => "connection_auth",
+            Bypass::Disabled => "disabled",
+        }
+    }
+
+    /// The reason as a part of a sentence.
+    pub(crate) fn explanation(self) -> &'static str {
+        match self {
+            Bypass::Method => "its method is neither GET nor HEAD",
+            Bypass::Body => "it has a body",
+            Bypass::Upgrade => "it asks for an upgrade",
+            Bypass::Grpc => "it is a gRPC call",
+            Bypass::Override => "a header overrides its URL or its method",
+            Bypass::Precondition => "it has `If-Match` or `If-Unmodified-Since`",
+            Bypass::ConnectionAuth => "its connection uses connection-bound authentication",
+            Bypass::Disabled => "the node has no memory for the cache (`--cache-memory`)",
+        }
+    }
+}
+
+fn is_override(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    name.starts_with('x') && OVERRIDES.iter().any(|known| is_read_as(name, known))
+}

@@ -1,0 +1,37 @@
+//! The codings of the `compression` filter for stored bodies: each is made once, off the traffic threads.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::state::Cache;
+use super::store::Entry;
+use crate::filters::{AcceptEncoding, Coding};
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::encoder::Encoder;
+
+/// The coding that the rule will probably apply to this entry. `phases::compress` decides that later,
+/// once the filters have edited the head.
+pub(super) fn expected_coding(exchange: &Exchange, entry: &Entry) -> Option<Coding> {
+    let filter = exchange.filters()?.compression.applying(&exchange.input).next()?;
+    let coding = AcceptEncoding::of(&exchange.parts.headers).best(filter.codings())?;
+    let length = entry.body().len() as u64;
+    let is_suitable =
+        || length > 0 && filter.is_suitable(entry.status, &entry.headers, Some(length));
+    (entry.coded(coding).is_some() || is_suitable()).then_some(coding)
+}
+
+/// Compresses the body, or waits for the request that does. `None` if memory is short.
+pub(super) async fn make(cache: Arc<Cache>, entry: Arc<Entry>, coding: Coding) -> Option<Bytes> {
+    // The task keeps the result even if this client leaves.
+    let task = tokio::task::spawn_local(async move {
+        let body = entry.body().clone();
+        let compress = async {
+            let _permit = cache.encoders.acquire().await.ok()?;
+            let encode = move || Encoder::new(coding, None)?.whole(&body);
+            tokio::task::spawn_blocking(encode).await.ok()?.ok()
+        };
+        cache.store.code_once(&entry, coding, compress).await
+    });
+    task.await.ok()?
+}

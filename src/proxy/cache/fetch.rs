@@ -1,0 +1,419 @@
+//! One request of the cache to a target, up to the head of its response: a miss or a revalidation.
+//!
+//! A fetch has an `Exchange` of its own, so it can outlive the client that began it. It announces its
+//! head to the waiters, and leaves the body of a storable response to a `Receiver`.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use http::header::{HeaderMap, IF_RANGE, RANGE};
+use http::{Method, StatusCode};
+use http_body::Body;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::deliver::Content;
+use super::fetches::{Announcement, Announcer, SharedHead};
+use super::range;
+use super::receiver::{self, Receiver};
+use super::request::CacheRequest;
+use super::shared_body::SharedBody;
+use super::state::Cache;
+use super::status::CACHE_STATUS;
+use super::store::{Entry, FetchTicket, Found};
+use super::upstream::{self, Fetched, FromParent};
+use crate::model::rule::TargetAddress;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::recorder::RequestRecorder;
+use crate::proxy::transport::failure::Failure;
+use crate::routing::cache::freshness::{self, Timing};
+use crate::routing::cache::terms::Terms;
+use crate::routing::cache::unstored::Unstored;
+use crate::routing::cache::{conditions, stored_head, vary};
+
+/// A request of the cache to a target.
+pub(super) struct Fetch {
+    cache: Arc<Cache>,
+    exchange: Exchange,
+    request: CacheRequest,
+    /// The fields that `Vary` compares.
+    fields: HeaderMap,
+    ticket: Arc<FetchTicket>,
+    /// Present if other requests may wait for it.
+    announcer: Option<Announcer>,
+    /// The entry that it revalidates or replaces.
+    stale: Option<Found>,
+    /// Whether it has the validators of `stale`.
+    is_conditional: bool,
+    /// Whether it asks for a whole response that is not known as unstorable.
+    is_shared: bool,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+/// What the client that began a fetch gets from it.
+pub(super) struct FetchResult {
+    pub(super) recorder: Rc<RequestRecorder>,
+    pub(super) response: Result<FetchResponse, Failure>,
+}
+
+/// The response to a fetch. After a 304 it is the confirmed entry.
+pub(super) struct FetchResponse {
+    pub(super) status: StatusCode,
+    pub(super) headers: HeaderMap,
+    pub(super) content: Content,
+    pub(super) origin: ResponseOrigin,
+    /// `None` for a response to the client's own conditions or range, and for one to HEAD.
+    pub(super) stored: Option<Result<(), Unstored>>,
+    /// It is a part of a response that could be stored.
+    pub(super) is_part_of_storable: bool,
+}
+
+/// Where and when a response came from.
+pub(super) struct ResponseOrigin {
+    /// The status that was received.
+    pub(super) status: StatusCode,
+    pub(super) target: usize,
+    pub(super) parent: Option<FromParent>,
+    address: TargetAddress,
+    timing: Timing,
+}
+
+impl Fetch {
+    /// A fetch that others may wait for: a GET without the client's conditions and range.
+    pub(super) fn for_all(
+        cache: &Arc<Cache>,
+        client: &Exchange,
+        request: &CacheRequest,
+        fields: &HeaderMap,
+        announcer: Announcer,
+    ) -> Fetch {
+        let mut fetch = Fetch::new(cache, client, request, fields, announcer.ticket.clone());
+        fetch.announcer = Some(announcer);
+        fetch.is_shared = true;
+        let parts = &mut fetch.exchange.parts;
+        parts.method = Method::GET;
+        parts.headers.remove(RANGE);
+        conditions::remove(&mut parts.headers);
+        fetch
+    }
+
+    /// A fetch that nobody else waits for. Its response is stored if it may be.
+    pub(super) fn for_one(
+        cache: &Arc<Cache>,
+        client: &Exchange,
+        request: &CacheRequest,
+        fields: &HeaderMap,
+        is_shared: bool,
+    ) -> Fetch {
+        let ticket = Arc::new(cache.store.begin_fetch(request.resource.clone()));
+        let mut fetch = Fetch::new(cache, client, request, fields, ticket);
+        fetch.is_shared = is_shared;
+        fetch.exchange.interim.clone_from(&client.interim);
+        fetch
+    }
+
+    fn new(
+        cache: &Arc<Cache>,
+        client: &Exchange,
+        request: &CacheRequest,
+        fields: &HeaderMap,
+        ticket: Arc<FetchTicket>,
+    ) -> Fetch {
+        let mut exchange = client.for_fetch();
+        vary::reduce_accept_encoding(&mut exchange.parts.headers);
+        Fetch {
+            cache: cache.clone(),
+            permit: None,
+            exchange,
+            request: request.clone(),
+            fields: fields.clone(),
+            ticket,
+            announcer: None,
+            stale: None,
+            is_conditional: false,
+            is_shared: false,
+        }
+    }
+
+    /// Asks with the validators of a stale entry, in place of those of the client.
+    pub(super) fn revalidating(mut self, stale: Option<Found>) -> Fetch {
+        if let Some(stale) = &stale {
+            self.remove_validators();
+            let headers = &mut self.exchange.parts.headers;
+            self.is_conditional = conditions::add_validators(&stale.entry.headers, headers);
+        }
+        self.stale = stale;
+        self
+    }
+
+    /// Runs the fetch in a task of its own, which goes on if the handle is dropped.
+    pub(super) fn spawn(mut self) -> tokio::task::JoinHandle<FetchResult> {
+        self.permit = self.exchange.worker.connections.clone().try_acquire_owned().ok();
+        tokio::task::spawn_local(self.run())
+    }
+
+    /// Runs a fetch that no client waits for, and counts it for rollouts as a request would be.
+    pub(super) fn spawn_in_background(self) {
+        let is_own = self.exchange.client.node().is_none();
+        let route = self.exchange.route.clone().filter(|_| is_own);
+        let fetch = self.spawn();
+        tokio::task::spawn_local(async move {
+            let result = fetch.await.ok()?;
+            let status = match &result.response {
+                Ok(FetchResponse {
+                    origin: ResponseOrigin { parent: Some(parent), .. }, ..
+                }) if parent.is_hit || parent.is_stale => {
+                    parent.is_stale.then_some(StatusCode::BAD_GATEWAY)?
+                }
+                Ok(response) => response.origin.status,
+                Err(failure) => failure.status(),
+            };
+            route?.payload.stats.counters.cache().count_background(status.as_u16());
+            Some(())
+        });
+    }
+
+    /// Sends the request, and returns once the head of the response is there.
+    pub(super) async fn run(mut self) -> FetchResult {
+        let recorder = self.exchange.recorder.clone();
+        let response = match self.send().await {
+            Ok((headers, body, origin)) => Ok(self.receive(headers, body, origin).await),
+            Err(failure) => {
+                self.announce(Announcement::Failed(failure));
+                Err(failure)
+            }
+        };
+        FetchResult { recorder, response }
+    }
+
+    /// Sends the request, and again without validators if a 304 confirms another response.
+    async fn send(&mut self) -> Result<(HeaderMap, ProxyBody, ResponseOrigin), Failure> {
+        loop {
+            let clock = self.exchange.worker.clock;
+            let requested = clock.now();
+            let Fetch { cache, exchange, request, ticket, is_shared, .. } = self;
+            let Fetched { response, target, parent } =
+                upstream::send(cache, exchange, request, ticket, *is_shared).await?;
+            let (head, body) = response.into_parts();
+            if let Some(entry) = self.confirmed_by(head.status)
+                && !conditions::confirms(&entry.headers, &head.headers)
+            {
+                self.remove_validators();
+                self.exchange.recorder.leave_limit();
+                continue;
+            }
+            self.exchange.recorder.respond(head.status);
+            let route = self.exchange.route.as_ref().ok_or(Failure::Internal)?;
+            let upstream = route.payload.upstreams.get(target).ok_or(Failure::Internal)?;
+            let address = TargetAddress::clone(&upstream.known.endpoint.address);
+            let timing = Timing { requested, received: clock.now(), wall: clock.wall() };
+            let origin = ResponseOrigin { status: head.status, target, parent, address, timing };
+            return Ok((head.headers, body, origin));
+        }
+    }
+
+    async fn receive(
+        self,
+        headers: HeaderMap,
+        body: ProxyBody,
+        origin: ResponseOrigin,
+    ) -> FetchResponse {
+        let status = origin.status;
+        if let Some(entry) = self.confirmed_by(status) {
+            return self.refresh(entry, &headers, origin);
+        }
+        let is_about_request = matches!(
+            status,
+            StatusCode::NOT_MODIFIED
+                | StatusCode::PARTIAL_CONTENT
+                | StatusCode::RANGE_NOT_SATISFIABLE
+        );
+        let is_hidden = freshness::is_error(status)
+            && self.stale.as_ref().is_some_and(|stale| {
+                let allowed = self.request.settings.stale_if_error;
+                stale.freshness.may_serve_on_error(origin.timing.received, allowed)
+            });
+        if is_about_request || is_hidden || self.exchange.parts.method == Method::HEAD {
+            self.announce(Announcement::Unstorable(status));
+            let is_part_of_storable = self.is_part_of_storable(&headers, &origin);
+            let content = Content::Unshared(body);
+            return FetchResponse {
+                status,
+                headers,
+                content,
+                origin,
+                stored: None,
+                is_part_of_storable,
+            };
+        }
+        let shared = SharedBody::new(body.size_hint().exact());
+        let head = self.shared_head(status, &headers, &origin);
+        match head.and_then(|head| self.reserve(&shared, &body).map(|()| head)) {
+            Ok(head) => self.store(Arc::new(head), headers, (body, shared), origin).await,
+            Err(reason) => {
+                self.refuse(reason, &origin);
+                FetchResponse::whole(headers, Content::Unshared(body), origin, Err(reason))
+            }
+        }
+    }
+
+    /// Receives a storable body: at once if it has arrived with the head, and otherwise in a task.
+    async fn store(
+        self,
+        head: Arc<SharedHead>,
+        headers: HeaderMap,
+        (source, body): (ProxyBody, Arc<SharedBody>),
+        origin: ResponseOrigin,
+    ) -> FetchResponse {
+        let reader = body.reader().expect("nothing was written to the body yet");
+        self.announce(Announcement::Response(head.clone(), body.clone()));
+        let worker = &self.exchange.worker;
+        let receiver = Receiver {
+            store: self.cache.store.clone(),
+            clock: worker.clock,
+            _permit: self.permit,
+            route: self.exchange.route.clone(),
+            request: self.request,
+            ticket: self.ticket,
+            announcer: self.announcer,
+            head,
+            source,
+            body: body.clone(),
+            unstored: None,
+            stalled: Duration::ZERO,
+        };
+        let mut receiving = Box::pin(receiver.run());
+        let unstored = match poll_fn(|cx| Poll::Ready(receiving.as_mut().poll(cx))).await {
+            Poll::Ready(unstored) => unstored,
+            Poll::Pending => {
+                tokio::task::spawn_local(receiving);
+                None
+            }
+        };
+        let content = body.entry().map_or(Content::Arriving(reader), Content::Stored);
+        FetchResponse::whole(headers, content, origin, unstored.map_or(Ok(()), Err))
+    }
+
+    /// Renews the entry that a 304 has confirmed.
+    fn refresh(
+        &self,
+        entry: &Arc<Entry>,
+        not_modified: &HeaderMap,
+        origin: ResponseOrigin,
+    ) -> FetchResponse {
+        let mut headers = stored_head::updated(&entry.headers, not_modified, origin.timing.wall);
+        let stored = self.shared_head(entry.status, &headers, &origin).and_then(|head| {
+            let (headers, terms, parent) =
+                (head.headers.clone(), head.terms.clone(), head.parent.clone());
+            let entry = self.cache.store.refresh(&self.ticket, entry, headers, terms, parent)?;
+            self.announce(Announcement::Response(
+                Arc::new(head),
+                SharedBody::of_entry(entry.clone()),
+            ));
+            Ok(entry)
+        });
+        if let Err(reason) = stored {
+            self.refuse(reason, &origin);
+        }
+        if origin.parent.is_some() {
+            headers.remove(CACHE_STATUS);
+            for status in not_modified.get_all(CACHE_STATUS) {
+                headers.append(CACHE_STATUS, status.clone());
+            }
+        }
+        let content = Content::Stored(stored.as_ref().unwrap_or(entry).clone());
+        let response = FetchResponse::whole(headers, content, origin, stored.map(drop));
+        FetchResponse { status: entry.status, ..response }
+    }
+
+    /// The head for the store and for waiters, if the response may be stored.
+    fn shared_head(
+        &self,
+        status: StatusCode,
+        headers: &HeaderMap,
+        origin: &ResponseOrigin,
+    ) -> Result<SharedHead, Unstored> {
+        let mut terms =
+            Terms::of(&self.request.terms(&self.fields), status, headers, origin.timing)?;
+        let mut headers = stored_head::copy(headers, origin.timing.wall);
+        let parent = origin.parent.as_ref();
+        if parent.is_some() {
+            // The parent takes no part in later hits.
+            headers.remove(CACHE_STATUS);
+        }
+        let hides_failure = parent.is_some_and(|parent| parent.is_stale);
+        if hides_failure {
+            terms.freshness = terms.freshness.into_stale(origin.timing.received);
+        }
+        let (target, parent) = (origin.address.clone(), parent.map(|it| it.node.clone()));
+        Ok(SharedHead { status, headers, terms, target, parent, hides_failure })
+    }
+
+    /// Takes the memory for a body of known length, so that none of its readers can fall behind.
+    fn reserve(&self, shared: &SharedBody, source: &ProxyBody) -> Result<(), Unstored> {
+        let store = &self.cache.store;
+        let length = usize::try_from(source.size_hint().lower()).unwrap_or(usize::MAX);
+        if length > store.max_body() {
+            return Err(Unstored::TooLarge);
+        }
+        let is_reserved = receiver::grow(store, &mut shared.lock(), length, length);
+        is_reserved.then_some(()).ok_or(Unstored::NoMemory)
+    }
+
+    /// Sends the waiters to the targets, because the response may not be stored.
+    fn refuse(&self, reason: Unstored, origin: &ResponseOrigin) {
+        let CacheRequest { key, credentials, .. } = self.request;
+        self.cache.store.mark_unstorable(key, credentials, reason, origin.timing.received);
+        // What one user gets, or an error that one request causes, says nothing about the entry.
+        let is_replacement = origin.status.as_u16() < 400
+            || matches!(origin.status, StatusCode::NOT_FOUND | StatusCode::GONE);
+        let is_for_everybody = !credentials.is_some() && reason != Unstored::RequestNoStore;
+        if let Some(stale) = self.stale.as_ref().filter(|_| is_replacement && is_for_everybody) {
+            self.cache.store.remove(&stale.entry);
+        }
+        self.announce(Announcement::Unstorable(origin.status));
+    }
+
+    fn is_part_of_storable(&self, headers: &HeaderMap, origin: &ResponseOrigin) -> bool {
+        let request = self.request.terms(&self.fields);
+        origin.status == StatusCode::PARTIAL_CONTENT
+            && range::complete_length(headers).is_some_and(|it| it <= self.cache.store.max_body())
+            && Terms::of(&request, StatusCode::OK, headers, origin.timing).is_ok()
+    }
+
+    /// The stale entry, if a response with this status answers its validators.
+    fn confirmed_by(&self, status: StatusCode) -> Option<&Arc<Entry>> {
+        let is_confirmation = self.is_conditional && status == StatusCode::NOT_MODIFIED;
+        self.stale.as_ref().filter(|_| is_confirmation).map(|stale| &stale.entry)
+    }
+
+    /// Removes the conditions, except for the one that belongs to the client's range.
+    fn remove_validators(&mut self) {
+        let headers = &mut self.exchange.parts.headers;
+        let if_range = headers.remove(IF_RANGE);
+        conditions::remove(headers);
+        headers.extend(if_range.map(|value| (IF_RANGE, value)));
+        self.is_conditional = false;
+    }
+
+    fn announce(&self, announcement: Announcement) {
+        if let Some(announcer) = &self.announcer {
+            announcer.announce(announcement);
+        }
+    }
+}
+
+impl FetchResponse {
+    fn whole(
+        headers: HeaderMap,
+        content: Content,
+        origin: ResponseOrigin,
+        stored: Result<(), Unstored>,
+    ) -> FetchResponse {
+        let (status, stored) = (origin.status, Some(stored));
+        FetchResponse { status, headers, content, origin, stored, is_part_of_storable: false }
+    }
+}

@@ -1,0 +1,127 @@
+//! The fetches that are under way at this node, so that simultaneous misses share one.
+//!
+//! Invariant: a fetch leaves the table only after its entry is in the store. A request that misses and
+//! then finds no fetch therefore finds the entry with a second lookup.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use http::{HeaderMap, StatusCode};
+use tokio::sync::watch;
+
+use super::shared_body::SharedBody;
+use super::store::{CacheKey, FetchTicket};
+use crate::model::ids::NodeId;
+use crate::model::rule::TargetAddress;
+use crate::proxy::transport::failure::Failure;
+use crate::routing::cache::credentials::Credentials;
+use crate::routing::cache::terms::Terms;
+
+/// The running fetches of all traffic threads. Only misses take its lock.
+#[derive(Default)]
+pub(super) struct Fetches(Mutex<HashMap<FetchKey, RunningFetch>>);
+
+/// Equal for requests that probably can use the same response. Waiters check that when it arrives.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct FetchKey {
+    pub(super) key: CacheKey,
+    pub(super) credentials: Credentials,
+    /// The set of targets.
+    pub(super) set: u64,
+    /// A hash of the fields by which the responses of this key are known to vary.
+    pub(super) variant: [u8; 32],
+}
+
+/// A fetch as its waiters see it.
+#[derive(Clone)]
+pub(super) struct RunningFetch {
+    pub(super) ticket: Arc<FetchTicket>,
+    announcement: watch::Receiver<Option<Announcement>>,
+}
+
+/// What a fetch has received.
+#[derive(Clone)]
+pub(super) enum Announcement {
+    /// A response that may be stored.
+    Response(Arc<SharedHead>, Arc<SharedBody>),
+    /// A response with this status, which only the request that began the fetch may get.
+    Unstorable(StatusCode),
+    Failed(Failure),
+}
+
+/// The head of a response that may be stored.
+pub(super) struct SharedHead {
+    pub(super) status: StatusCode,
+    pub(super) headers: HeaderMap,
+    pub(super) terms: Terms,
+    pub(super) target: TargetAddress,
+    pub(super) parent: Option<NodeId>,
+    /// A parent has sent it in place of a failure.
+    pub(super) hides_failure: bool,
+}
+
+/// What a request does about its miss.
+pub(super) enum Turn {
+    Fetch(Announcer),
+    Wait(RunningFetch),
+}
+
+/// The right to fetch for a key. Dropping it takes the fetch out of the table.
+pub(super) struct Announcer {
+    fetches: Arc<Fetches>,
+    key: FetchKey,
+    pub(super) ticket: Arc<FetchTicket>,
+    announcement: watch::Sender<Option<Announcement>>,
+}
+
+impl Fetches {
+    /// Joins the fetch of a key, or begins one if there is none that `is_current` accepts.
+    pub(super) fn join_or_begin(
+        self: &Arc<Self>,
+        key: FetchKey,
+        is_current: impl FnOnce(&FetchTicket) -> bool,
+        begin: impl FnOnce() -> FetchTicket,
+    ) -> Turn {
+        let mut running = self.lock();
+        if let Some(fetch) = running.get(&key).filter(|fetch| is_current(&fetch.ticket)) {
+            return Turn::Wait(fetch.clone());
+        }
+        let (sender, receiver) = watch::channel(None);
+        let ticket = Arc::new(begin());
+        running.insert(key, RunningFetch { ticket: ticket.clone(), announcement: receiver });
+        Turn::Fetch(Announcer { fetches: self.clone(), key, ticket, announcement: sender })
+    }
+
+    /// Lets no further request join the fetch with this ticket.
+    pub(super) fn close(&self, key: &FetchKey, ticket: &Arc<FetchTicket>) {
+        let mut running = self.lock();
+        if running.get(key).is_some_and(|fetch| Arc::ptr_eq(&fetch.ticket, ticket)) {
+            running.remove(key);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<FetchKey, RunningFetch>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RunningFetch {
+    /// Waits for the head of the response; `None` if the fetch has ended without sending a request.
+    pub(super) async fn announcement(&mut self) -> Option<Announcement> {
+        let announced = self.announcement.wait_for(Option::is_some).await.ok()?;
+        announced.clone()
+    }
+}
+
+impl Announcer {
+    /// Wakes all waiters at once. Requests that join later get the same announcement.
+    pub(super) fn announce(&self, announcement: Announcement) {
+        self.announcement.send_replace(Some(announcement));
+    }
+}
+
+impl Drop for Announcer {
+    fn drop(&mut self) {
+        self.fetches.close(&self.key, &self.ticket);
+    }
+}

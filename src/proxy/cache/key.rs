@@ -1,0 +1,211 @@
+//! The key of a request: everything besides `Vary` on which a stored response may depend.
+//!
+//! Invariant: each part is hashed with its kind and its length, so different parts never give the
+//! same bytes. A part that only repeats an earlier one is left out, which keeps most keys within two
+//! blocks of BLAKE3.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+
+use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue, ORIGIN};
+use http::uri::{PathAndQuery, Uri};
+
+use super::store::CacheKey;
+use crate::filters::ReceivedRequest;
+use crate::proxy::exchange::{Exchange, OutgoingUrl};
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::transport::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
+use crate::routing::cache::settings::CacheSettings;
+
+/// What a key is made from: a client's request, or one that is explained.
+pub(crate) struct KeySource<'r> {
+    pub(crate) route: &'r ActiveRoute,
+    pub(crate) settings: &'r CacheSettings,
+    pub(crate) received: ReceivedRequest<'r>,
+    /// The authority as the client sent it.
+    pub(crate) authority: &'r [u8],
+    /// The URL for the target, without the ignored parameters.
+    pub(crate) outgoing: &'r OutgoingUrl,
+    /// The fields for the target.
+    pub(crate) fields: &'r HeaderMap,
+    /// The fields that authentication has added.
+    pub(crate) identity: &'r [(HeaderName, HeaderValue)],
+    pub(crate) is_from_trusted_proxy: bool,
+}
+
+/// The kind of a part of a key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KeyPart<'p> {
+    Rule,
+    Scheme,
+    Authority,
+    /// The host that the target receives.
+    Host,
+    /// The path and query that the target receives.
+    Path,
+    /// The path and query before a rewrite. Purges name these.
+    ReceivedPath,
+    ReceivedQuery,
+    /// The prefix that a rewrite has removed.
+    Prefix,
+    Field(&'p HeaderName),
+}
+
+impl<'r> KeySource<'r> {
+    /// The source of a client's request, whose target receives these `fields`.
+    pub(super) fn of(
+        exchange: &'r Exchange,
+        route: &'r ActiveRoute,
+        settings: &'r CacheSettings,
+        fields: &'r HeaderMap,
+    ) -> KeySource<'r> {
+        KeySource {
+            route,
+            settings,
+            received: exchange.received(),
+            authority: exchange.stored_url.authority.as_ref().map_or(&[], HeaderValue::as_bytes),
+            outgoing: &exchange.outgoing,
+            fields,
+            identity: &exchange.added_headers,
+            is_from_trusted_proxy: exchange.trusted.is_some(),
+        }
+    }
+
+    /// The hash of all parts.
+    pub(crate) fn key(&self) -> CacheKey {
+        INPUT.with_borrow_mut(|input| {
+            input.clear();
+            self.visit(&mut |part, value| {
+                input.push(part.number());
+                if let KeyPart::Field(name) = part {
+                    append(input, name.as_str().as_bytes());
+                }
+                append(input, value);
+            });
+            CacheKey(*blake3::hash(input).as_bytes())
+        })
+    }
+
+    /// Visits all parts with their values.
+    pub(crate) fn visit(&self, visit: &mut impl FnMut(KeyPart<'_>, &[u8])) {
+        let filters = &self.route.payload.policy.filters;
+        let input = self.received.input;
+        visit(KeyPart::Rule, self.route.id.as_str().as_bytes());
+        visit(KeyPart::Scheme, self.received.scheme.as_bytes());
+        visit(KeyPart::Authority, self.authority);
+        if let Some(host) = self.outgoing.host.as_ref().filter(|it| it.as_bytes() != self.authority)
+        {
+            visit(KeyPart::Host, host.as_bytes());
+        }
+        let path = self.outgoing.uri.path_and_query().map_or("", PathAndQuery::as_str);
+        visit(KeyPart::Path, path.as_bytes());
+        if filters.rewrite.applying(input).next().is_some() {
+            let uri = &self.received.parts.uri;
+            visit(KeyPart::ReceivedPath, uri.path().as_bytes());
+            if let Some(query) = kept_query(self.settings, uri) {
+                visit(KeyPart::ReceivedQuery, query.as_bytes());
+            }
+        }
+        if let Some(prefix) = &self.outgoing.removed_prefix {
+            visit(KeyPart::Prefix, prefix.as_bytes());
+        }
+        let mut field = |name: &HeaderName, value: &[u8]| visit(KeyPart::Field(name), value);
+        for (name, value) in self.identity {
+            field(name, value.as_bytes());
+        }
+        for filter in filters.request.applying(input) {
+            filter.keyed_fields(&self.received, &mut field);
+        }
+        if self.is_from_trusted_proxy {
+            self.visit_forwarding(&mut field);
+        }
+        if filters.cors.applying(input).next().is_none() {
+            for origin in self.fields.get_all(ORIGIN) {
+                field(&ORIGIN, origin.as_bytes());
+            }
+        }
+    }
+
+    /// Visits what a trusted proxy states about the request, except for addresses. The scheme is a part
+    /// of its own.
+    fn visit_forwarding(&self, field: &mut impl FnMut(&HeaderName, &[u8])) {
+        let received = &self.received.parts.headers;
+        let is_stated = |name: &&HeaderName| {
+            name.as_str().starts_with("x-forwarded-")
+                && **name != X_FORWARDED_FOR
+                && **name != X_FORWARDED_PROTO
+        };
+        for name in received.keys().filter(is_stated) {
+            for value in self.fields.get_all(name) {
+                if *name != X_FORWARDED_HOST || value.as_bytes() != self.authority {
+                    field(name, value.as_bytes());
+                }
+            }
+        }
+        for line in received.get_all(FORWARDED) {
+            for pair in line.as_bytes().split(|byte| b",;".contains(byte)).map(<[u8]>::trim_ascii) {
+                let begins = |name: &[u8]| {
+                    pair.get(..name.len()).is_some_and(|it| it.eq_ignore_ascii_case(name))
+                };
+                if !begins(b"for=") && !begins(b"by=") {
+                    field(&FORWARDED, pair);
+                }
+            }
+        }
+    }
+}
+
+impl KeyPart<'_> {
+    fn number(self) -> u8 {
+        match self {
+            KeyPart::Rule => 1,
+            KeyPart::Scheme => 2,
+            KeyPart::Authority => 3,
+            KeyPart::Host => 4,
+            KeyPart::Path => 5,
+            KeyPart::ReceivedPath => 6,
+            KeyPart::ReceivedQuery => 7,
+            KeyPart::Prefix => 8,
+            KeyPart::Field(_) => 9,
+        }
+    }
+}
+
+/// The query of a URL without the parameters of `ignoreQuery`; `None` if it had no others.
+pub(crate) fn kept_query<'u>(settings: &CacheSettings, uri: &'u Uri) -> Option<Cow<'u, str>> {
+    let query = uri.query()?;
+    Some(settings.kept_query(query)).filter(|kept| !kept.is_empty() || query.is_empty())
+}
+
+/// Removes the parameters of `ignoreQuery` from the URL for the target.
+pub(crate) fn remove_ignored_query(settings: &CacheSettings, outgoing: &mut OutgoingUrl) {
+    if settings.ignore_query.is_empty() {
+        return;
+    }
+    let uri = &outgoing.uri;
+    let shortened = match kept_query(settings, uri) {
+        kept if kept.as_deref() == uri.query() => return,
+        Some(kept) => format!("{}?{kept}", uri.path()),
+        None => uri.path().to_owned(),
+    };
+    // Parts of a valid URL make a valid URL.
+    if let Ok(shortened) = PathAndQuery::try_from(shortened) {
+        outgoing.uri = shortened.into();
+    }
+}
+
+/// Appends a value behind its length, in which each byte but the last has its highest bit set.
+fn append(input: &mut Vec<u8>, value: &[u8]) {
+    let mut length = value.len();
+    while length >= 0x80 {
+        input.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    input.push(length as u8);
+    input.extend_from_slice(value);
+}
+
+thread_local! {
+    /// The bytes that are hashed. The buffer is kept so that a hit allocates nothing for its key.
+    static INPUT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}

@@ -1,0 +1,177 @@
+//! The cache as a phase of a client's request, in place of the direct way to the targets.
+//!
+//! A fresh hit takes one hash, one lookup and one copy of the stored head. Everything else is boxed, so
+//! it adds nothing to the size of a request's future.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, Response};
+
+use super::bypass::Bypass;
+use super::key::{self, KeySource};
+use super::request::{self, CacheRequest};
+use super::serve::{self, Served};
+use super::state::Cache;
+use super::status::{CacheStatus, Forward};
+use super::store::{CacheKey, Found, Lookup};
+use super::{compression, deliver, invalidation};
+use crate::model::cache_traffic::CacheResult;
+use crate::model::rule::TargetAddress;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::forward::{attempts, response, selection};
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::headers;
+use crate::routing::cache::credentials::Credentials;
+use crate::routing::cache::resource::Resource;
+use crate::routing::cache::settings::CacheSettings;
+use crate::routing::cache::unstored::Unstored;
+use crate::routing::cache::{tags, terms};
+use crate::routing::sets::SetNumber;
+
+/// A client's request with its key.
+struct Keyed<'r> {
+    route: &'r ActiveRoute,
+    settings: &'r Arc<CacheSettings>,
+    key: CacheKey,
+    credentials: Credentials,
+    set: Option<SetNumber>,
+    /// The fields for the target, unless the received ones can stand in for them.
+    edited_fields: Option<HeaderMap>,
+}
+
+/// Whether the rule or one of its sites has a `cache` filter.
+#[inline]
+pub(crate) fn is_configured(exchange: &Exchange) -> bool {
+    exchange.filters().is_some_and(|filters| !filters.cache.is_empty())
+}
+
+/// Responds from the cache, or with the help of the rule's targets.
+pub(crate) async fn serve(
+    cache: &Arc<Cache>,
+    exchange: &mut Exchange,
+) -> Result<Response<ProxyBody>, Failure> {
+    let route = exchange.route.clone().ok_or(Failure::NoRoute)?;
+    let Some(settings) = route.payload.policy.filters.cache_for(&exchange.input) else {
+        return Box::pin(forward(cache, exchange)).await;
+    };
+    let bypass = Bypass::of(exchange).or((!cache.store.is_enabled()).then_some(Bypass::Disabled));
+    if bypass != Some(Bypass::Method) {
+        key::remove_ignored_query(settings, &mut exchange.outgoing);
+    }
+    if let Some(reason) = bypass {
+        let mut result = Box::pin(forward(cache, exchange)).await;
+        let status = CacheStatus::forwarded(CacheResult::Bypass, Forward::Bypass(reason));
+        report(exchange, status, true, &mut result);
+        return result;
+    }
+    exchange.body = None;
+    let Served { mut result, target, status, mut entry } = {
+        let set = selection::choose_set(exchange);
+        let keyed = Keyed::of(exchange, &route, settings, set);
+        match keyed.hit(cache, exchange) {
+            Some(hit) => hit,
+            None => Box::pin(serve::by_key(cache, exchange, keyed.into_request(exchange))).await,
+        }
+    };
+    let may_have_tags = entry.as_ref().is_none_or(|entry| !entry.terms.tags.is_empty());
+    let upstream = target.and_then(|target| route.payload.upstreams.get(target));
+    if let (Ok(response), Some(upstream)) = (&mut result, upstream)
+        && response::adapt(exchange, &upstream.known.endpoint.address, response)
+    {
+        entry = None;
+    }
+    if let Some(entry) = entry
+        && let Some(coding) = compression::expected_coding(exchange, &entry)
+    {
+        let coded = match entry.coded(coding).cloned() {
+            Some(coded) => Some(coded),
+            None => Box::pin(compression::make(cache.clone(), entry, coding)).await,
+        };
+        exchange.precompressed = coded.map(|coded| Box::new((coding, coded)));
+    }
+    report(exchange, status, may_have_tags, &mut result);
+    result
+}
+
+/// Sends a request to the targets as if there were no cache.
+async fn forward(cache: &Cache, exchange: &mut Exchange) -> Result<Response<ProxyBody>, Failure> {
+    let response = attempts::forward(exchange).await?;
+    invalidation::apply(&cache.store, exchange, &response);
+    Ok(response)
+}
+
+/// Records what the cache has done, and shows it to the client in place of the tags.
+fn report(
+    exchange: &Exchange,
+    status: CacheStatus,
+    may_have_tags: bool,
+    result: &mut Result<Response<ProxyBody>, Failure>,
+) {
+    exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
+    if status.hides_failure {
+        exchange.recorder.cache_hid_failure();
+    }
+    if let Ok(response) = result {
+        if may_have_tags {
+            tags::remove_fields(response.headers_mut());
+        }
+        status.append_to(&exchange.worker.node, response.headers_mut());
+    }
+}
+
+impl<'r> Keyed<'r> {
+    fn of(
+        exchange: &Exchange,
+        route: &'r ActiveRoute,
+        settings: &'r Arc<CacheSettings>,
+        set: Option<SetNumber>,
+    ) -> Keyed<'r> {
+        let (filters, received) = (&route.payload.policy.filters, &exchange.parts.headers);
+        let is_edited = !filters.request.is_empty()
+            || !exchange.added_headers.is_empty()
+            || exchange.presence.connection && headers::names_fields(received);
+        let edited_fields = is_edited.then(|| request::compared_fields(exchange));
+        let fields = edited_fields.as_ref().unwrap_or(received);
+        let key = KeySource::of(exchange, route, settings, fields).key();
+        let is_authenticated = filters.auth.applying(&exchange.input).next().is_some();
+        let credentials = Credentials::of(fields, is_authenticated);
+        Keyed { route, settings, key, credentials, set, edited_fields }
+    }
+
+    /// The response from a fresh entry. `None` does not rule one out: `serve::by_key` looks again, with
+    /// exactly the fields that a target receives.
+    fn hit(&self, cache: &Cache, exchange: &Exchange) -> Option<Served> {
+        let now = exchange.worker.clock.now();
+        let headers = self.edited_fields.as_ref().unwrap_or(&exchange.parts.headers);
+        let request =
+            terms::CacheRequest { headers, credentials: self.credentials, ttl: self.settings.ttl };
+        let member = |target: &TargetAddress| request::member(self.route, self.set, target);
+        let lookup = cache.store.lookup(&self.key, &request, now, |it| member(it).is_some());
+        let Lookup::Found(Found { entry, freshness }) = lookup else { return None };
+        let is_compared_exactly = self.edited_fields.is_some()
+            || entry.terms.variant.names().iter().all(headers::is_passed_unchanged);
+        if !freshness.is_fresh(now) || !is_compared_exactly {
+            return None;
+        }
+        let target = member(&entry.target);
+        let status = CacheStatus::hit(CacheResult::Hit, freshness.ttl_seconds(now));
+        Some(Served::of(deliver::from_entry(exchange, entry, freshness.age(now)), target, status))
+    }
+
+    fn into_request(self, exchange: &Exchange) -> CacheRequest {
+        let (uri, url) = (&exchange.parts.uri, exchange.url());
+        let query = key::kept_query(self.settings, uri);
+        let rule = self.route.id.clone();
+        CacheRequest {
+            key: self.key,
+            resource: Resource::new(rule, &url.authority.host, &url.path, query.as_deref()),
+            credentials: self.credentials,
+            settings: self.settings.clone(),
+            set: self.set,
+            revalidates: false,
+            allows_stale_while_revalidate: true,
+        }
+    }
+}

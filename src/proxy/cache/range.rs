@@ -1,0 +1,87 @@
+//! Byte ranges (RFC 9110, section 14). Only a single range is cut: a request for several gets the
+//! whole response, as the RFC allows.
+
+use std::ops::Range;
+
+use http::header::{CONTENT_RANGE, HeaderMap, RANGE};
+
+/// The part of a body that a request asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Requested {
+    Whole,
+    Part(Range<usize>),
+    Unsatisfiable,
+}
+
+/// What `Range` selects of a body of this length. An invalid field is ignored.
+pub(super) fn requested(request: &HeaderMap, length: usize) -> Requested {
+    let mut lines = request.get_all(RANGE).iter();
+    match (lines.next(), lines.next()) {
+        (Some(line), None) if length > 0 => {
+            line.to_str().ok().and_then(|text| parse(text, length)).unwrap_or(Requested::Whole)
+        }
+        _ => Requested::Whole,
+    }
+}
+
+/// The length of the whole body that a 206 is a part of, if it states one.
+pub(super) fn complete_length(response: &HeaderMap) -> Option<usize> {
+    number(response.get(CONTENT_RANGE)?.to_str().ok()?.rsplit_once('/')?.1)
+}
+
+fn parse(text: &str, length: usize) -> Option<Requested> {
+    let (unit, range) = text.split_once('=')?;
+    if !unit.eq_ignore_ascii_case("bytes") {
+        return None;
+    }
+    let part = match range.trim().split_once('-')? {
+        ("", suffix) => length.saturating_sub(number(suffix)?)..length,
+        (first, "") => number(first)?..length,
+        (first, last) => {
+            let (first, last) = (number(first)?, number(last)?);
+            if last < first {
+                return None;
+            }
+            first..last.saturating_add(1).min(length)
+        }
+    };
+    Some(if part.is_empty() { Requested::Unsatisfiable } else { Requested::Part(part) })
+}
+
+/// Reads digits. A number that is too large is the largest one.
+fn number(text: &str) -> Option<usize> {
+    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| text.parse().unwrap_or(usize::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn one_valid_range_is_cut_and_anything_else_gets_the_whole() {
+        use Requested::{Part, Unsatisfiable, Whole};
+        for (text, expected) in [
+            ("bytes=0-0", Part(0..1)),
+            ("Bytes=2-4", Part(2..5)),
+            ("bytes=9-", Part(9..10)),
+            ("bytes=5-99999999999999999999999", Part(5..10)),
+            ("bytes=-3", Part(7..10)),
+            ("bytes=-30", Part(0..10)),
+            ("bytes=10-", Unsatisfiable),
+            ("bytes=10-20", Unsatisfiable),
+            ("bytes=-0", Unsatisfiable),
+            ("bytes=4-2", Whole),
+            ("bytes=0-1,4-5", Whole),
+            ("bytes=+1-2", Whole),
+            ("bytes=-", Whole),
+            ("items=0-1", Whole),
+        ] {
+            let request = HeaderMap::from_iter([(RANGE, HeaderValue::from_static(text))]);
+            assert_eq!(requested(&request, 10), expected, "{text}");
+            assert_eq!(requested(&request, 0), Whole, "{text} of an empty body");
+        }
+    }
+}

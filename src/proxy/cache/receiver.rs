@@ -1,0 +1,250 @@
+//! Receives the body of a response that may be stored, and stores it.
+//!
+//! While the body fits into an entry, it is received as fast as the target sends it, whatever its
+//! readers do. A body that outgrows the limit or the memory goes on unstored, at the pace of its fastest
+//! reader. A reader that falls too far behind then loses its response, because it would otherwise stall
+//! the others or need memory without bound.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::Body;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout};
+
+use super::fetches::{Announcer, SharedHead};
+use super::request::{self, CacheRequest};
+use super::shared_body::{Buffer, End, PART_BYTES, SharedBody};
+use super::store::{CacheStore, Entry, FetchTicket, NewEntry};
+use crate::model::rule::TargetAddress;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::routes::active::ActiveRoute;
+use crate::routing::cache::unstored::Unstored;
+use crate::telemetry::clock::Clock;
+
+/// The capacity that an unstored body may have without a charge, like the buffers of a connection.
+const MIN_WINDOW_BYTES: usize = 4 * PART_BYTES;
+/// How many times the size of the largest entry may lie between the fastest and the slowest reader.
+const MAX_WINDOW_FACTOR: usize = 2;
+/// How long the slow readers of one body may hold up the others in total.
+const MAX_STALL: Duration = Duration::from_secs(2);
+/// After this time, a body that nobody reads is abandoned: it may be a stream without an end.
+const MAX_TIME_WITHOUT_READERS: Duration = Duration::from_secs(60);
+
+/// The rest of a fetch after its head.
+pub(super) struct Receiver {
+    pub(super) store: Arc<CacheStore>,
+    pub(super) clock: Clock,
+    pub(super) route: Option<Arc<ActiveRoute>>,
+    pub(super) request: CacheRequest,
+    pub(super) ticket: Arc<FetchTicket>,
+    /// Present while other requests may join.
+    pub(super) announcer: Option<Announcer>,
+    pub(super) head: Arc<SharedHead>,
+    pub(super) source: ProxyBody,
+    pub(super) body: Arc<SharedBody>,
+    /// Why the body is not stored, once that is known.
+    pub(super) unstored: Option<Unstored>,
+    /// How long slow readers have held up the others.
+    pub(super) stalled: Duration,
+    /// Keeps a draining thread running, since the readers may be on other threads.
+    pub(super) _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Receiver {
+    /// Receives the whole body, and returns why it was not stored, if it was not.
+    pub(super) async fn run(mut self) -> Option<Unstored> {
+        let mut trailers = None;
+        let mut last = None;
+        let begun = Instant::now();
+        while !self.source.is_end_stream() {
+            let frame = match poll_fn(|cx| Pin::new(&mut self.source).poll_frame(cx)).await {
+                Some(Ok(frame)) => frame,
+                Some(Err(_)) => {
+                    self.give_up(Unstored::Incomplete);
+                    return self.unstored;
+                }
+                None => break,
+            };
+            let data = match frame.into_data() {
+                Ok(data) => data,
+                Err(frame) => {
+                    trailers = frame.into_trailers().ok();
+                    break;
+                }
+            };
+            if self.source.is_end_stream() && self.keeps(data.len()) {
+                last = Some(data);
+                break;
+            }
+            if begun.elapsed() > MAX_TIME_WITHOUT_READERS
+                && self.body.lock().least_unread().is_none()
+            {
+                self.give_up(Unstored::Incomplete);
+                return self.unstored;
+            }
+            for part in data.chunks(PART_BYTES) {
+                if !self.keeps(part.len()) && !self.make_room(part.len()).await {
+                    return self.unstored;
+                }
+                self.body.lock().write(part);
+            }
+        }
+        self.finish(last.as_deref().unwrap_or_default(), trailers);
+        self.unstored
+    }
+
+    /// Whether the body is still to be stored with so many more bytes, for which it then has room.
+    fn keeps(&mut self, more: usize) -> bool {
+        if self.unstored.is_some() {
+            return false;
+        }
+        let mut buffer = self.body.lock();
+        let needed = buffer.bytes.len() + more;
+        let reason = if needed > self.store.max_body() {
+            Unstored::TooLarge
+        } else if grow(&self.store, &mut buffer, needed, self.store.max_body()) {
+            return true;
+        } else {
+            Unstored::NoMemory
+        };
+        drop(buffer);
+        self.give_up(reason);
+        false
+    }
+
+    /// Waits until the fastest reader of an unstored body wants more, and until so many bytes fit.
+    /// Returns false if no reader is left.
+    async fn make_room(&mut self, more: usize) -> bool {
+        let (store, body) = (&*self.store, &*self.body);
+        let demand = poll_fn(|cx| {
+            let mut buffer = body.lock();
+            match buffer.least_unread() {
+                Some(unread) if unread >= PART_BYTES => {
+                    buffer.wake_on_read(cx);
+                    Poll::Pending
+                }
+                unread => Poll::Ready(unread.is_some()),
+            }
+        });
+        if !demand.await {
+            return false;
+        }
+        let room = poll_fn(|cx| {
+            let mut buffer = body.lock();
+            if fit_window(store, &mut buffer, more) {
+                return Poll::Ready(());
+            }
+            buffer.wake_on_read(cx);
+            Poll::Pending
+        });
+        let begun = Instant::now();
+        if timeout(MAX_STALL.saturating_sub(self.stalled), room).await.is_err() {
+            body.lock().drop_oldest(more);
+        }
+        self.stalled += begun.elapsed();
+        true
+    }
+
+    /// Ends a complete body. Readers get its `last` bytes only now, so a client that has the whole
+    /// response finds the entry with its next request.
+    fn finish(&mut self, last: &[u8], trailers: Option<HeaderMap>) {
+        if trailers.is_some() {
+            self.give_up(Unstored::Trailers);
+        }
+        let body = self.body.clone();
+        let mut buffer = body.lock();
+        buffer.write(last);
+        if self.unstored.is_some() {
+            return buffer.finish(End::Unstored(trailers));
+        }
+        let bytes = Vec::from(std::mem::take(&mut buffer.bytes));
+        // Only an empty body has no charge.
+        let whole = buffer.charge.take().map_or_else(Bytes::new, |charge| charge.into_body(bytes));
+        match self.insert(whole.clone()) {
+            Ok(entry) => buffer.finish(End::Stored(entry)),
+            Err(reason) => {
+                buffer.finish(End::Refused(whole));
+                drop(buffer);
+                self.give_up(reason);
+            }
+        }
+    }
+
+    fn insert(&self, body: Bytes) -> Result<Arc<Entry>, Unstored> {
+        let head = &*self.head;
+        let entry = NewEntry {
+            status: head.status,
+            headers: head.headers.clone(),
+            terms: head.terms.clone(),
+            target: head.target.clone(),
+            parent: head.parent.clone(),
+            body,
+        };
+        let is_member = |target: &TargetAddress| {
+            let member = |route| request::member(route, self.request.set, target);
+            self.route.as_deref().and_then(member).is_some()
+        };
+        self.store.insert(&self.ticket, self.request.key, entry, is_member)
+    }
+
+    /// Records the first reason not to store the body, and lets no further request join.
+    fn give_up(&mut self, reason: Unstored) {
+        if self.unstored.is_none() {
+            let CacheRequest { key, credentials, .. } = self.request;
+            self.store.mark_unstorable(key, credentials, reason, self.clock.now());
+            self.unstored = Some(reason);
+            self.announcer = None;
+        }
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.body.lock().finish(End::Broken);
+    }
+}
+
+/// Gives a buffer a charged capacity of at least `needed` and at most `limit` bytes.
+pub(super) fn grow(store: &CacheStore, buffer: &mut Buffer, needed: usize, limit: usize) -> bool {
+    if needed <= buffer.bytes.capacity() {
+        return true;
+    }
+    let capacity = needed.max(2 * buffer.bytes.capacity()).min(limit);
+    if capacity < needed {
+        return false;
+    }
+    let more = capacity - buffer.bytes.capacity();
+    let is_charged = match &mut buffer.charge {
+        Some(charge) => charge.grow(more),
+        None => {
+            buffer.charge = store.charge(capacity);
+            buffer.charge.is_some()
+        }
+    };
+    if is_charged {
+        buffer.bytes.reserve_exact(capacity - buffer.bytes.len());
+    }
+    is_charged
+}
+
+/// Whether so many more bytes fit into the window of an unstored body. The window shrinks when the
+/// readers are close together, and grows when they are not.
+fn fit_window(store: &CacheStore, buffer: &mut Buffer, more: usize) -> bool {
+    buffer.drop_read();
+    let needed = buffer.bytes.len() + more;
+    if needed <= MIN_WINDOW_BYTES / 2 {
+        buffer.bytes.shrink_to(MIN_WINDOW_BYTES);
+        buffer.charge = None;
+    }
+    if needed <= MIN_WINDOW_BYTES {
+        buffer.bytes.reserve_exact(MIN_WINDOW_BYTES - buffer.bytes.len());
+        return true;
+    }
+    grow(store, buffer, needed, MAX_WINDOW_FACTOR * store.max_body())
+}

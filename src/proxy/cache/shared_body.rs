@@ -1,0 +1,240 @@
+//! The body of a fetch while it arrives: one task writes it, and clients on any thread read it.
+//!
+//! Readers copy their parts, so none keeps the buffer alive beyond its charge. Once the body is stored,
+//! they continue with the entry. `receiver` decides what is kept.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::{Body, Frame, SizeHint};
+
+use super::store::{Charge, Entry};
+use crate::proxy::transport::exchange_error::ExchangeError;
+
+/// The most that is written or read at a time, under the lock.
+pub(super) const PART_BYTES: usize = 64 << 10;
+
+/// A body that is arriving.
+pub(super) struct SharedBody {
+    /// The announced length.
+    length: Option<u64>,
+    buffer: Mutex<Buffer>,
+}
+
+/// The bytes that some reader may still need.
+#[derive(Default)]
+pub(super) struct Buffer {
+    pub(super) bytes: VecDeque<u8>,
+    /// Covers the capacity of `bytes`, where that is more than a connection's buffer.
+    pub(super) charge: Option<Charge>,
+    /// The offset of the first of `bytes` in the body.
+    start: u64,
+    end: Option<End>,
+    /// By the number of the reader; `None` for one that has left.
+    readers: Vec<Option<Position>>,
+    /// The writer, while it waits for readers.
+    writer: Option<Waker>,
+}
+
+/// How a body has ended.
+pub(super) enum End {
+    Stored(Arc<Entry>),
+    /// The store has refused this complete body.
+    Refused(Bytes),
+    /// It has ended, with these trailers, after it was known that it is not stored.
+    Unstored(Option<HeaderMap>),
+    Broken,
+}
+
+struct Position {
+    offset: u64,
+    waker: Option<Waker>,
+}
+
+/// One client's way through a body.
+pub(super) struct Reader {
+    body: Arc<SharedBody>,
+    number: usize,
+    offset: u64,
+    has_ended: bool,
+}
+
+impl SharedBody {
+    pub(super) fn new(length: Option<u64>) -> Arc<SharedBody> {
+        Arc::new(SharedBody { length, buffer: Mutex::default() })
+    }
+
+    /// A body that is stored already.
+    pub(super) fn of_entry(entry: Arc<Entry>) -> Arc<SharedBody> {
+        let body = SharedBody::new(Some(entry.body().len() as u64));
+        body.lock().finish(End::Stored(entry));
+        body
+    }
+
+    /// A reader from the first byte; `None` if that is gone, or the body has broken off.
+    pub(super) fn reader(self: &Arc<Self>) -> Option<Reader> {
+        let mut buffer = self.lock();
+        if buffer.start > 0 || matches!(buffer.end, Some(End::Broken)) {
+            return None;
+        }
+        let number = buffer.readers.iter().position(Option::is_none).unwrap_or_else(|| {
+            buffer.readers.push(None);
+            buffer.readers.len() - 1
+        });
+        buffer.readers[number] = Some(Position { offset: 0, waker: None });
+        Some(Reader { body: self.clone(), number, offset: 0, has_ended: false })
+    }
+
+    /// The entry, once the body is stored.
+    pub(super) fn entry(&self) -> Option<Arc<Entry>> {
+        match &self.lock().end {
+            Some(End::Stored(entry)) => Some(entry.clone()),
+            _ => None,
+        }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Buffer> {
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Buffer {
+    /// Appends bytes, for which the writer has made room.
+    pub(super) fn write(&mut self, part: &[u8]) {
+        self.bytes.extend(part);
+        self.wake_readers();
+    }
+
+    /// Ends the body, unless it has ended already.
+    pub(super) fn finish(&mut self, end: End) {
+        if self.end.is_some() {
+            return;
+        }
+        self.end = Some(end);
+        self.wake_readers();
+    }
+
+    /// How many bytes the fastest reader has not read yet; `None` if no reader is left.
+    pub(super) fn least_unread(&self) -> Option<usize> {
+        let fastest = self.offsets().max()?;
+        Some(self.bytes.len() - (fastest - self.start) as usize)
+    }
+
+    /// Drops what all readers have read.
+    pub(super) fn drop_read(&mut self) {
+        if let Some(slowest) = self.offsets().min() {
+            self.drop_oldest((slowest - self.start) as usize);
+        }
+    }
+
+    /// Drops bytes from the front. A reader that still needs them gets an error.
+    pub(super) fn drop_oldest(&mut self, count: usize) {
+        let count = count.min(self.bytes.len());
+        self.bytes.drain(..count);
+        self.start += count as u64;
+    }
+
+    /// Wakes this task when a reader moves on or leaves.
+    pub(super) fn wake_on_read(&mut self, cx: &Context<'_>) {
+        self.writer = Some(cx.waker().clone());
+    }
+
+    /// The offsets of the readers that can still go on.
+    fn offsets(&self) -> impl Iterator<Item = u64> {
+        let all = self.readers.iter().flatten().map(|position| position.offset);
+        all.filter(|offset| *offset >= self.start)
+    }
+
+    fn wake_readers(&mut self) {
+        let waiting = self.readers.iter_mut().flatten().filter_map(|it| it.waker.take());
+        waiting.for_each(Waker::wake);
+    }
+
+    fn set_position(&mut self, number: usize, position: Option<Position>) {
+        self.readers[number] = position;
+        if let Some(writer) = self.writer.take() {
+            writer.wake();
+        }
+    }
+
+    /// The next part from this offset on, which is empty if there is none yet; `None` if it is gone.
+    fn part_at(&self, offset: u64) -> Option<Bytes> {
+        let whole = match &self.end {
+            Some(End::Stored(entry)) => Some(entry.body()),
+            Some(End::Refused(body)) => Some(body),
+            _ => None,
+        };
+        if let Some(body) = whole {
+            let offset = offset as usize;
+            return Some(body.slice(offset..body.len().min(offset + PART_BYTES)));
+        }
+        let skipped = offset.checked_sub(self.start)? as usize;
+        let (front, back) = self.bytes.as_slices();
+        let rest =
+            if skipped < front.len() { &front[skipped..] } else { &back[skipped - front.len()..] };
+        Some(Bytes::copy_from_slice(&rest[..rest.len().min(PART_BYTES)]))
+    }
+}
+
+impl Body for Reader {
+    type Data = Bytes;
+    type Error = ExchangeError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
+        let reader = self.get_mut();
+        if reader.has_ended {
+            return Poll::Ready(None);
+        }
+        let mut buffer = reader.body.lock();
+        let Some(part) = buffer.part_at(reader.offset) else {
+            return Poll::Ready(Some(Err(ExchangeError::Ended)));
+        };
+        if !part.is_empty() {
+            reader.offset += part.len() as u64;
+            buffer
+                .set_position(reader.number, Some(Position { offset: reader.offset, waker: None }));
+            return Poll::Ready(Some(Ok(Frame::data(part))));
+        }
+        let trailers = match &buffer.end {
+            None => {
+                let waker = Some(cx.waker().clone());
+                buffer.readers[reader.number] = Some(Position { offset: reader.offset, waker });
+                return Poll::Pending;
+            }
+            Some(End::Broken) => return Poll::Ready(Some(Err(ExchangeError::Ended))),
+            Some(End::Stored(_) | End::Refused(_)) => None,
+            Some(End::Unstored(trailers)) => trailers.clone(),
+        };
+        reader.has_ended = true;
+        Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        // Over HTTP/2, trailers may follow a body of the announced length.
+        let has_no_trailers = || {
+            matches!(
+                self.body.lock().end,
+                Some(End::Stored(_) | End::Refused(_) | End::Unstored(None))
+            )
+        };
+        self.has_ended || self.body.length == Some(self.offset) && has_no_trailers()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let left = self.body.length.map(|length| length.saturating_sub(self.offset));
+        left.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.body.lock().set_position(self.number, None);
+    }
+}

@@ -1,0 +1,25 @@
+//! What the traffic threads share of the cache.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use super::fetches::Fetches;
+use super::store::CacheStore;
+
+/// How many stored bodies are compressed at once. Each takes a thread and up to 2 MiB.
+const MAX_ENCODERS: usize = 4;
+
+/// The cache of a node.
+pub(crate) struct Cache {
+    pub(crate) store: Arc<CacheStore>,
+    pub(super) fetches: Arc<Fetches>,
+    pub(super) encoders: Semaphore,
+}
+
+impl Cache {
+    /// A cache that keeps its entries in this store.
+    pub(crate) fn new(store: Arc<CacheStore>) -> Cache {
+        Cache { store, fetches: Arc::default(), encoders: Semaphore::new(MAX_ENCODERS) }
+    }
+}

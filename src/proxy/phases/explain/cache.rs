@@ -1,0 +1,208 @@
+//! Explains the cache: the parts of the key, what a node has stored under it, and why it has not.
+//!
+//! Values of header fields are left out, because they may be secrets.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Uri;
+use http::header::{HeaderMap, HeaderName, HeaderValue};
+
+use super::explanation::{Flow, StepResult, Trace};
+use super::routed::{NodeState, Routed};
+use crate::filters::{AuthMethod, FilterSource, ReceivedRequest};
+use crate::model::moment::Moment;
+use crate::model::plural::plural;
+use crate::model::rule::TargetAddress;
+use crate::proxy::cache::bypass::Bypass;
+use crate::proxy::cache::key::{self, KeyPart, KeySource};
+use crate::proxy::cache::request::member;
+use crate::proxy::cache::store::{CacheKey, Entry, Found, Lookup};
+use crate::proxy::exchange::OutgoingUrl;
+use crate::proxy::phases::rewrite;
+use crate::routing::cache::credentials::Credentials;
+use crate::routing::cache::freshness::Freshness;
+use crate::routing::cache::terms::CacheRequest;
+
+/// How many tags of an entry are named.
+const MAX_TAGS: usize = 20;
+
+/// The steps of the `cache` filter. A fresh entry ends the request, unless the choice between several
+/// sets of targets decides whether it is used.
+pub(super) fn look_up(
+    request: &Routed<'_>,
+    rewritten: Option<OutgoingUrl>,
+    trace: &mut Trace,
+) -> Flow {
+    let filters = request.filters();
+    let mut caches = filters.cache.sourced(&request.input);
+    let Some(filter) = caches.find(|it| request.applies(it, trace)) else { return Ok(()) };
+    let (source, settings) = (filter.source, filter.does);
+    if settings.off {
+        trace.steps.push(request.described(source));
+        return Ok(());
+    }
+    let is_disabled = request.node.is_some_and(|node| !node.cache.is_enabled());
+    if let Some(reason) = Bypass::of_head(request.parts).or(is_disabled.then_some(Bypass::Disabled))
+    {
+        let text = format!("the request bypasses the cache, because {}", reason.explanation());
+        trace.steps.push(request.step(source, text));
+        return Ok(());
+    }
+
+    let mut outgoing = rewritten.unwrap_or_else(|| OutgoingUrl {
+        uri: rewrite::unchanged_path(request.parts).map(Uri::from).unwrap_or_default(),
+        ..OutgoingUrl::default()
+    });
+    key::remove_ignored_query(settings, &mut outgoing);
+    let template_headers = request.authenticated_headers();
+    let client = request.asked.client.and_then(|it| HeaderValue::try_from(it.to_string()).ok());
+    let received = ReceivedRequest {
+        parts: request.parts,
+        client: &client.unwrap_or(HeaderValue::from_static("unknown")),
+        scheme: request.url.scheme,
+        input: &request.input,
+        template_headers: &template_headers,
+    };
+    let mut fields: HeaderMap = request.parts.headers.clone();
+    filters.request.applying(&request.input).for_each(|it| it.edit(&mut fields, &received));
+    let methods: Vec<&AuthMethod> = filters.auth.applying(&request.input).collect();
+    let added = methods.iter().flat_map(|method| method.headers());
+    let identity: Vec<_> = added.map(|name| (name.clone(), HeaderValue::from_static(""))).collect();
+    let key_source = KeySource {
+        route: request.route,
+        settings,
+        received,
+        authority: request.url.authority.whole.as_bytes(),
+        outgoing: &outgoing,
+        fields: &fields,
+        identity: &identity,
+        // Only such a request has forwarding headers that count.
+        is_from_trusted_proxy: true,
+    };
+    let credentials = Credentials::of(&fields, !methods.is_empty());
+    trace.steps.push(request.step(source, describe_key(&key_source, credentials)));
+
+    let Some(node) = request.node else { return Ok(()) };
+    if !identity.is_empty() {
+        let text = "the entries depend on the user, which only a real request has";
+        trace.steps.push(request.step(source, text).with_result(StepResult::Depends));
+        return Ok(());
+    }
+    let asked = CacheRequest { headers: &fields, credentials, ttl: settings.ttl };
+    stored_under(key_source.key(), &asked, request, source, node, trace)
+}
+
+fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {
+    let mut parts: Vec<String> = Vec::new();
+    source.visit(&mut |part, value| {
+        let value = String::from_utf8_lossy(value);
+        let text = match part {
+            KeyPart::Rule => format!("rule {value}"),
+            KeyPart::Scheme => format!("scheme {value}"),
+            KeyPart::Authority => format!("authority {value}"),
+            KeyPart::Host => format!("target's host {value}"),
+            KeyPart::Path => format!("path {value}"),
+            KeyPart::ReceivedPath => format!("received path {value}"),
+            KeyPart::ReceivedQuery => format!("received query {value}"),
+            KeyPart::Prefix => format!("removed prefix {value}"),
+            KeyPart::Field(name) => format!("header {name}"),
+        };
+        if !parts.contains(&text) {
+            parts.push(text);
+        }
+    });
+    let restriction = match credentials {
+        Credentials::None => "",
+        Credentials::Cookie => "; with its cookie, the request stores only shared responses",
+        Credentials::Authenticated => {
+            "; with its credentials, the request uses only shared responses"
+        }
+    };
+    format!("the key consists of {}{restriction}", parts.join(", "))
+}
+
+/// The entries of a key, and the last reason not to store one.
+fn stored_under(
+    key: CacheKey,
+    asked: &CacheRequest<'_>,
+    request: &Routed<'_>,
+    source: FilterSource,
+    node: NodeState<'_>,
+    trace: &mut Trace,
+) -> Flow {
+    let now = node.clock.now();
+    let entries = node.cache.entries_of(&key);
+    if let Some((reason, at)) = node.cache.last_unstored(&key) {
+        let text = format!(
+            "a response was not stored {} ago ({}): {}",
+            seconds(now.since(at)),
+            reason.name(),
+            reason.explanation()
+        );
+        trace.steps.push(request.step(source, text));
+    }
+    if !entries.is_empty() {
+        trace.steps.push(request.step(source, describe_variants(&entries)));
+    }
+    let is_member = |target: &TargetAddress| member(request.route, None, target).is_some();
+    let Lookup::Found(Found { entry, freshness }) = node.cache.peek(&key, asked, now, is_member)
+    else {
+        let text = if entries.is_empty() {
+            "this node has no entry for the key"
+        } else {
+            "no entry suits the request's headers, its credentials and the rule's targets"
+        };
+        trace.steps.push(request.step(source, text));
+        return Ok(());
+    };
+    let step = request.step(source, describe_entry(&entry, freshness, now));
+    let has_sets = request.route.payload.upstreams.iter().any(|upstream| upstream.set.is_some());
+    if freshness.is_fresh(now) && !has_sets {
+        return Err(step.responds("cache", entry.status));
+    }
+    trace.steps.push(step.with_result(StepResult::Depends));
+    Ok(())
+}
+
+fn describe_variants(entries: &[Arc<Entry>]) -> String {
+    let names = entries.iter().flat_map(|entry| entry.terms.variant.names());
+    let mut names: Vec<&str> = names.map(HeaderName::as_str).collect();
+    names.sort_unstable();
+    names.dedup();
+    let mut text = format!("this node has {} for the key", plural(entries.len(), "variant"));
+    if !names.is_empty() {
+        text.push_str(&format!(", selected by {}", names.join(", ")));
+    }
+    text
+}
+
+fn describe_entry(entry: &Entry, freshness: Freshness, now: Moment) -> String {
+    let ttl = freshness.ttl_seconds(now);
+    let state = if freshness.is_fresh(now) {
+        format!("is fresh for {ttl}s more")
+    } else {
+        "is stale, so it is revalidated".to_owned()
+    };
+    let mut text = format!(
+        "an entry of {} from {} is {} old and {state}",
+        plural(entry.body().len(), "byte"),
+        entry.target,
+        seconds(freshness.age(now)),
+    );
+    if let Some(parent) = &entry.parent {
+        text.push_str(&format!("; it came over the parent {parent}"));
+    }
+    let tags: Vec<&str> = entry.terms.tags.iter().collect();
+    if !tags.is_empty() {
+        text.push_str(&format!("; tags: {}", tags[..tags.len().min(MAX_TAGS)].join(", ")));
+    }
+    if tags.len() > MAX_TAGS {
+        text.push_str(&format!(" and {} more", tags.len() - MAX_TAGS));
+    }
+    text
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{}s", time.as_secs())
+}

@@ -1,0 +1,148 @@
+//! Bodies that are too large, that break off, or that some client does not read.
+
+use std::io::Write;
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::scripted::{Asked, CacheBed, Client, FRESH};
+use crate::proxy::cache::store::CacheStore;
+use crate::proxy::tests::bed::Setup;
+
+const LIMIT: u64 = 1 << 20;
+
+fn small_cache() -> CacheBed {
+    let cache_store = Arc::new(CacheStore::new(LIMIT));
+    CacheBed::set_up(&json!({}), Setup { cache_store, ..Setup::default() })
+}
+
+/// A body in which a part that is lost or repeated shows.
+fn numbered(length: usize) -> Vec<u8> {
+    let period: Vec<u8> = (0..251).collect();
+    let mut body = period.repeat(length / period.len() + 1);
+    body.truncate(length);
+    body
+}
+
+/// Two clients that have received the head of one fetch, whose body follows in chunks.
+fn two_readers(bed: &CacheBed) -> (Asked, [Client; 2]) {
+    let first = bed.send("GET /", "");
+    let mut asked = bed.target.next();
+    asked.begin_chunks(FRESH);
+    let mut clients = [first, bed.send("GET /", "")];
+    for client in &mut clients {
+        client.head();
+    }
+    (asked, clients)
+}
+
+fn send_all(asked: &mut Asked, body: &[u8]) {
+    body.chunks(50_000).for_each(|chunk| asked.chunk(chunk));
+    asked.chunk(b"");
+}
+
+#[test]
+fn a_body_of_the_largest_size_is_stored_and_a_longer_one_passes_through() {
+    let bed = small_cache();
+    let largest = "x".repeat(bed.store.max_body());
+    bed.miss("GET /largest", "", FRESH, &largest);
+    assert!(bed.hit("GET /largest", "").text() == largest);
+
+    let longer = largest + "x";
+    for _ in 0..2 {
+        let reply = bed.miss("GET /longer", "", FRESH, &longer);
+        assert_eq!(reply.cache_status(), "fwd=uri-miss; detail=too_large");
+        assert!(reply.text() == longer);
+    }
+}
+
+#[test]
+fn a_body_that_outgrows_the_limit_reaches_all_its_readers_unstored() {
+    let bed = small_cache();
+    let body = numbered(3 * bed.store.max_body());
+    let (mut asked, clients) = two_readers(&bed);
+    std::thread::scope(|scope| {
+        for client in clients {
+            scope.spawn(|| assert!(client.rest() == body));
+        }
+        send_all(&mut asked, &body);
+    });
+    assert_eq!(bed.miss("GET /", "", "", "again").text(), "again");
+    bed.await_in_flight(0);
+    assert_eq!(bed.store.statistics().entries, 0);
+}
+
+#[test]
+fn a_client_that_does_not_read_does_not_delay_an_entry() {
+    let bed = CacheBed::start();
+    let body = numbered(bed.store.max_body());
+    let (mut asked, [paused, other]) = two_readers(&bed);
+    send_all(&mut asked, &body);
+    assert!(other.rest() == body);
+    assert!(bed.hit("GET /", "").body == body);
+    assert!(paused.rest() == body);
+}
+
+#[test]
+fn a_client_far_behind_in_an_unstored_body_is_cut_off_and_the_memory_stays_bounded() {
+    let bed = small_cache();
+    // More than the sockets of the paused client can hold.
+    let body = numbered(32 << 20);
+    let (mut asked, [paused, other]) = two_readers(&bed);
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert!(other.rest() == body));
+        for chunk in body.chunks(50_000) {
+            asked.chunk(chunk);
+            assert!(bed.store.statistics().bytes <= LIMIT);
+        }
+        asked.chunk(b"");
+    });
+    let received = paused.rest();
+    assert!(received.len() < body.len() && body.starts_with(&received));
+}
+
+#[test]
+fn an_unstored_fetch_ends_when_its_last_reader_leaves() {
+    let bed = small_cache();
+    let (mut asked, clients) = two_readers(&bed);
+    drop(clients);
+    let chunk = [b"10000\r\n".as_slice(), &numbered(0x10000), b"\r\n"].concat();
+    while asked.stream.write_all(&chunk).is_ok() {}
+    bed.await_in_flight(0);
+    assert_eq!(bed.store.statistics().bytes, 0);
+}
+
+#[test]
+fn a_body_that_breaks_off_is_incomplete_for_its_readers_and_is_not_stored() {
+    let bed = CacheBed::start();
+    let request = || {
+        let mut stream = bed.bed.client();
+        stream.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n").unwrap();
+        Client(stream)
+    };
+    let first = request();
+    let mut asked = bed.target.next();
+    asked.begin_chunks(FRESH);
+    asked.chunk(b"half");
+    let mut clients = [first, request()];
+    for client in &mut clients {
+        client.until("half\r\n");
+    }
+    drop(asked);
+    for client in clients {
+        assert_eq!(client.rest(), b"", "no last chunk");
+    }
+    assert_eq!(bed.miss("GET /", "", FRESH, "whole").text(), "whole");
+}
+
+#[test]
+fn a_body_with_unannounced_trailers_is_not_stored() {
+    let bed = CacheBed::start();
+    let (mut asked, clients) = two_readers(&bed);
+    asked.chunk(b"page");
+    asked.write("0\r\nx-checksum: 1\r\n\r\n");
+    for client in clients {
+        assert_eq!(client.rest(), b"page");
+    }
+    assert_eq!(bed.miss("GET /", "", FRESH, "again").text(), "again");
+}

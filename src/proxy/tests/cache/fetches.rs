@@ -1,0 +1,162 @@
+//! Simultaneous misses: who shares a fetch, and who must not.
+
+use serde_json::json;
+
+use super::scripted::{Asked, CacheBed, Client, FRESH, Reply};
+use crate::model::purge::{Purge, PurgeScope};
+use crate::proxy::tests::bed::Setup;
+
+/// Begins a fetch, and then lets requests with these headers wait for it.
+fn wait_for_fetch(bed: &CacheBed, first: &str, others: &[&str]) -> (Client, Asked, Vec<Client>) {
+    let client = bed.send("GET /", first);
+    let asked = bed.target.next();
+    let waiters = others.iter().map(|headers| bed.send("GET /", headers)).collect();
+    bed.await_in_flight(others.len() + 2);
+    (client, asked, waiters)
+}
+
+fn purge(scope: PurgeScope) -> Purge {
+    Purge {
+        hosts: Vec::new(),
+        scope,
+        soft: false,
+        author: String::new(),
+        rule_prefixes: Vec::new(),
+    }
+}
+
+#[test]
+fn misses_on_all_threads_are_one_request_which_outlives_its_client() {
+    let bed = CacheBed::set_up(&json!({}), Setup { threads: 4, ..Setup::default() });
+    let (first, mut asked, mut waiters) = wait_for_fetch(&bed, "", &[""; 40]);
+    drop(first);
+    asked.begin_chunks(FRESH);
+    asked.chunk(b"early,");
+    waiters.push(bed.send("GET /", ""));
+    for waiter in &mut waiters {
+        let received = waiter.until("early,");
+        assert!(received.contains("fwd=uri-miss; collapsed"), "{received}");
+    }
+    asked.chunk(b"late");
+    asked.chunk(b"");
+    for waiter in waiters {
+        assert_eq!(waiter.rest(), b"late");
+    }
+    assert_eq!(bed.hit("GET /", "").text(), "early,late");
+    assert!(bed.target.is_left_alone());
+}
+
+#[test]
+fn a_fetch_is_stored_although_nobody_waits_for_it_any_more() {
+    let bed = CacheBed::start();
+    let (first, asked, _) = wait_for_fetch(&bed, "", &[]);
+    drop(first);
+    bed.await_in_flight(1);
+    asked.respond(200, FRESH, "page");
+    bed.await_in_flight(0);
+    assert_eq!(bed.hit("GET /", "").text(), "page");
+}
+
+#[test]
+fn after_a_private_response_all_go_to_the_target_at_once_and_nobody_waits_again() {
+    const PRIVATE: &str = "cache-control: private\r\n";
+    let bed = CacheBed::start();
+    let answer_all_together = |clients: Vec<Client>| {
+        // None is answered before all have arrived.
+        let all: Vec<Asked> = clients.iter().map(|_| bed.target.next()).collect();
+        for asked in all {
+            let who = asked.field("x-who").unwrap().to_owned();
+            asked.respond(200, PRIVATE, &who);
+        }
+        let replies: Vec<Reply> = clients.into_iter().map(Client::reply).collect();
+        assert_eq!(replies.iter().map(Reply::text).collect::<Vec<_>>(), ["b", "c", "d"]);
+    };
+    let others = ["x-who: b\r\n", "x-who: c\r\n", "x-who: d\r\n"];
+    let (first, asked, waiters) = wait_for_fetch(&bed, "", &others);
+    asked.respond(200, PRIVATE, "a");
+    assert_eq!(first.reply().text(), "a");
+    answer_all_together(waiters);
+    answer_all_together(others.iter().map(|who| bed.send("GET /", who)).collect());
+}
+
+#[test]
+fn private_pages_of_users_do_not_stop_anonymous_misses_from_sharing() {
+    let bed = CacheBed::start();
+    bed.miss("GET /", "cookie: session=1\r\n", FRESH, "for one user");
+    bed.await_in_flight(0);
+    let (first, asked, waiters) = wait_for_fetch(&bed, "", &["", ""]);
+    asked.respond(200, FRESH, "for all");
+    for client in waiters.into_iter().chain([first]) {
+        assert_eq!(client.reply().text(), "for all");
+    }
+}
+
+#[test]
+fn waiters_of_other_variants_share_one_further_fetch_each() {
+    let bed = CacheBed::start();
+    let [en, de, fr] =
+        ["accept-language: en\r\n", "accept-language: de\r\n", "accept-language: fr\r\n"];
+    let (first, asked, waiters) = wait_for_fetch(&bed, en, &[de, fr, en, de, fr]);
+    let respond = |asked: Asked| {
+        let language = asked.field("accept-language").unwrap().to_owned();
+        asked.respond(200, &format!("{FRESH}vary: accept-language\r\n"), &language);
+    };
+    respond(asked);
+    [bed.target.next(), bed.target.next()].into_iter().for_each(respond);
+    let replies: Vec<Reply> = waiters.into_iter().chain([first]).map(Client::reply).collect();
+    let texts: Vec<&str> = replies.iter().map(Reply::text).collect();
+    assert_eq!(texts, ["de", "fr", "en", "de", "fr", "en"]);
+    assert!(bed.target.is_left_alone());
+}
+
+#[test]
+fn a_waiter_with_credentials_gets_only_a_shared_response() {
+    let [anna, bob] = ["authorization: Bearer anna\r\n", "authorization: Bearer bob\r\n"];
+    let bed = CacheBed::start();
+    let (first, asked, mut waiters) = wait_for_fetch(&bed, anna, &[bob]);
+    asked.respond(200, FRESH, "anna");
+    bed.target.next().respond(200, FRESH, "bob");
+    assert_eq!((first.reply().text(), waiters.remove(0).reply().text()), ("anna", "bob"));
+
+    let bed = CacheBed::start();
+    let (_first, asked, mut waiters) = wait_for_fetch(&bed, anna, &[bob]);
+    asked.respond(200, "cache-control: public, max-age=60\r\n", "shared");
+    assert_eq!(waiters.remove(0).reply().text(), "shared");
+}
+
+#[test]
+fn no_request_joins_a_fetch_that_was_purged_before_it_came() {
+    let bed = CacheBed::start();
+    let (first, old, _) = wait_for_fetch(&bed, "", &[]);
+    bed.store.apply(&[purge(PurgeScope::All)], bed.bed.clock.now());
+    assert_eq!(bed.miss("GET /", "", FRESH, "new").text(), "new");
+    old.respond(200, FRESH, "old");
+    assert_eq!(first.reply().text(), "old");
+    assert_eq!(bed.hit("GET /", "").text(), "new");
+}
+
+#[test]
+fn a_waiter_compares_the_tags_of_the_response_with_the_purges_before_it() {
+    for (tag, expected) in [("purged", "new"), ("other", "old")] {
+        let bed = CacheBed::start();
+        let (_first, old, _) = wait_for_fetch(&bed, "", &[]);
+        bed.store.apply(&[purge(PurgeScope::Tag("purged".into()))], bed.bed.clock.now());
+        let waiter = bed.send("GET /", "");
+        bed.await_in_flight(3);
+        old.respond(200, &format!("{FRESH}cache-tag: {tag}\r\n"), "old");
+        if expected == "new" {
+            bed.target.next().respond(200, FRESH, "new");
+        }
+        assert_eq!(waiter.reply().text(), expected);
+    }
+}
+
+#[test]
+fn waiters_ask_themselves_if_the_fetch_of_another_request_fails() {
+    let bed = CacheBed::start();
+    let (first, asked, mut waiters) = wait_for_fetch(&bed, "", &[""]);
+    drop(asked);
+    assert_eq!(first.reply().status(), 502);
+    bed.target.next().respond(200, FRESH, "page");
+    assert_eq!(waiters.remove(0).reply().text(), "page");
+}

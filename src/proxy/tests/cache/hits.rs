@@ -1,0 +1,247 @@
+//! What a client gets from a fresh entry, and which requests go past the cache.
+
+use std::io::{Read, Write};
+
+use serde_json::json;
+
+use super::scripted::{CacheBed, FRESH};
+use crate::model::traffic::Requests;
+
+const TAGGED: &str = "cache-control: max-age=60\r\netag: \"1\"\r\n\
+                      last-modified: Tue, 15 Nov 1994 08:12:31 GMT\r\n";
+
+#[test]
+fn the_second_request_is_a_hit_with_its_age_and_its_own_id() {
+    let bed = CacheBed::start();
+    let fields = "cache-control: max-age=600\r\nage: 30\r\nx-request-id: first\r\nx-own: 1\r\n\
+                  surrogate-key: a b\r\ncache-tag: c\r\ncache-groups: \"d\"\r\n";
+    let miss = bed.miss("GET /", "", fields, "page");
+    assert_eq!((miss.text(), miss.cache_status()), ("page", "fwd=uri-miss; stored"));
+
+    let hit = bed.hit("GET /", "x-request-id: second\r\ncache-control: no-cache\r\n");
+    assert_eq!((hit.status(), hit.text(), hit.field("x-own")), (200, "page", Some("1")));
+    assert_eq!(hit.field("x-request-id"), Some("second"));
+    let age: u64 = hit.field("age").unwrap().parse().unwrap();
+    assert!(age >= 30);
+    assert_eq!(hit.cache_status(), format!("hit; ttl={}", 600 - age));
+    for name in ["surrogate-key", "cache-tag", "cache-groups"] {
+        assert_eq!((miss.field(name), hit.field(name)), (None, None), "{name}");
+    }
+}
+
+#[test]
+fn a_response_that_is_not_stored_names_the_reason() {
+    let bed = CacheBed::start();
+    for (fields, reason) in [
+        ("", "no_lifetime"),
+        ("cache-control: private, max-age=60\r\n", "private"),
+        ("cache-control: max-age=60\r\nset-cookie: a=1\r\n", "set_cookie"),
+    ] {
+        for body in ["first", "second"] {
+            let reply = bed.miss("GET /", "", fields, body);
+            assert_eq!(reply.text(), body);
+            assert_eq!(reply.cache_status(), format!("fwd=uri-miss; detail={reason}"));
+        }
+    }
+    bed.miss("GET /", "", FRESH, "stored at last");
+    assert_eq!(bed.hit("GET /", "").text(), "stored at last");
+}
+
+#[test]
+fn head_uses_an_entry_and_makes_none() {
+    let bed = CacheBed::start();
+    let client = bed.send("HEAD /", "");
+    let mut asked = bed.target.next();
+    assert!(asked.head.starts_with("HEAD / "));
+    asked
+        .write(format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 4\r\n{FRESH}\r\n"));
+    assert_eq!(client.reply().field("content-length"), Some("4"));
+
+    let client = bed.send("GET /", "");
+    let mut asked = bed.target.next();
+    asked.begin_chunks(FRESH);
+    asked.chunk(b"page");
+    asked.chunk(b"");
+    assert_eq!(client.reply().text(), "page");
+    let head = bed.hit("HEAD /", "");
+    assert_eq!((head.text(), head.field("content-length")), ("", Some("4")));
+}
+
+#[test]
+fn conditions_are_answered_by_the_cache_and_never_shape_an_entry() {
+    let bed = CacheBed::start();
+    let client = bed.send("GET /", "if-none-match: \"1\"\r\n");
+    let asked = bed.target.next();
+    assert_eq!(asked.field("if-none-match"), None);
+    asked.respond(200, TAGGED, "page");
+    assert_eq!(client.reply().status(), 304);
+    bed.await_in_flight(0);
+
+    for (condition, status, body) in [
+        ("if-none-match: W/\"0\", \"1\"\r\n", 304, ""),
+        ("if-none-match: \"2\"\r\n", 200, "page"),
+        ("if-modified-since: Tue, 15 Nov 1994 08:12:31 GMT\r\n", 304, ""),
+        ("if-modified-since: Tue, 15 Nov 1994 08:12:30 GMT\r\n", 200, "page"),
+    ] {
+        let hit = bed.hit("GET /", condition);
+        assert_eq!((hit.status(), hit.text()), (status, body), "{condition}");
+        assert_eq!(hit.field("etag"), Some("\"1\""));
+    }
+}
+
+#[test]
+fn ranges_are_cut_from_an_entry() {
+    let bed = CacheBed::start();
+    bed.miss("GET /", "", TAGGED, "0123456789");
+    for (headers, status, range, body) in [
+        ("range: bytes=2-4\r\n", 206, Some("bytes 2-4/10"), "234"),
+        ("range: bytes=-2\r\nif-range: \"1\"\r\n", 206, Some("bytes 8-9/10"), "89"),
+        ("range: bytes=-2\r\nif-range: \"2\"\r\n", 200, None, "0123456789"),
+        ("range: bytes=10-\r\n", 416, Some("bytes */10"), ""),
+    ] {
+        let hit = bed.hit("GET /", headers);
+        assert_eq!((hit.status(), hit.field("content-range"), hit.text()), (status, range, body));
+    }
+}
+
+#[test]
+fn a_missed_range_is_passed_on_and_the_whole_is_fetched_if_it_fits() {
+    let bed = CacheBed::start();
+    let ask_part = |path: &str, length: usize| {
+        let client = bed.send(&format!("GET {path}"), "range: bytes=0-1\r\n");
+        let asked = bed.target.next();
+        assert_eq!(asked.field("range"), Some("bytes=0-1"));
+        asked.respond(206, &format!("{FRESH}content-range: bytes 0-1/{length}\r\n"), "01");
+        let reply = client.reply();
+        assert_eq!((reply.status(), reply.text()), (206, "01"));
+    };
+    ask_part("/large", bed.store.max_body() + 1);
+    bed.await_in_flight(0);
+    assert!(bed.target.is_left_alone());
+
+    ask_part("/small", 4);
+    let whole = bed.target.next();
+    assert_eq!(whole.field("range"), None);
+    whole.respond(200, FRESH, "0123");
+    bed.await_in_flight(0);
+    assert_eq!(bed.hit("GET /small", "range: bytes=2-\r\n").text(), "23");
+}
+
+#[test]
+fn some_requests_neither_use_nor_fill_the_cache() {
+    let bed = CacheBed::start();
+    bed.miss("GET /", "", FRESH, "stored");
+    for (request, headers, status) in [
+        ("OPTIONS /", "", "fwd=method"),
+        ("GET /", "x-original-url: /admin\r\n", "fwd=bypass; detail=override"),
+        ("GET /", "x_http_method_override: DELETE\r\n", "fwd=bypass; detail=override"),
+        ("GET /", "if-match: \"1\"\r\n", "fwd=bypass; detail=precondition"),
+    ] {
+        let reply = bed.miss(request, headers, FRESH, "other");
+        assert_eq!((reply.text(), reply.cache_status()), ("other", status), "{headers}");
+    }
+    let mut client = bed.send("GET /", "content-length: 1\r\n");
+    client.0.write_all(b"x").unwrap();
+    let mut asked = bed.target.next();
+    asked.stream.read_exact(&mut [0]).unwrap();
+    asked.respond(200, FRESH, "other");
+    assert_eq!(client.reply().cache_status(), "fwd=bypass; detail=body");
+    assert_eq!(bed.hit("GET /", "").text(), "stored");
+}
+
+#[test]
+fn a_successful_unsafe_request_drops_its_url_and_the_one_that_it_names() {
+    let when = json!([{ "methods": ["GET"] }]);
+    let bed = CacheBed::with(&json!({ "filters": [{ "cache": {}, "when": when }] }));
+    for path in ["/a", "/b", "/c"] {
+        bed.miss(&format!("GET {path}"), "", FRESH, "old");
+    }
+    let client = bed.send("DELETE /a", "");
+    bed.target.next().respond(403, "", "");
+    assert_eq!(client.reply().cache_status(), "", "the filter does not apply");
+    bed.hit("GET /a", "");
+
+    bed.miss(
+        "DELETE /a",
+        "",
+        "location: http://shop/b\r\ncontent-location: http://other/c\r\n",
+        "",
+    );
+    assert_eq!(bed.miss("GET /a", "", FRESH, "new").text(), "new");
+    assert_eq!(bed.miss("GET /b", "", FRESH, "new").text(), "new");
+    bed.hit("GET /c", "");
+}
+
+#[test]
+fn filters_of_the_response_apply_to_each_hit_and_are_not_stored() {
+    let template = json!({ "name": "x-for", "template": "{header.x-who}" });
+    let filters = json!([{ "cache": {} }, { "responseHeaders": { "add": [template] } }]);
+    let bed = CacheBed::with(&json!({ "filters": filters }));
+    let client = bed.send("GET /", "x-who: anna\r\n");
+    bed.target.next().respond(301, &format!("{FRESH}location: {}/new\r\n", bed.target.url()), "");
+    assert_eq!(client.reply().field("location"), Some("http://shop/new"));
+
+    let hit = bed.hit("GET /", "x-who: bob\r\n");
+    assert_eq!((hit.status(), hit.field("location")), (301, Some("http://shop/new")));
+    assert_eq!(hit.field("x-for"), Some("bob"));
+    assert!(!hit.head.contains("anna"), "{}", hit.head);
+}
+
+#[test]
+fn a_stored_error_gets_the_page_that_the_rule_has_now() {
+    let mut bed = CacheBed::start();
+    let client = bed.send("GET /", "");
+    bed.target.next().respond(404, FRESH, "the target's text");
+    assert_eq!(client.reply().text(), "the target's text");
+    let page = json!({ "statuses": ["404"], "replaceTargets": true, "html": "<p>own page</p>" });
+    let filters = json!([{ "cache": {} }, { "errors": { "pages": [page] } }]);
+    assert!(bed.bed.put("one", bed.target.rule(&json!({ "filters": filters }))).is_empty());
+    let hit = bed.hit("GET /", "");
+    assert_eq!((hit.status(), hit.text()), (404, "<p>own page</p>"));
+}
+
+#[test]
+fn hits_take_no_place_of_max_in_flight_and_count_for_no_rollout() {
+    let bed = CacheBed::with(&json!({ "limits": { "maxInFlight": 1 } }));
+    bed.miss("GET /", "", FRESH, "page");
+    bed.await_in_flight(0);
+    let slow = bed.send("GET /slow", "");
+    let asked = bed.target.next();
+    assert_eq!(bed.send("GET /other", "").reply().status(), 503);
+    let before = bed.judged();
+    for _ in 0..5 {
+        bed.hit("GET /", "");
+    }
+    assert_eq!(bed.judged(), before);
+    asked.respond(200, "", "");
+    slow.reply();
+    bed.await_in_flight(0);
+    assert_eq!(bed.judged(), Requests { answered: 3, failed: 1 });
+}
+
+#[test]
+fn each_coding_is_made_once_and_kept() {
+    let bed = CacheBed::with(&json!({ "filters": [{ "cache": {} }, { "compression": {} }] }));
+    let page = "a line of a page\n".repeat(20_000);
+    bed.miss("GET /", "", &format!("{TAGGED}content-type: text/html\r\n"), &page);
+    bed.await_in_flight(0);
+    let plain = bed.store.statistics().bytes;
+
+    let first = bed.hit("GET /", "accept-encoding: gzip\r\n");
+    assert_eq!(first.field("content-encoding"), Some("gzip"));
+    assert_eq!(first.field("etag"), Some("W/\"1-tw-gzip\""));
+    assert_eq!(first.field("content-length"), Some(&*first.body.len().to_string()));
+    let mut read = String::new();
+    flate2::read::GzDecoder::new(&*first.body).read_to_string(&mut read).unwrap();
+    assert!(read == page);
+    let with_gzip = bed.store.statistics().bytes;
+    assert!(with_gzip > plain);
+    assert_eq!(bed.hit("GET /", "accept-encoding: deflate, gzip\r\n").body, first.body);
+    assert_eq!(bed.store.statistics().bytes, with_gzip);
+
+    let zstd = bed.hit("GET /", "accept-encoding: zstd\r\n");
+    assert!(zstd::decode_all(&*zstd.body).unwrap() == page.as_bytes());
+    assert!(bed.hit("GET /", "").text() == page);
+    let known = bed.hit("GET /", "accept-encoding: gzip\r\nif-none-match: W/\"1-tw-gzip\"\r\n");
+    assert_eq!((known.status(), known.field("etag")), (304, Some("W/\"1-tw-gzip\"")));
+}
