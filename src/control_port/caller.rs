@@ -246,6 +246,7 @@ const PEER: &[Endpoint] = &[
     ("POST", "/v1/usage", Right::Node),
     ("GET", "/v1/neighbours", Right::Read),
     ("GET", "/v1/relays", Right::Read),
+    ("GET", "/v1/parents", Right::Read),
     ("GET", "/v1/latency-info", Right::Read),
     ("GET", "/v1/status", Right::Read),
     ("GET", "/v1/events", Right::Read),

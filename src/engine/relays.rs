@@ -7,6 +7,8 @@
 
 pub mod directory;
 pub mod health;
+pub mod parents;
+pub mod purged;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -36,6 +38,8 @@ pub struct AnnouncedRelay {
     is_here: bool,
     presence: Presence,
     is_draining: bool,
+    /// Whether it may be a parent of the cache.
+    caches: bool,
 }
 
 /// How likely a relay is to be running, the most likely first.
@@ -89,6 +93,7 @@ pub fn announced(followers: &Followers, now: Moment) -> Vec<AnnouncedRelay> {
             is_here: is_everywhere && node.hello.beside_orchestrator && node.via.is_none(),
             presence,
             is_draining: node.report.as_ref().is_some_and(|report| report.draining),
+            caches: node.hello.caches,
         })
     };
     let running = followers.iter().filter(|node| !node.shut_down && !node.hello.region.is_empty());

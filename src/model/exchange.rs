@@ -4,7 +4,7 @@
 //! `delta`, `head` and `manual`. Every list is bounded where it enters and where it leaves.
 
 use super::delta::Delta;
-use super::follow::{Hello, RelayList, Report, Settled, Welcome};
+use super::follow::{Hello, RelayList, RelayNode, Report, Settled, Welcome};
 use super::head::Beacon;
 use super::key::KeyLink;
 use super::overrides::Override;
@@ -60,6 +60,8 @@ pub enum FromOrchestrator {
     Purges(PurgeUpdate),
     /// Relays of other regions, in place of those before. Only for a node that knows relays.
     Relays(RelayList),
+    /// The parents of the cache in all regions, in place of those before. Only for a node that caches.
+    Parents(Vec<RelayNode>),
 }
 
 /// One thing in a peer's answer to a pull.

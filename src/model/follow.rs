@@ -56,6 +56,8 @@ pub struct Hello {
     /// Where it takes requests of other regions, `ADDRESS:PORT`; an unspecified address stands for that of
     /// the peer port. `none` where it does not, and empty from releases that know no relays.
     pub relay_address: String,
+    /// Whether it has a response cache. Such a node uses parents, and may be one if it is a relay.
+    pub caches: bool,
 }
 
 /// A node that passes requests on to targets which only its region reaches.

@@ -257,6 +257,10 @@ pub const RELAYS: usize = 256;
 pub const RELAYS_PER_REGION: usize = 8;
 /// Addresses of relays from neighbours that wait for their first probe.
 pub const RELAY_HINTS: usize = 64;
+/// Parents of the cache in one list.
+pub const PARENTS: usize = 1_024;
+/// Parents of one region. More would hold more responses, but every node keeps connections to each.
+pub const PARENTS_PER_REGION: usize = 16;
 /// Buckets of shared rate limits in one message of an orchestrator.
 pub const USAGE_BUCKETS: usize = 2_048;
 /// Buckets in one report of a node.

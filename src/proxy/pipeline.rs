@@ -55,7 +55,7 @@ impl Pipeline {
         let exchange = &mut Exchange::begin(self.worker.clone(), client, parts, body);
         if exchange.client.node().is_some() {
             // The node that relays this request has run the phases already.
-            return Box::pin(relayed::serve(exchange)).await;
+            return Box::pin(relayed::serve(&self.cache, exchange)).await;
         }
         observe::begin(exchange);
 

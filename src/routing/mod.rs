@@ -25,6 +25,7 @@ pub mod hash;
 mod level_choice;
 pub mod levels;
 pub mod outcome;
+pub mod parents;
 pub(crate) mod path_prefix;
 pub mod pick;
 pub mod pools;

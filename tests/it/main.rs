@@ -31,6 +31,7 @@ mod maintenance;
 mod manual;
 mod node_states;
 mod observability;
+mod parents;
 mod peer_auth;
 mod pools;
 mod priors;

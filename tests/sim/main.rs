@@ -6,5 +6,6 @@
 
 mod fleet;
 mod latency;
+mod parents;
 mod rate_limits;
 mod refusals;

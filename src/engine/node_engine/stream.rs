@@ -63,6 +63,7 @@ impl Engine {
             certified_by: None,
             peer_auth: String::new(),
             relay_address: String::new(),
+            caches: false,
             head: ledger.filter(|_| !self.replica.resync).map(|ledger| *ledger.signed()),
             key: self.config.key.public(),
             program_version: self.config.program_version.clone(),

@@ -11,6 +11,7 @@ pub(crate) fn hello(node: &str) -> Hello {
         certified_by: None,
         peer_auth: String::new(),
         relay_address: String::new(),
+        caches: false,
         node: NodeId::parse(node).unwrap(),
         region: String::new(),
         labels: BTreeMap::new(),

@@ -262,6 +262,7 @@ fn hello(number: usize) -> Hello {
         certified_by: None,
         peer_auth: String::new(),
         relay_address: String::new(),
+        caches: false,
         head: None,
         key: PrivateKey::from_seed(seed).public(),
         program_version: env!("CARGO_PKG_VERSION").to_string(),

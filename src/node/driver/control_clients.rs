@@ -27,6 +27,8 @@ pub(crate) struct ControlClients {
     pub(crate) relays: FleetRelays,
     /// Where this node is a relay, for the orchestrator: see `Hello`.
     pub(crate) relay_address: String,
+    /// Whether this node has a response cache, for the orchestrator: see `Hello`.
+    pub(crate) caches: bool,
     /// How peers are convinced, for the orchestrator: see `Hello`.
     pub(crate) peer_auth: &'static str,
 }
@@ -75,6 +77,7 @@ impl ControlClients {
                 view.clone(),
             ),
             relay_address: own_relay.map_or("none".to_owned(), |address| address.to_string()),
+            caches: proxy.cache_store.is_enabled(),
             relays,
             peer_auth: options.token.as_ref().map_or("none", |_| options.peer_auth.as_str()),
         }

@@ -217,6 +217,7 @@ impl Driver {
             match effect {
                 Effect::OpenStream { ticket, orchestrator, mut hello } => {
                     hello.peer_auth = self.clients.peer_auth.to_owned();
+                    hello.caches = self.clients.caches;
                     hello.relay_address.clone_from(&self.clients.relay_address);
                     let hello = FromNode::Hello(Box::new(hello));
                     let stream = (ticket, orchestrator);

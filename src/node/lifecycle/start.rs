@@ -110,7 +110,7 @@ impl Node {
             events,
             orchestrators: clients.orchestrators.clone(),
             peers: clients.peers.clone(),
-            purge_progress: Default::default(),
+            purge_progress: proxy.relaying.purges.clone(),
             cache_store: serving.cache_store,
             disk: disk.clone(),
             rules_file: Arc::new(ArcSwap::from_pointee("none".to_string())),

@@ -22,7 +22,7 @@ use crate::node::peers::bucket_levels;
 use crate::node::peers::client::PeerClient;
 use crate::node::peers::names;
 use crate::node::peers::priors;
-use crate::node::peers::relay_hints;
+use crate::node::peers::{parent_list, relay_hints};
 use crate::node::reports::limit_reports;
 use crate::node::reports::own_certificates::OwnCertificates;
 use crate::node::reports::relay_problems::RelayProblems;
@@ -30,6 +30,7 @@ use crate::node::reports::traffic_summary::{self, Summarizer};
 use crate::node::rules_file;
 use crate::node::traffic::levels_file;
 use crate::node::traffic::options;
+use crate::node::traffic::parent_prober::ParentProber;
 use crate::node::traffic::relay_prober::RelayProber;
 use crate::proxy::listener::threads::ProxyConfig;
 use crate::proxy::routes::prober::Prober;
@@ -64,6 +65,9 @@ pub(super) fn read_for_traffic(
     // Relays need certificates.
     if options.joined.is_some() {
         follow_relays(server, proxy, &clients.peers, over);
+        if clients.caches {
+            follow_parents(options, server, proxy, &clients.peers, over);
+        }
     }
     Ok(())
 }
@@ -81,6 +85,24 @@ fn follow_relays(
     background::spawn(relays.clone().keep_stored(over.clone()));
     let policy = server.policy.clone();
     background::spawn(relay_hints::run(relays, view, peers.clone(), policy, over.clone()));
+}
+
+/// Keeps the table of the cache's parents, and stores their list.
+fn follow_parents(
+    options: &NodeOptions,
+    server: &peer_server::PeerState,
+    proxy: &ProxyConfig,
+    peers: &PeerClient,
+    over: &watch::Receiver<bool>,
+) {
+    let parents = server.relays.parents.clone();
+    let (relaying, store) = (proxy.relaying.clone(), proxy.cache_store.clone());
+    let prober =
+        ParentProber::new(options.id.clone(), parents.clone(), relaying, store, proxy.clock);
+    background::spawn(prober.run(over.clone()));
+    background::spawn(parents.clone().keep_stored(over.clone()));
+    let (view, policy) = (server.view.clone(), server.policy.clone());
+    background::spawn(parent_list::run(parents, view, peers.clone(), policy, over.clone()));
 }
 
 /// Serves the certificates that the fleet has ordered, and answers for its names.

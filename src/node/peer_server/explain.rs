@@ -35,9 +35,12 @@ pub(super) async fn explain(
 
 fn answer(server: &PeerState, request: &Request<()>) -> Value {
     let tls = server.traffic.tls(&server.traffic.listeners());
+    let parents = server.relays.parents.table.load_full();
     let node = NodeState {
         limiter: &server.shared_limits.limiter,
         cache: &server.cache_store,
+        parents: &parents,
+        region: &server.region,
         clock: server.clock,
         https_port: tls.and_then(|tls| tls.redirect_port),
     };

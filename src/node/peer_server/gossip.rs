@@ -92,6 +92,11 @@ pub(super) async fn relays(State(server): State<Arc<PeerState>>) -> Response {
     json_bytes(json::relay_list_to_json(&server.relays.for_neighbours()))
 }
 
+/// GET parents.
+pub(super) async fn parents(State(server): State<Arc<PeerState>>) -> Response {
+    json_bytes(json::relay_list_to_json(&server.relays.parents.list().unwrap_or_default()))
+}
+
 /// GET latency-info.
 pub(super) async fn latency_info(State(server): State<Arc<PeerState>>) -> Response {
     let rows = || {

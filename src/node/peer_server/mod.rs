@@ -62,6 +62,7 @@ fn router(server: Arc<PeerState>) -> Router {
         .route("/v1/relays", get(gossip::relays))
         .route("/v1/purge", post(purges::purge))
         .route("/v1/purges", get(purges::list))
+        .route("/v1/parents", get(gossip::parents))
         .route("/v1/latency-info", get(gossip::latency_info))
         .route("/v1/status", get(look::status))
         .route("/v1/explain", get(explain::explain))

@@ -206,6 +206,15 @@ impl PeerClient {
         within(TIMES.pull_request, call).await
     }
 
+    /// GET parents: the peer's list of the cache's parents.
+    pub(crate) async fn parents(&self, from: PeerAddr) -> Result<Vec<RelayNode>, PeerError> {
+        let call = async {
+            let response = self.get(from, "/v1/parents", JSON).await?;
+            Ok(json::parent_list_from_json(&gather(response, REPLY_BYTES).await?)?)
+        };
+        within(TIMES.peer_request, call).await
+    }
+
     /// GET latency-info.
     pub(crate) async fn latency_info(
         &self,

@@ -190,6 +190,10 @@ impl Receiver<'_> {
                 self.limits.learn(others);
                 StreamMessage::Part
             }
+            FromOrchestrator::Parents(parents) => {
+                self.relays.parents.learn(parents);
+                StreamMessage::Part
+            }
             FromOrchestrator::Relays(relays) => {
                 self.relays.learn(relays);
                 StreamMessage::Part

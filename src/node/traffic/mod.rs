@@ -6,6 +6,8 @@ pub(super) mod levels_file;
 pub(super) mod limits;
 mod memory_pressure;
 pub(super) mod options;
+pub(super) mod parent_prober;
+pub(crate) mod parents;
 pub(super) mod relay_prober;
 pub(crate) mod relays;
 pub(super) mod shared_limits;

@@ -13,6 +13,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
+use super::parents::FleetParents;
 use crate::control_port::token::Token;
 use crate::engine::relays::directory::{KnownRelay, RelayDirectory};
 use crate::engine::relays::health::RelayState;
@@ -34,6 +35,8 @@ type StoredRelay = (String, String, SocketAddr);
 /// The relays that this node knows.
 #[derive(Clone)]
 pub(crate) struct FleetRelays {
+    /// Those that answer the misses of the cache, which have a list of their own.
+    pub(crate) parents: FleetParents,
     table: Arc<ArcSwap<Relays>>,
     state: Arc<Mutex<State>>,
     /// What the file should contain.
@@ -70,6 +73,7 @@ impl FleetRelays {
             directory.add_named(region.clone(), *address, clock.now());
         }
         let relays = FleetRelays {
+            parents: FleetParents::open(data),
             table: Arc::default(),
             stored: watch::Sender::new(directory.to_store()),
             state: Arc::new(Mutex::new(State { directory, published: Vec::new() })),
@@ -159,7 +163,16 @@ impl FleetRelays {
         let identity = certificate
             .map(|(tls, token)| Arc::new(Certificates { tls, token }) as Arc<dyn NodeIdentity>);
         let (relays, is_draining) = (self.table.clone(), Arc::default());
-        Relaying { region: region.into(), relays, identity, listen, is_draining }
+        let parents = self.parents.table.clone();
+        Relaying {
+            region: region.into(),
+            relays,
+            parents,
+            identity,
+            listen,
+            is_draining,
+            ..Relaying::default()
+        }
     }
 }
 

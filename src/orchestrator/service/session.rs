@@ -67,6 +67,8 @@ struct Following {
     shares_limits: bool,
     /// Whether the node's release can use relays.
     takes_relays: bool,
+    /// Whether the node has a cache, and so can use parents.
+    takes_parents: bool,
     /// Whether it joined with the token of a group.
     is_in_group: bool,
     /// Where it reaches this orchestrator.
@@ -218,6 +220,7 @@ impl Following {
             head,
             shares_limits: hello.rule_format > 0,
             takes_relays: !hello.relay_address.is_empty(),
+            takes_parents: hello.caches,
             is_in_group: hello.group().is_some(),
             here,
             fetching: Mutex::default(),

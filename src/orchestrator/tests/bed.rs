@@ -150,6 +150,7 @@ impl Node {
             certified_by: None,
             peer_auth: String::new(),
             relay_address: String::new(),
+            caches: false,
             head: ledger.as_ref().map(|ledger| *ledger.signed()),
             key: key.public(),
             program_version: "test".to_owned(),

@@ -27,6 +27,8 @@ pub(crate) enum Bypass {
     Precondition,
     ConnectionAuth,
     Disabled,
+    /// This node is a parent, and lacks a purge that the other node has applied.
+    PurgesBehind,
 }
 
 impl Bypass {
@@ -72,6 +74,7 @@ impl Bypass {
             Bypass::Precondition => "precondition",
             Bypass::ConnectionAuth => "connection_auth",
             Bypass::Disabled => "disabled",
+            Bypass::PurgesBehind => "purges_behind",
         }
     }
 
@@ -86,6 +89,7 @@ impl Bypass {
             Bypass::Precondition => "it has `If-Match` or `If-Unmodified-Since`",
             Bypass::ConnectionAuth => "its connection uses connection-bound authentication",
             Bypass::Disabled => "the node has no memory for the cache (`--cache-memory`)",
+            Bypass::PurgesBehind => "the parent has not yet applied all purges",
         }
     }
 }

@@ -53,6 +53,12 @@ pub(super) fn respond(
     let body = match content {
         Content::Unshared(body) => bodies::unshared(exchange, body),
         _ if conditions::is_not_modified(&exchange.parts.headers, status, &headers) => {
+            if exchange.client.node().is_some() {
+                // The other node updates its entry with all fields, including the tags for purges.
+                let mut head = headers;
+                head.remove(CONTENT_LENGTH);
+                return without_body(exchange, StatusCode::NOT_MODIFIED, head);
+            }
             let mut head = conditions::not_modified_head(&headers);
             // Only a response that is not stored has any.
             for cookie in headers.get_all(SET_COOKIE) {

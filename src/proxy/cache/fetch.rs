@@ -194,9 +194,9 @@ impl Fetch {
         loop {
             let clock = self.exchange.worker.clock;
             let requested = clock.now();
-            let Fetch { cache, exchange, request, ticket, is_shared, .. } = self;
+            let Fetch { exchange, request, ticket, is_shared, .. } = self;
             let Fetched { response, target, parent } =
-                upstream::send(cache, exchange, request, ticket, *is_shared).await?;
+                upstream::send(exchange, request, ticket, *is_shared).await?;
             let (head, body) = response.into_parts();
             if let Some(entry) = self.confirmed_by(head.status)
                 && !conditions::confirms(&entry.headers, &head.headers)
@@ -366,7 +366,11 @@ impl Fetch {
     /// Sends the waiters to the targets, because the response may not be stored.
     fn refuse(&self, reason: Unstored, origin: &ResponseOrigin) {
         let CacheRequest { key, credentials, .. } = self.request;
-        self.cache.store.mark_unstorable(key, credentials, reason, origin.timing.received);
+        // A parent has stored such a response, so only this copy is too old.
+        let is_stored_by_parent = origin.parent.as_ref().is_some_and(|it| it.is_hit || it.is_stale);
+        if !(reason == Unstored::Expired && is_stored_by_parent) {
+            self.cache.store.mark_unstorable(key, credentials, reason, origin.timing.received);
+        }
         // What one user gets, or an error that one request causes, says nothing about the entry.
         let is_replacement = origin.status.as_u16() < 400
             || matches!(origin.status, StatusCode::NOT_FOUND | StatusCode::GONE);

@@ -2,7 +2,8 @@
 //!
 //! Begin with `phase`, which the pipeline calls. It computes the `key` and answers fresh hits. `serve`
 //! does the rest: it joins one of the running `fetches`, or begins a `fetch`, whose `receiver` writes a
-//! `shared_body` and stores it. `deliver` makes each client's response.
+//! `shared_body` and stores it. `deliver` makes each client's response. `parent` serves the misses of other
+//! nodes in place of `phase`.
 
 pub(super) mod phase;
 
@@ -10,6 +11,7 @@ pub(super) mod bypass;
 mod compression;
 mod invalidation;
 pub(super) mod key;
+pub(super) mod parent;
 pub(super) mod serve;
 
 mod fetch;
@@ -18,6 +20,7 @@ mod upstream;
 
 pub(super) mod bodies;
 mod deliver;
+mod parent_query;
 mod range;
 pub(super) mod request;
 mod state;

@@ -48,7 +48,7 @@ impl CacheStatus {
     }
 
     /// The request, or the one that it has waited for, was forwarded.
-    pub(super) fn forwarded(result: CacheResult, forward: Forward) -> CacheStatus {
+    pub(crate) fn forwarded(result: CacheResult, forward: Forward) -> CacheStatus {
         CacheStatus {
             result,
             forward: Some(forward),

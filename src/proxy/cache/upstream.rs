@@ -1,15 +1,24 @@
-//! The one place where a fetch leaves the cache.
+//! The one place where a fetch leaves the cache: to a parent, or to a target.
 
-use http::Response;
+use http::{HeaderValue, Response};
 
+use super::parent_query::ParentQuery;
 use super::request::CacheRequest;
-use super::state::Cache;
 use super::store::FetchTicket;
+use crate::engine::relays::purged::RequiredPurges;
 use crate::model::ids::NodeId;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::forward::attempts;
+use crate::proxy::exchange::parent::{ParentAnswer, ParentRequest};
+use crate::proxy::forward::{attempts, for_node};
+use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::parent_headers::ParentResult;
+use crate::proxy::transport::relay_headers::RelayFailure;
+use crate::proxy::upstream::connection_auth;
+use crate::routing::cache::credentials::Credentials;
+use crate::routing::cache::settings::ParentChoice;
+use crate::routing::hash;
 
 /// The response to a fetch, as its target has sent it.
 pub(super) struct Fetched {
@@ -28,15 +37,70 @@ pub(super) struct FromParent {
     pub(super) is_stale: bool,
 }
 
-/// Sends a fetch. `is_shared` is false for HEAD, for ranges, and for keys that are known as unstorable.
+/// Sends a fetch. `is_shared` is false for HEAD, for ranges, and for keys that are known as unstorable,
+/// which use no parent.
 pub(super) async fn send(
-    _cache: &Cache,
     fetch: &mut Exchange,
-    _request: &CacheRequest,
-    _ticket: &FetchTicket,
-    _is_shared: bool,
+    request: &CacheRequest,
+    ticket: &FetchTicket,
+    is_shared: bool,
 ) -> Result<Fetched, Failure> {
-    let response = attempts::forward(fetch).await?;
-    let target = fetch.recorder.responding_target().ok_or(Failure::Internal)?;
-    Ok(Fetched { response, target, parent: None })
+    if fetch.client.node().is_some() {
+        return send_as_parent(fetch).await;
+    }
+    if is_shared {
+        fetch.parent = parent_request(fetch, request, ticket).map(Box::new);
+    }
+    let mut response = attempts::forward(fetch).await?;
+    let answer = response.extensions_mut().remove::<ParentAnswer>();
+    let target = answer.as_ref().map(|answer| answer.target).or(fetch.recorder.responding_target());
+    let target = target.ok_or(Failure::Internal)?;
+    let parent = answer.map(|ParentAnswer { node, result, .. }| FromParent {
+        node,
+        is_hit: result == ParentResult::Hit,
+        is_stale: result == ParentResult::Stale,
+    });
+    Ok(Fetched { response, target, parent })
+}
+
+/// What a parent receives with the fetch; `None` if it uses no parent.
+fn parent_request(
+    fetch: &Exchange,
+    request: &CacheRequest,
+    ticket: &FetchTicket,
+) -> Option<ParentRequest> {
+    let (relaying, settings) = (&fetch.worker.relaying, &request.settings);
+    if settings.parent == ParentChoice::None
+        || relaying.parents.load().is_empty()
+        || connection_auth::is_used(&fetch.parts.headers)
+    {
+        return None;
+    }
+    let query = ParentQuery {
+        key: request.key,
+        resource: request.resource.clone(),
+        is_authenticated: request.credentials == Credentials::Authenticated,
+        ttl: settings.ttl,
+        stale_if_error: settings.stale_if_error,
+        revalidates: ticket.follows_write(),
+    };
+    // The fetch has its stamp by now, so this includes every purge that the stamp claims to follow.
+    let purged = RequiredPurges::of(&relaying.purges.announced());
+    Some(ParentRequest {
+        choice: settings.parent.clone(),
+        key: hash::identity(&request.key.0),
+        cache: HeaderValue::try_from(query.to_string()).ok()?,
+        purged: HeaderValue::try_from(purged.to_string()).ok()?,
+    })
+}
+
+/// Sends the fetch for another node to the target that the request names. A parent asks no parent.
+async fn send_as_parent(fetch: &Exchange) -> Result<Fetched, Failure> {
+    let route = fetch.route.as_deref().ok_or(Failure::Internal)?;
+    let target = for_node::named_target(fetch, route).ok_or(Failure::Internal)?;
+    match for_node::send(fetch, route, target, ClientBody::Empty).await {
+        Ok((response, _)) => Ok(Fetched { response, target, parent: None }),
+        Err(RelayFailure::Target { failure, .. }) => Err(failure),
+        Err(RelayFailure::Relay) => Err(Failure::Overloaded),
+    }
 }

@@ -6,6 +6,7 @@ pub(super) mod client;
 pub(super) mod error_page;
 pub(super) mod forwarded;
 pub(super) mod grpc;
+pub(super) mod parent;
 pub(super) mod recorder;
 pub(super) mod reply;
 mod request;

@@ -170,6 +170,11 @@ impl RequestRecorder {
         self.relay.set(Some(relay.clone()));
     }
 
+    /// The request goes to its target without the parent that it was sent to.
+    pub(crate) fn no_relay(&self) {
+        self.relay.set(None);
+    }
+
     /// Another node has sent the request, and counts it.
     pub(crate) fn relayed_from(&self, node: &str) {
         self.from.get_or_init(|| node.into());

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::client::Client;
 use super::forwarded;
 use super::grpc::Call;
+use super::parent::ParentRequest;
 use super::recorder::RequestRecorder;
 use super::template_headers::HeaderSources;
 use super::trace::RequestTrace;
@@ -85,6 +86,8 @@ pub(crate) struct Exchange {
     pub(crate) sticky: Visit,
     /// The set of targets, where it was chosen before the target.
     pub(crate) chosen_set: Option<ChosenSet>,
+    /// Present if this is a fetch of the cache that goes to a parent first.
+    pub(crate) parent: Option<Box<ParentRequest>>,
     /// How long to wait for the head of a response: the rule's timeout, or that of a gRPC caller
     /// where it is shorter.
     pub(crate) head_timeout: Duration,
@@ -158,6 +161,7 @@ impl Exchange {
             hash_key: None,
             sticky: Visit::default(),
             chosen_set: None,
+            parent: None,
             head_timeout: Duration::ZERO,
             deadline: None,
         }

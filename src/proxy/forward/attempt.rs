@@ -19,6 +19,7 @@ use crate::proxy::routes::active::{ActiveRoute, RuleStats, TargetState, Upstream
 use crate::proxy::transport::body::{Progress, RequestBody};
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::header_presence::HeaderPresence;
+use crate::proxy::transport::parent_headers::ParentResult;
 use crate::proxy::upstream::known_addresses::KnownAddress;
 use crate::proxy::upstream::pool::Lease;
 use crate::routing::cell::{Attempt, Witness};
@@ -47,6 +48,10 @@ pub(crate) struct TargetAttempt<'r> {
     pub(crate) spares_target: bool,
     /// The rule has a retry left for this request, which a relay may use.
     pub(crate) is_repeatable: bool,
+    /// The request has been offered to the parents of the cache.
+    pub(crate) has_asked_parents: bool,
+    /// Where the response comes from, if a parent has delivered it.
+    pub(crate) parent_result: Option<ParentResult>,
 }
 
 /// The head of a response, and the connection that its body comes over.
@@ -90,6 +95,8 @@ impl<'r> TargetAttempt<'r> {
             way,
             spares_target,
             is_repeatable: false,
+            has_asked_parents: false,
+            parent_result: None,
         }
     }
 
@@ -195,6 +202,28 @@ impl<'r> TargetAttempt<'r> {
             Outcome::Aborted => AttemptEnd::Aborted,
         };
         self.end(end, outcome, at);
+    }
+
+    /// A parent has answered from its cache. That says nothing about the health or the latency of the
+    /// target, and is no attempt in its counters.
+    pub(crate) fn withdraw(&mut self, now: Moment) {
+        let Some(mut measured) = self.measured.take() else { return };
+        self.leave_address(None, Outcome::Aborted, now);
+        let (cell, rule) = (&self.target().cell, &self.route.payload);
+        cell.postpone(&mut measured);
+        cell.finish(
+            measured,
+            now,
+            Outcome::Aborted,
+            &rule.stats.selector,
+            &rule.policy.outlier,
+            0.0,
+        );
+    }
+
+    /// Whether the response comes from the cache of a parent, and not from the target.
+    pub(crate) fn is_from_parents_cache(&self) -> bool {
+        matches!(self.parent_result, Some(ParentResult::Hit | ParentResult::Stale))
     }
 
     fn end(&mut self, end: AttemptEnd, outcome: Outcome, now: Moment) {

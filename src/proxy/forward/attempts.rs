@@ -56,13 +56,13 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
                 let status = response.head.status();
                 recorder.attempt_ended(Ok(status.as_u16()));
                 let mut next = None;
-                if retries.allows_status(status) {
+                if retries.allows_status(status) || attempt.may_improve_on_stale(&retries) {
                     attempt.respond(exchange, &response.head, worker.clock.now());
                     next = next_target(exchange, &mut retries, target, &mut waited).await;
                 }
                 let Some(next) = next else {
                     refused.replace(None);
-                    recorder.target_responded(response.at, waited);
+                    attempt.record_response(exchange, response.at, waited);
                     return response::for_client(attempt, response, exchange);
                 };
                 refused.replace(Some(Box::new((attempt, response, waited))));
@@ -83,7 +83,7 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
                 {
                     // It says more than that the next target had no time to respond.
                     recorder.answers(attempt.index);
-                    recorder.target_responded(response.at, waited);
+                    attempt.record_response(exchange, response.at, waited);
                     return response::for_client(attempt, response, exchange);
                 }
                 let unsent = failed.body.or_else(|| retries.body_again(&progress));

@@ -21,7 +21,7 @@ use crate::proxy::forward::way::Way;
 use crate::proxy::routes::relay_routes::settings_digest;
 use crate::proxy::transport::body::RequestBody;
 use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::relay_headers::{self, RelayFailure};
+use crate::proxy::transport::relay_headers::{self, PROPAGATION_TIME, RelayFailure, is_of_relay};
 use crate::proxy::upstream::http2::connection::Exchange as Stream;
 use crate::proxy::upstream::relays::Relay;
 
@@ -34,6 +34,12 @@ impl TargetAttempt<'_> {
         body: RequestBody,
         waited: &mut Duration,
     ) -> Result<TargetResponse, FailedAttempt> {
+        if let Some(request) = &exchange.parent
+            && !self.has_asked_parents
+        {
+            // Boxed, as most requests are no fetches of the cache.
+            return Box::pin(self.run_with_parents(request, exchange, retries, waited)).await;
+        }
         let (worker, route) = (self.worker, self.route);
         let target = &route.payload.upstreams[self.index].known.endpoint.address;
         match worker.relaying.elsewhere(target) {
@@ -223,7 +229,7 @@ impl TargetAttempt<'_> {
         &self,
         exchange: &Exchange,
     ) -> Option<[(http::HeaderName, HeaderValue); 5]> {
-        let Way::Relay(_) = &self.way else { return None };
+        let (Way::Relay(_) | Way::Parent(_)) = &self.way else { return None };
         let begun = exchange.begun().max(self.progress.moved());
         let millis = |end: Instant| end.saturating_duration_since(Instant::now()).as_millis();
         let mut deadline = millis(begun + exchange.head_timeout).to_string();
@@ -256,19 +262,3 @@ const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Most changes reach all nodes within these times.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
 const PAUSES_AFTER_CHANGE: [Duration; 6] = [Duration::from_millis(500); 6];
-/// How much later than this node a relay may receive a change without failed requests.
-const PROPAGATION_TIME: Duration = Duration::from_secs(3);
-
-/// Whether this failure lies between this node and the relay. A relay reports the failures of its
-/// target in a header, so a failure of the connection is always the relay's.
-fn is_of_relay(failure: Failure) -> bool {
-    matches!(
-        failure,
-        Failure::ConnectRefused
-            | Failure::ConnectTimeout
-            | Failure::TlsFailed
-            | Failure::TlsCertificate
-            | Failure::ConnectionEnded
-            | Failure::Refused
-    )
-}

@@ -2,9 +2,13 @@
 
 pub(super) mod attempt;
 pub(super) mod attempts;
+mod by_parent;
 pub(super) mod by_relay;
 mod distances;
+pub(super) mod for_node;
 pub(super) mod outgoing_head;
+pub(super) mod parent_choice;
+pub(super) mod parent_distances;
 mod relay_health;
 pub(super) mod response;
 pub(super) mod retry;

@@ -9,7 +9,7 @@ use crate::proxy::forward::attempt::TargetAttempt;
 use crate::proxy::forward::way::Way;
 use crate::proxy::transport::body::RequestBody;
 use crate::proxy::transport::headers::{self, Fields, Hop};
-use crate::proxy::transport::relay_headers;
+use crate::proxy::transport::{parent_headers, relay_headers};
 use crate::proxy::upstream::http1::request::{self, BodyFraming};
 use crate::proxy::upstream::http2;
 
@@ -72,6 +72,10 @@ impl TargetAttempt<'_> {
             // Neither a filter nor authentication may say where the request goes.
             relay_headers::remove_all(&mut out);
             out.extend(fields);
+            if let (Way::Parent(_), Some(request)) = (&self.way, &exchange.parent) {
+                out.insert(parent_headers::CACHE, request.cache.clone());
+                out.insert(parent_headers::PURGED, request.purged.clone());
+            }
         }
         out
     }

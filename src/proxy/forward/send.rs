@@ -124,7 +124,7 @@ impl TargetAttempt<'_> {
 
     /// Makes another attempt of the rule at the same target, if the rule grants one.
     fn retry_here(&mut self, exchange: &Exchange, retries: &mut Retries<'_>) -> bool {
-        if matches!(self.way, Way::Relay(_)) {
+        if matches!(self.way, Way::Relay(_) | Way::Parent(_)) {
             // Only the connection to the relay was closed.
             return true;
         }
@@ -175,7 +175,7 @@ impl TargetAttempt<'_> {
         let upstream = self.upstream();
         let pool = &self.worker.pool;
         let to = match &self.way {
-            Way::Relay(relay) => &relay.endpoint,
+            Way::Relay(relay) | Way::Parent(relay) => &relay.endpoint,
             Way::Direct | Way::Relayed => &upstream.known.endpoint,
         };
         let tunnel = self.carries_tunnel(exchange);
@@ -212,7 +212,10 @@ impl TargetAttempt<'_> {
         if authenticates {
             self.keep_for_client(&mut lease, exchange);
         }
-        if let Some(rtt) = rtt {
+        // The distance to a parent says nothing about the distance to the target.
+        if let Some(rtt) = rtt
+            && !matches!(self.way, Way::Parent(_))
+        {
             upstream.known.cell.observe_connect(rtt, self.worker.clock.at(ended.into_std()));
         }
         Ok((lease, ended))

@@ -9,6 +9,8 @@ pub(crate) enum Way {
     Direct,
     /// Over this node of the target's region.
     Relay(Arc<Relay>),
+    /// Over this parent of the cache, which may answer without asking the target.
+    Parent(Arc<Relay>),
     /// Another node has made it ready for the target, and this one connects to it.
     Relayed,
 }

@@ -24,6 +24,9 @@ impl TargetAttempt<'_> {
         head: &Response<HeaderPresence>,
         at: Moment,
     ) {
+        if self.is_from_parents_cache() {
+            return;
+        }
         let outcome = response::outcome(exchange, head);
         let doubts = &self.route.payload.stats.doubts;
         if outcome == Outcome::Success {

@@ -1,8 +1,8 @@
 //! Serves a request that another node relays: passes it on as it came, to the target that it names.
 //!
 //! The other node has matched, filtered and counted it, and tries again where that is right: so nothing of
-//! that happens here. Invariants: only a target in this node's `RelayRoutes` gets the request, and no
-//! request is relayed twice.
+//! that happens here. Invariants: only a target in this node's `RelayRoutes` gets the request, or for a
+//! miss of the cache one that `cache/parent.rs` allows; and no request is relayed twice.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,37 +13,36 @@ use http::uri::PathAndQuery;
 use http::{Response, StatusCode, Uri, request};
 use tokio::time::Instant;
 
+use crate::model::cache_traffic::CacheResult;
 use crate::model::ids::RuleId;
+use crate::proxy::cache::Cache;
+use crate::proxy::cache::bypass::Bypass;
+use crate::proxy::cache::parent::ChildRequest;
+use crate::proxy::cache::status::{CacheStatus, Forward};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::OutgoingUrl;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::url;
-use crate::proxy::forward::attempt::TargetAttempt;
-use crate::proxy::forward::attempts;
-use crate::proxy::forward::response;
-use crate::proxy::forward::retry::Retries;
-use crate::proxy::forward::way::Way;
+use crate::proxy::forward::{for_node, parent_distances};
 use crate::proxy::phases::{keep_alive, observe};
 use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::body::Progress;
 use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::parent_headers;
 use crate::proxy::transport::relay_headers::{self, RelayFailure};
 use crate::telemetry::request_record::Outcome;
 
 /// Responds to a request of another node. A failure says whether it is the relay's or the target's.
-pub(crate) async fn serve(exchange: &mut Exchange) -> Response<ProxyBody> {
+pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Response<ProxyBody> {
     if let Some(report) = health_report(exchange) {
         return report;
+    }
+    if exchange.parts.headers.contains_key(parent_headers::DISTANCE) {
+        return Box::pin(distance_report(exchange)).await;
     }
     let recorder = exchange.recorder.clone();
     recorder.describe(&exchange.parts, exchange.client_text(), None);
     recorder.relayed_from(exchange.client.node().map_or("", |node| &node.name));
-    let result = match relayed_target(exchange) {
-        Some((route, target)) => pass_on(exchange, &route, target).await,
-        None => Err(RelayFailure::Relay),
-    };
-    let mut response = result.unwrap_or_else(|failure| {
+    let mut response = respond(cache, exchange).await.unwrap_or_else(|failure| {
         recorder.ends(Outcome::Failed);
         let mut response = Response::new(ProxyBody::empty());
         *response.status_mut() = StatusCode::BAD_GATEWAY;
@@ -55,17 +54,46 @@ pub(crate) async fn serve(exchange: &mut Exchange) -> Response<ProxyBody> {
     response
 }
 
-/// The target that a request is for; none where this node does not pass it on.
-fn relayed_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {
+/// Serves a request as a parent if it asks for that and the rule allows it, and otherwise as a relay.
+async fn respond(
+    cache: &Arc<Cache>,
+    exchange: &mut Exchange,
+) -> Result<Response<ProxyBody>, RelayFailure> {
+    if !is_admitted(exchange) {
+        return Err(RelayFailure::Relay);
+    }
+    let Some(request) = ChildRequest::of(exchange) else {
+        let (route, target) = relayed_target(exchange).ok_or(RelayFailure::Relay)?;
+        prepare(exchange, &route);
+        return pass_on(exchange, &route, target).await;
+    };
+    prepare(exchange, &request.route);
+    if request.has_purges(exchange).await {
+        exchange.body = None;
+        return Box::pin(request.serve(cache, exchange)).await;
+    }
+    let mut response = pass_on(exchange, &request.route, request.target).await?;
+    let status = CacheStatus::forwarded(CacheResult::Bypass, Forward::Bypass(Bypass::PurgesBehind));
+    status.append_to(&exchange.worker.node, response.headers_mut());
+    Ok(response)
+}
+
+/// Whether the certificate of the other node is still valid, and this node is not overloaded.
+fn is_admitted(exchange: &Exchange) -> bool {
     let Exchange { worker, client, .. } = exchange;
-    let headers = &exchange.parts.headers;
     if !client.node().is_some_and(|node| (node.counts)()) {
-        return None;
+        return false;
     }
     if worker.shedding.refuses(&worker.metrics.in_flight) {
         worker.metrics.shed.fetch_add(1, Relaxed);
-        return None;
+        return false;
     }
+    true
+}
+
+/// The target that a request is for; none where this node does not pass it on.
+fn relayed_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {
+    let (worker, headers) = (&exchange.worker, &exchange.parts.headers);
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let (rule, target) = (text(relay_headers::RULE)?, text(relay_headers::TARGET)?);
     let digest = text(relay_headers::SETTINGS).and_then(|text| u64::from_str_radix(text, 16).ok());
@@ -85,57 +113,41 @@ fn health_report(exchange: &Exchange) -> Option<Response<ProxyBody>> {
     Some(response)
 }
 
-/// Sends a request to a target; a second time only if a kept connection has broken and the sender allows it.
-async fn pass_on(
-    exchange: &mut Exchange,
-    route: &Arc<ActiveRoute>,
-    target: usize,
-) -> Result<Response<ProxyBody>, RelayFailure> {
-    exchange.set_route(route.clone());
-    if route.payload.upstreams[target].is_down() {
-        return Err(RelayFailure::Target { failure: Failure::NoTarget, unsent: true });
+/// The response to a request for this node's round trip to a target, which is neither logged nor counted.
+async fn distance_report(exchange: &Exchange) -> Response<ProxyBody> {
+    exchange.recorder.omit();
+    let mut response = Response::new(ProxyBody::empty());
+    if is_admitted(exchange)
+        && let Some((route, target)) = for_node::own_target(exchange)
+        && let endpoint = &route.payload.upstreams[target].known.endpoint
+        && let Some(round_trip) = parent_distances::round_trip(&exchange.worker, endpoint).await
+    {
+        let micros = u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX);
+        response.headers_mut().insert(parent_headers::DISTANCE, micros.into());
     }
+    response
+}
+
+/// Assigns the request to its rule. The other node has applied the rule's timeouts and its rewrite.
+fn prepare(exchange: &mut Exchange, route: &Arc<ActiveRoute>) {
+    exchange.set_route(route.clone());
     observe::begin_trace(exchange);
-    // The other node has applied the rule's timeouts and its rewrite.
     (exchange.head_timeout, exchange.deadline) =
         deadlines(&exchange.parts.headers, exchange.begun());
     exchange.outgoing = outgoing_url(&exchange.parts);
+}
+
+/// Sends a request to its target without the cache.
+async fn pass_on(
+    exchange: &mut Exchange,
+    route: &ActiveRoute,
+    target: usize,
+) -> Result<Response<ProxyBody>, RelayFailure> {
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);
-    let exchange = &*exchange;
-    let Exchange { worker, recorder, .. } = exchange;
-    let own = |failure| RelayFailure::Target { failure, unsent: false };
-    let progress = Progress::new(worker.clock, recorder.begun);
-    let body = attempts::request_body(route, exchange, body, &progress).map_err(own)?;
-    let now = recorder.begun_at();
-    let mut retries =
-        if exchange.parts.headers.get(relay_headers::REPEATABLE).is_some_and(|it| it == "1") {
-            Retries::begin(route, &exchange.parts.method, &body, now)
-        } else {
-            Retries::none(route)
-        };
-    recorder.attempt(target);
-    let mut attempt = TargetAttempt::begin(worker, route, target, &progress, now);
-    attempt.way = Way::Relayed;
-    let mut waited = Duration::ZERO;
-    match attempt.send(exchange, &mut retries, body, &mut waited).await {
-        Ok(answered) => {
-            recorder.attempt_ended(Ok(answered.head.status().as_u16()));
-            let mut response = response::for_client(attempt, answered, exchange).map_err(own)?;
-            let headers = response.headers_mut();
-            relay_headers::remove_all(headers);
-            let waited = format!("{:.1}", waited.as_secs_f64() * 1e3);
-            headers.extend(HeaderValue::try_from(waited).map(|it| (relay_headers::WAITED, it)));
-            Ok(response)
-        }
-        Err(failed) => {
-            let (failure, unsent) = (failed.failure, failed.body.is_some());
-            recorder.attempt_ended(Err(failure));
-            attempt.fail(failure);
-            let is_own = matches!(failure, Failure::Overloaded | Failure::Internal);
-            let failure = RelayFailure::Target { failure, unsent };
-            Err(if is_own && unsent { RelayFailure::Relay } else { failure })
-        }
-    }
+    let (mut response, waited) = for_node::send(exchange, route, target, body).await?;
+    let waited = HeaderValue::try_from(format!("{:.1}", waited.as_secs_f64() * 1e3));
+    response.headers_mut().extend(waited.map(|it| (relay_headers::WAITED, it)));
+    Ok(response)
 }
 
 /// The URL as the other node has written it for the target.

@@ -83,7 +83,15 @@ impl Compared {
             request = request.extension(ClientAddress(address));
         }
         let cache = &Default::default();
-        let node = NodeState { limiter: &self.limiter, cache, clock: self.bed.clock, https_port };
+        let parents = &Default::default();
+        let node = NodeState {
+            parents,
+            region: "",
+            limiter: &self.limiter,
+            cache,
+            clock: self.bed.clock,
+            https_port,
+        };
         explain(&self.bed.state.published().load(), &request.body(()).unwrap(), Some(node))
     }
 

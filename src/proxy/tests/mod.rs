@@ -39,6 +39,7 @@ mod local_responses;
 mod loops;
 mod malformed_responses;
 mod metrics;
+mod parents;
 mod passwords;
 mod paused_transfers;
 mod policies;

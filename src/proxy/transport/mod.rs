@@ -15,6 +15,7 @@ pub(in crate::proxy) mod http3;
 pub(in crate::proxy) mod lent;
 pub(in crate::proxy) mod loops;
 pub(crate) mod node_identity;
+pub(in crate::proxy) mod parent_headers;
 pub(in crate::proxy) mod read_ahead;
 pub(in crate::proxy) mod received_stream;
 pub(in crate::proxy) mod relay_headers;

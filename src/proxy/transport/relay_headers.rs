@@ -3,6 +3,8 @@
 //! Neither clients nor targets see them, and none of them counts that a client or a target has sent:
 //! `headers` drops those of clients, and a relay those of targets.
 
+use std::time::Duration;
+
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
 
 use crate::proxy::transport::failure::Failure;
@@ -56,6 +58,23 @@ impl RelayFailure {
         let text = format!("{}{}", failure.cause(), if unsent { UNSENT } else { "" });
         HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static("relay"))
     }
+}
+
+/// How much later than this node a relay may receive a change without failed requests.
+pub(crate) const PROPAGATION_TIME: Duration = Duration::from_secs(3);
+
+/// Whether this failure lies between this node and the relay. A relay reports the failures of its
+/// target in a header, so a failure of the connection is always the relay's.
+pub(crate) fn is_of_relay(failure: Failure) -> bool {
+    matches!(
+        failure,
+        Failure::ConnectRefused
+            | Failure::ConnectTimeout
+            | Failure::TlsFailed
+            | Failure::TlsCertificate
+            | Failure::ConnectionEnded
+            | Failure::Refused
+    )
 }
 
 /// Removes all fields of this kind.

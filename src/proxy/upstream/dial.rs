@@ -221,8 +221,7 @@ impl Dialer {
             Scheme::Http => (stream, false),
             Scheme::H2c => (stream, true),
             Scheme::Https if endpoint.is_relay => {
-                let region = endpoint.address.via.as_deref();
-                let stream = Box::pin(self.relaying.connect(stream, region, for_tunnel)).await?;
+                let stream = Box::pin(self.relaying.connect(stream, endpoint, for_tunnel)).await?;
                 (stream, !for_tunnel)
             }
             Scheme::Https => {

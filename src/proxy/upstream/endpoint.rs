@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use crate::model::rule::{Scheme, TargetAddress};
 use crate::proxy::upstream::idle_limit::IdleLimit;
 use crate::proxy::upstream::known_addresses::KnownAddresses;
 use crate::proxy::upstream::relay_outcome::RelayOutcome;
+use crate::proxy::upstream::round_trips::RoundTrips;
+use crate::proxy::upstream::seen_certificates::SeenCertificates;
 
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
 #[derive(Clone, Debug)]
@@ -35,6 +37,17 @@ pub(crate) struct Learned {
     pub(crate) idle_limit: IdleLimit,
     pub(crate) relay_outcome: RelayOutcome,
     pub(crate) behind_relay: BehindRelay,
+    /// Present if the endpoint is a parent of the cache.
+    pub(super) certificates: Option<Arc<SeenCertificates>>,
+    /// Few targets need them.
+    round_trips: OnceLock<Box<RoundTrips>>,
+}
+
+impl Learned {
+    /// The round trips that decide where the parents of this target are.
+    pub(crate) fn round_trips(&self) -> &RoundTrips {
+        self.round_trips.get_or_init(Box::default)
+    }
 }
 
 /// For how long relays waited for the target lately, as they say.
@@ -79,6 +92,20 @@ impl Endpoint {
         let (host, port) = (at.ip().to_string(), at.port());
         let address = TargetAddress { scheme: Scheme::Https, host, port, via: Some(region) };
         Endpoint { is_relay: true, ..Endpoint::new(Arc::new(address), None, false) }
+    }
+
+    /// A parent of this region. It shares no connection with another endpoint of the same address, so
+    /// that `certificates` has every node that answers its requests.
+    pub(super) fn of_parent(
+        at: SocketAddr,
+        region: &str,
+        certificates: Arc<SeenCertificates>,
+    ) -> Endpoint {
+        let address = Endpoint::of_relay(at, region.into()).address;
+        // Connections to relays do not use the server name.
+        let unique = format!("{:032x}", rand::random::<u128>());
+        let learned = Arc::new(Learned { certificates: Some(certificates), ..Learned::default() });
+        Endpoint { is_relay: true, learned, ..Endpoint::new(address, Some(unique.into()), false) }
     }
 
     /// Whether a connection may carry concurrent exchanges; never true for a tunnel.

@@ -6,6 +6,7 @@
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -21,7 +22,7 @@ pub(super) struct RelayStream<T> {
 }
 
 impl<T: Unpin> RelayStream<T> {
-    pub(super) fn new(inner: T, relay: NodePeer) -> RelayStream<T> {
+    pub(super) fn new(inner: T, relay: Arc<NodePeer>) -> RelayStream<T> {
         let revocation = Box::pin(async move { relay.revoked().await });
         RelayStream { inner, revocation: Some(revocation) }
     }

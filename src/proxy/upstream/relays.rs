@@ -18,11 +18,13 @@ use tokio_rustls::client::TlsStream;
 
 use crate::engine::relays::health::RelayState;
 use crate::model::rule::TargetAddress;
+use crate::proxy::applied_purges::PurgeProgress;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::node_identity::{
     NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
 };
 use crate::proxy::upstream::endpoint::Endpoint;
+use crate::proxy::upstream::parents::Parents;
 use crate::proxy::upstream::relay_stream::RelayStream;
 use crate::proxy::upstream::stream::Stream;
 use crate::proxy::upstream::tls::ClosingTls;
@@ -33,6 +35,10 @@ pub(crate) struct Relaying {
     /// Of this node.
     pub(crate) region: Arc<str>,
     pub(crate) relays: Arc<ArcSwap<Relays>>,
+    /// The relays that answer the misses of the cache.
+    pub(crate) parents: Arc<ArcSwap<Parents>>,
+    /// The purges that this node has applied, which it compares with those of parents and children.
+    pub(crate) purges: PurgeProgress,
     /// None: the node has no certificate, and neither sends requests to relays nor is one.
     pub(crate) identity: Option<Arc<dyn NodeIdentity>>,
     /// Where other nodes send requests.
@@ -67,15 +73,20 @@ impl Relaying {
         target.via.as_deref().filter(|_| !target.is_reached_from(&self.region))
     }
 
-    /// Sets up TLS with a relay of this region. The connection fails once the relay is revoked.
+    /// Sets up TLS with a relay. The connection fails once the relay is revoked.
     pub(super) async fn connect(
         &self,
         stream: Box<dyn Stream>,
-        region: Option<&str>,
+        endpoint: &Endpoint,
         for_tunnel: bool,
     ) -> Result<Box<dyn Stream>, Failure> {
         let alpn = if for_tunnel { RELAY_HTTP1_ALPN } else { RELAY_ALPN };
+        let region = endpoint.address.via.as_deref();
         let (stream, relay) = self.handshake(stream, region, &[alpn]).await?;
+        let relay = Arc::new(relay);
+        if let Some(certificates) = &endpoint.learned.certificates {
+            certificates.add(&relay);
+        }
         Ok(Box::new(RelayStream::new(ClosingTls::new(stream), relay)))
     }
 
@@ -119,17 +130,8 @@ impl Relays {
             let endpoint = Endpoint::of_relay(address, region.clone());
             let same = |held: &&Arc<Relay>| held.endpoint == endpoint && *held.node == *node;
             let known = before.0.get(&region).into_iter().flatten().find(same).cloned();
-            let relay = known.unwrap_or_else(|| {
-                Arc::new(Relay {
-                    node: node.into(),
-                    endpoint,
-                    address,
-                    seed: rand::random(),
-                    state: AtomicU8::new(RelayState::Unprobed as u8),
-                    requested: AtomicBool::new(false),
-                    failed: AtomicBool::new(false),
-                })
-            });
+            let relay =
+                known.unwrap_or_else(|| Arc::new(Relay::new(node.into(), endpoint, address)));
             let of_region = relays.0.entry(region).or_default();
             if !of_region.iter().any(|other| other.endpoint == relay.endpoint) {
                 of_region.push(relay);
@@ -167,6 +169,19 @@ impl Relays {
 }
 
 impl Relay {
+    /// A relay of which nothing is known yet.
+    pub(crate) fn new(node: Box<str>, endpoint: Endpoint, address: SocketAddr) -> Relay {
+        Relay {
+            node,
+            endpoint,
+            address,
+            seed: rand::random(),
+            state: AtomicU8::new(RelayState::Unprobed as u8),
+            requested: AtomicBool::new(false),
+            failed: AtomicBool::new(false),
+        }
+    }
+
     /// False from a failed request or probe until a probe succeeds.
     pub(crate) fn is_reachable(&self) -> bool {
         self.state() != RelayState::Unreachable

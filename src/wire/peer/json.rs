@@ -15,7 +15,7 @@ pub(crate) use latency_info::{latency_info_from_json, latency_info_to_json};
 pub(crate) use neighbour_list::{
     ListedNeighbour, neighbour_list_from_json, neighbour_list_to_json,
 };
-pub(crate) use relay_list::{relay_list_from_json, relay_list_to_json};
+pub(crate) use relay_list::{parent_list_from_json, relay_list_from_json, relay_list_to_json};
 
 #[cfg(test)]
 mod tests;

@@ -74,6 +74,9 @@ pub(crate) fn follow_responses(said: &FromOrchestrator) -> Vec<proto::FollowResp
             vec![Kind::Usage(usage_proto::others_message(others))]
         }
         FromOrchestrator::Purges(update) => vec![Kind::Purges(update_message(update))],
+        FromOrchestrator::Parents(parents) => {
+            vec![Kind::Parents(relay_nodes::parents_message(parents))]
+        }
         FromOrchestrator::Relays(relays) => vec![Kind::Relays(relay_nodes::message(relays))],
     };
     kinds.into_iter().map(|kind| proto::FollowResponse { kind: Some(kind) }).collect()
@@ -201,6 +204,9 @@ impl OrchestratorReader {
             }
             Some(Kind::Usage(others)) => FromOrchestrator::Usage(usage_proto::read_others(others)?),
             Some(Kind::Purges(update)) => FromOrchestrator::Purges(read_update(update)?),
+            Some(Kind::Parents(parents)) => {
+                FromOrchestrator::Parents(relay_nodes::read_parents(parents)?)
+            }
             Some(Kind::Relays(relays)) => FromOrchestrator::Relays(relay_nodes::read(relays)?),
         };
         Ok(Some(said))
@@ -250,6 +256,7 @@ message!(Hello {
     certified_by,
     rule_format,
     peer_auth,
+    caches,
     relay_address
 });
 

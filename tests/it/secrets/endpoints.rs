@@ -41,7 +41,11 @@ fn question(method: &str, path: &str) -> Question {
         | ("GET", "/v1/latency-info" | "/v1/traffic" | "/v1/sealing-keys" | "/v1/usage")
         | (
             "GET",
-            "/v1/relays" | "/v1/seed/status" | "/v1/seed/overrides" | "/v1/seed/sealing-keys",
+            "/v1/relays"
+            | "/v1/parents"
+            | "/v1/seed/status"
+            | "/v1/seed/overrides"
+            | "/v1/seed/sealing-keys",
         )
         | ("POST", "/login" | "/v1/configuration" | "/v1/configuration-update" | "/v1/usage")
         | ("GET", "/v1/purges")

@@ -70,6 +70,10 @@ impl Following {
                     let all = relays.borrow_and_update().clone();
                     let relays = all.list_for(&self.node, &self.region, self.here);
                     send(out, follow_frames(&FromOrchestrator::Relays(relays))).await?;
+                    if self.takes_parents {
+                        let parents = FromOrchestrator::Parents(all.parents(self.here));
+                        send(out, follow_frames(&parents)).await?;
+                    }
                 }
                 // One that is too slow misses some.
                 Ok(sums) = usage.recv(), if self.shares_limits => {

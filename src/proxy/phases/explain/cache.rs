@@ -9,6 +9,7 @@ use http::Uri;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 
 use super::explanation::{Flow, StepResult, Trace};
+use super::parents;
 use super::routed::{NodeState, Routed};
 use crate::filters::{AuthMethod, FilterSource, ReceivedRequest};
 use crate::model::moment::Moment;
@@ -90,7 +91,11 @@ pub(super) fn look_up(
         return Ok(());
     }
     let asked = CacheRequest { headers: &fields, credentials, ttl: settings.ttl };
-    stored_under(key_source.key(), &asked, request, source, node, trace)
+    let key = key_source.key();
+    for text in parents::describe(request.route, &settings.parent, key, node) {
+        trace.steps.push(request.step(source, text));
+    }
+    stored_under(key, &asked, request, source, node, trace)
 }
 
 fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {

@@ -12,6 +12,7 @@
 mod cache;
 pub(crate) mod explanation;
 mod forwarding;
+mod parents;
 mod protection;
 pub(crate) mod request;
 mod response;

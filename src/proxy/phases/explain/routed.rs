@@ -14,6 +14,7 @@ use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::proxy::phases::url_template::Filler;
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::routes::sites::Routes;
+use crate::proxy::upstream::parents::Parents;
 use crate::routing::matcher::MatchInput;
 use crate::routing::protection::evidence::{self, Evidence};
 use crate::telemetry::clock::Clock;
@@ -23,6 +24,8 @@ use crate::telemetry::clock::Clock;
 pub(crate) struct NodeState<'n> {
     pub(crate) limiter: &'n RateLimiter,
     pub(crate) cache: &'n CacheStore,
+    pub(crate) parents: &'n Parents,
+    pub(crate) region: &'n str,
     pub(crate) clock: Clock,
     /// The port of `--redirect-https`.
     pub(crate) https_port: Option<u16>,

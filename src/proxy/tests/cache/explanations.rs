@@ -12,8 +12,15 @@ fn explained(bed: &CacheBed, method: &str, path: &str, language: &str) -> (&'sta
     let request = Request::builder().method(method).uri(format!("http://shop{path}"));
     let request = request.version(Version::HTTP_10).header("accept-language", language);
     let limiter = RateLimiter::default();
-    let node =
-        NodeState { limiter: &limiter, cache: &bed.store, clock: bed.bed.clock, https_port: None };
+    let parents = &Default::default();
+    let node = NodeState {
+        parents,
+        region: "",
+        limiter: &limiter,
+        cache: &bed.store,
+        clock: bed.bed.clock,
+        https_port: None,
+    };
     let found = explain(&bed.bed.state.published().load(), &request.body(()).unwrap(), Some(node));
     let steps = found.trace.steps.iter().filter(|step| step.phase == "cache");
     (found.verdict.action, steps.map(|step| step.text.as_str()).collect::<Vec<_>>().join("\n"))

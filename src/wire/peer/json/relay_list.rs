@@ -1,4 +1,4 @@
-//! The relays that a node names to its neighbours.
+//! The relays and parents that a node names to its neighbours.
 
 use std::net::SocketAddr;
 
@@ -29,8 +29,17 @@ pub(crate) fn relay_list_to_json(relays: &[RelayNode]) -> Vec<u8> {
 
 /// Relays from JSON.
 pub(crate) fn relay_list_from_json(bytes: &[u8]) -> Result<Vec<RelayNode>, WireError> {
+    list_from_json(bytes, limits::RELAYS)
+}
+
+/// Parents from JSON, which has the same form.
+pub(crate) fn parent_list_from_json(bytes: &[u8]) -> Result<Vec<RelayNode>, WireError> {
+    list_from_json(bytes, limits::PARENTS)
+}
+
+fn list_from_json(bytes: &[u8], limit: usize) -> Result<Vec<RelayNode>, WireError> {
     let json: Vec<RelayJson> = read(bytes, "relay list")?;
-    field::at_most(json.len(), limits::RELAYS, "relays")?;
+    field::at_most(json.len(), limit, "relays")?;
     let relay = |RelayJson { region, node, address }| {
         let (region, node) = (field::word(region, "region")?, field::node_id(&node)?);
         Ok(RelayNode { region, node, address })

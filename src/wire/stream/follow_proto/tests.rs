@@ -24,6 +24,7 @@ fn hello() -> Hello {
         certified_by: None,
         peer_auth: "signed".into(),
         relay_address: "10.0.0.1:7600".into(),
+        caches: true,
         head: Some(samples::signed_head()),
         key: samples::key(3).public(),
         program_version: "0.1.0".into(),
@@ -109,6 +110,11 @@ fn what_the_orchestrator_says_arrives() {
         FromOrchestrator::Drain(true),
         FromOrchestrator::Drain(false),
         FromOrchestrator::Orchestrators(vec!["http://a:7400".to_owned()]),
+        FromOrchestrator::Parents(vec![RelayNode {
+            region: "sin".to_owned(),
+            node: samples::node(),
+            address: "10.0.0.1:7600".parse().unwrap(),
+        }]),
         FromOrchestrator::Relays(RelayList {
             relays: vec![RelayNode {
                 region: "sin".to_owned(),

@@ -1,0 +1,70 @@
+//! Claims about the parents that an orchestrator lists, and about their probes.
+
+use super::*;
+use crate::engine::followers::tests::{at, hello, report, s};
+use crate::engine::followers::{Followers, StreamId};
+use crate::model::follow::{Hello, Report};
+use crate::model::ids::NodeId;
+
+/// Connects a node whose region is the first three letters of its name.
+fn connect(followers: &mut Followers, name: &str, address: &str, caches: bool) -> StreamId {
+    let (region, relay_address) = (name[..3].to_owned(), address.to_owned());
+    followers.hello(Hello { region, relay_address, caches, ..hello(name) }, s(0)).unwrap().0
+}
+
+fn names(followers: &Followers, now: Moment) -> Vec<String> {
+    let parents = AnnouncedRelays::of(followers, |node| node.as_str() == "fra9", now).parents(None);
+    parents.iter().map(|parent| parent.node.to_string()).collect()
+}
+
+#[test]
+fn parents_are_relays_that_cache_and_a_shared_address_is_one_parent() {
+    let mut followers = Followers::default();
+    connect(&mut followers, "fra1", "10.0.0.1:7600", true);
+    connect(&mut followers, "fra2", "10.0.0.2:7600", false);
+    connect(&mut followers, "fra3", "none", true);
+    connect(&mut followers, "fra9", "10.0.0.9:7600", true);
+    connect(&mut followers, "sin2", "10.0.0.1:7600", true);
+    connect(&mut followers, "sin1", "10.0.0.1:7600", true);
+    assert_eq!(names(&followers, s(0)), ["fra1", "sin1"]);
+}
+
+#[test]
+fn a_region_has_sixteen_parents_which_change_only_after_a_drain_or_a_long_absence() {
+    let mut followers = Followers::default();
+    let name = |number: usize| format!("sin{number:02}");
+    let range = |numbers: std::ops::Range<usize>| numbers.map(name).collect::<Vec<_>>();
+    let streams: Vec<StreamId> = (0..20)
+        .map(|it| connect(&mut followers, &name(it), &format!("10.0.0.{it}:7600"), true))
+        .collect();
+    assert_eq!(names(&followers, s(0)), range(0..16));
+
+    followers.gone(&NodeId::parse("sin00").unwrap(), streams[0], s(1));
+    assert_eq!(names(&followers, s(60)), range(0..16));
+    assert_eq!(names(&followers, s(61)), range(1..17));
+
+    let draining = Report { draining: true, ..report(1) };
+    followers.report(&NodeId::parse("sin01").unwrap(), streams[1], draining, at(1), s(61));
+    assert_eq!(names(&followers, s(61)), range(2..18));
+}
+
+#[test]
+fn a_parent_is_probed_only_while_it_is_used_awaited_or_out_of_service() {
+    let mut health = ParentHealth::new(0.0, s(0));
+    assert!(!health.begin_probe(s(1_000)));
+    health.requested(s(1_000));
+    assert!(health.begin_probe(s(1_000)));
+    health.suspect();
+    assert!(!health.begin_probe(s(1_000)), "one probe at a time");
+    health.probed(Ok(false), s(1_000));
+    assert!(!health.begin_probe(s(1_001)));
+
+    health.suspect();
+    assert!(health.begin_probe(s(1_001)));
+    health.probed(Err("timeout"), s(1_002));
+    assert_eq!(health.state(), RelayState::Unreachable);
+    assert!(health.begin_probe(s(2_000)));
+    health.probed(Ok(false), s(2_000));
+    assert_eq!(health.state(), RelayState::Serving);
+    assert!(!health.begin_probe(s(3_000)));
+}

@@ -1,0 +1,46 @@
+//! Asks neighbours for the parents of the cache, while this node has no list and no orchestrator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use rand::seq::IndexedRandom;
+use tokio::sync::watch;
+
+use super::client::PeerClient;
+use crate::node::net::address_policy::PeerPolicy;
+use crate::node::traffic::parents::FleetParents;
+use crate::node::view::View;
+
+/// Asks one neighbour at a time, at growing intervals, until the node has a list or ends.
+pub(crate) async fn run(
+    parents: FleetParents,
+    view: Arc<ArcSwap<View>>,
+    peers: PeerClient,
+    policy: Arc<PeerPolicy>,
+    mut ended: watch::Receiver<bool>,
+) {
+    let mut interval = MIN_INTERVAL;
+    while parents.list().is_none() {
+        tokio::select! {
+            () = tokio::time::sleep(interval) => {}
+            _ = ended.wait_for(|ended| *ended) => return,
+        }
+        let view = view.load_full();
+        let neighbour = view.neighbours.choose(&mut rand::rng()).map(|one| one.card.address);
+        interval = (interval * 2).min(MAX_INTERVAL);
+        // Neighbours of earlier releases do not have the endpoint.
+        if view.orchestrator.is_none()
+            && let Some(neighbour) = neighbour
+            && let Ok(mut list) = peers.parents(neighbour).await
+        {
+            list.retain(|parent| policy.allows_host(parent.address.ip()));
+            parents.learn_from_neighbour(list);
+        }
+    }
+}
+
+/// The first interval, which then doubles.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest interval.
+const MAX_INTERVAL: Duration = Duration::from_secs(10);

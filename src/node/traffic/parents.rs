@@ -1,0 +1,119 @@
+//! The list of the cache's parents at this node: from an orchestrator, the disk, or a neighbour.
+//!
+//! The list is stored, so that a node uses the same parents as all others when it starts while no
+//! orchestrator runs. `parent_prober` turns it into the table for the traffic threads.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use tokio::sync::watch;
+
+use crate::model::follow::RelayNode;
+use crate::proxy::upstream::parents::Parents;
+use crate::storage::private_file;
+use crate::wire::peer::json;
+
+/// The parents that this node knows.
+#[derive(Clone)]
+pub(crate) struct FleetParents {
+    /// What the traffic threads read.
+    pub(crate) table: Arc<ArcSwap<Parents>>,
+    /// `None` until the node has received a list.
+    list: watch::Sender<Option<Vec<RelayNode>>>,
+    path: PathBuf,
+}
+
+impl FleetParents {
+    /// The parents that this node knew before.
+    pub(crate) fn open(data: &Path) -> FleetParents {
+        let path = data.join(FILE);
+        FleetParents { table: Arc::default(), list: watch::Sender::new(read_file(&path)), path }
+    }
+
+    /// Takes the list of an orchestrator.
+    pub(crate) fn learn(&self, parents: Vec<RelayNode>) {
+        self.list.send_replace(Some(parents));
+    }
+
+    /// Takes the list of a neighbour, unless this node has one. So a single node cannot make itself the
+    /// parent of a running fleet.
+    pub(crate) fn learn_from_neighbour(&self, parents: Vec<RelayNode>) {
+        self.list.send_if_modified(|list| {
+            let is_taken = list.is_none() && !parents.is_empty();
+            if is_taken {
+                *list = Some(parents);
+            }
+            is_taken
+        });
+    }
+
+    /// The current list, if the node has one.
+    pub(crate) fn list(&self) -> Option<Vec<RelayNode>> {
+        self.list.borrow().clone()
+    }
+
+    /// Signals each change of the list, and the current list at once.
+    pub(crate) fn changes(&self) -> watch::Receiver<Option<Vec<RelayNode>>> {
+        let mut changes = self.list.subscribe();
+        changes.mark_changed();
+        changes
+    }
+
+    /// Writes the file after each change, one write at a time, until the node ends.
+    pub(crate) async fn keep_stored(self, mut ended: watch::Receiver<bool>) {
+        let mut changes = self.changes();
+        let mut written = read_file(&self.path);
+        loop {
+            tokio::select! {
+                _ = changes.changed() => {}
+                _ = ended.wait_for(|ended| *ended) => return,
+            }
+            let Some(list) = self.list().filter(|list| Some(list) != written.as_ref()) else {
+                continue;
+            };
+            let (path, text) = (self.path.clone(), json::relay_list_to_json(&list));
+            written = Some(list);
+            let write = move || {
+                if let Err(why) = private_file::replace(&path, &text) {
+                    tracing::warn!(path = %path.display(), %why, "cannot store the cache's parents");
+                }
+            };
+            // Fails only while the runtime ends.
+            let _ = tokio::task::spawn_blocking(write).await;
+        }
+    }
+}
+
+/// The list in the file; `None` if the file is missing or damaged, as the list can be learned again.
+fn read_file(path: &Path) -> Option<Vec<RelayNode>> {
+    json::parent_list_from_json(&std::fs::read(path).ok()?).ok()
+}
+
+/// In the data directory.
+const FILE: &str = "parents.json";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::ids::NodeId;
+
+    #[test]
+    fn the_list_of_a_neighbour_never_replaces_another_one() {
+        let list = |name: &str| {
+            let (node, address) = (NodeId::parse(name).unwrap(), ([127, 0, 0, 1], 7600).into());
+            vec![RelayNode { region: "fra".to_owned(), node, address }]
+        };
+        let data = tempfile::tempdir().unwrap();
+        std::fs::write(data.path().join(FILE), "damaged").unwrap();
+        let parents = FleetParents::open(data.path());
+        parents.learn_from_neighbour(Vec::new());
+        assert_eq!(parents.list(), None);
+        parents.learn_from_neighbour(list("fra1"));
+        parents.learn_from_neighbour(list("fra2"));
+        assert_eq!(parents.list(), Some(list("fra1")));
+        parents.learn(Vec::new());
+        parents.learn_from_neighbour(list("fra2"));
+        assert_eq!(parents.list(), Some(Vec::new()));
+    }
+}

@@ -1,0 +1,154 @@
+//! Serves the miss of another node as its parent. `forward/by_parent.rs` is the other side.
+//!
+//! Invariant: requests of other nodes have keys of their own. So they never wait for a fetch that goes to
+//! another parent, and no node can store a response for the clients of this one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Response;
+use http::header::{HeaderMap, HeaderName};
+use http::uri::PathAndQuery;
+use tokio::time::timeout;
+
+use super::bypass::Bypass;
+use super::parent_query::ParentQuery;
+use super::request::CacheRequest;
+use super::serve::{self, Served};
+use super::state::Cache;
+use super::store::CacheKey;
+use crate::engine::relays::purged::RequiredPurges;
+use crate::model::cache_traffic::CacheResult;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::forward::for_node;
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::parent_headers::{self, ParentResult};
+use crate::proxy::transport::relay_headers::RelayFailure;
+use crate::routing::cache::credentials::Credentials;
+use crate::routing::cache::settings::CacheSettings;
+use crate::routing::cache::unstored::Unstored;
+use crate::routing::table::Matched;
+
+/// How long a parent waits for a purge that the other node has applied. Most arrive within this time.
+const PURGE_WAIT: Duration = Duration::from_millis(100);
+
+/// Fields from which targets build the URLs in their responses.
+const KEYED_FIELDS: [&str; 3] = ["x-forwarded-host", "x-forwarded-proto", "x-forwarded-prefix"];
+
+/// A miss of another node that this node may serve.
+pub(crate) struct ChildRequest {
+    /// The rule, within the sites of the host.
+    pub(crate) route: Arc<ActiveRoute>,
+    /// The target that the other node has chosen, as a place among those of the rule.
+    pub(crate) target: usize,
+    query: ParentQuery,
+    required: RequiredPurges,
+}
+
+impl ChildRequest {
+    /// `None` unless the request is for a parent, and this node's own copy of the rule has a cache and
+    /// allows the target.
+    pub(crate) fn of(exchange: &Exchange) -> Option<ChildRequest> {
+        let headers = &exchange.parts.headers;
+        let query = text(headers, &parent_headers::CACHE)?;
+        let required = RequiredPurges::parse(text(headers, &parent_headers::PURGED)?)?;
+        let (rule, target) = for_node::own_target(exchange)?;
+        let query = ParentQuery::parse(query, &rule.id)?;
+
+        let routes = exchange.worker.routes.load();
+        let matched = Some(Matched { route: &rule, alternative: 0, prefix: None });
+        let mut held = None;
+        let sites = routes.sites(&query.resource.host);
+        let route = routes.with_sites(&sites, &[], matched, &mut held)?.route.clone();
+        let has_cache = route.payload.policy.filters.cache.all().any(|settings| !settings.off);
+        let is_served = has_cache && Bypass::of(exchange).is_none();
+        is_served.then_some(ChildRequest { route, target, query, required })
+    }
+
+    /// Whether this node has applied all purges that the other one has, if necessary after a short wait.
+    /// Otherwise the request must not use the cache.
+    pub(crate) async fn has_purges(&self, exchange: &Exchange) -> bool {
+        let mut applied = exchange.worker.relaying.purges.subscribe();
+        let caught_up = applied.wait_for(|applied| self.required.is_met_by(&applied.positions));
+        matches!(timeout(PURGE_WAIT, caught_up).await, Ok(Ok(_)))
+    }
+
+    /// Responds from the cache, or fetches the response. The exchange has its route and outgoing URL.
+    pub(crate) async fn serve(
+        self,
+        cache: &Arc<Cache>,
+        exchange: &Exchange,
+    ) -> Result<Response<ProxyBody>, RelayFailure> {
+        let ChildRequest { route, target, query, .. } = self;
+        let ParentQuery { ttl, stale_if_error, .. } = query;
+        let request = CacheRequest {
+            key: key_at_parent(&query, exchange),
+            credentials: Credentials::of(&exchange.parts.headers, query.is_authenticated),
+            settings: Arc::new(CacheSettings { ttl, stale_if_error, ..CacheSettings::default() }),
+            set: route.payload.upstreams[target].set,
+            revalidates: query.revalidates,
+            // The other node would not know that a soft purge has made the response stale.
+            allows_stale_while_revalidate: false,
+            resource: query.resource,
+        };
+        let Served { result, target, status, .. } = serve::by_key(cache, exchange, request).await;
+        exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
+        let mut response = result.map_err(reported)?;
+        let result = match status.result {
+            CacheResult::Stale => ParentResult::Stale,
+            CacheResult::Hit | CacheResult::Collapsed => ParentResult::Hit,
+            _ => ParentResult::Miss,
+        };
+        let upstream = target.and_then(|target| route.payload.upstreams.get(target));
+        let value = upstream.and_then(|upstream| result.value(&upstream.known.text));
+        response.headers_mut().insert(parent_headers::CACHE, value.ok_or(RelayFailure::Relay)?);
+        status.append_to(&exchange.worker.node, response.headers_mut());
+        Ok(response)
+    }
+}
+
+/// The hash of the other node's key and of what this node really sends. A node therefore cannot store
+/// the response for one URL under the key of another, or hide it from purges.
+fn key_at_parent(query: &ParentQuery, exchange: &Exchange) -> CacheKey {
+    let mut hasher = blake3::Hasher::new_derive_key("tradewind/cache/parent/v1");
+    let mut add = |part: &[u8]| _ = hasher.update(&part.len().to_le_bytes()).update(part);
+    let (resource, outgoing) = (&query.resource, &exchange.outgoing);
+    add(&query.key.0);
+    add(resource.rule.as_str().as_bytes());
+    add(resource.host.as_bytes());
+    add(resource.path.as_bytes());
+    add(resource.query.as_deref().unwrap_or_default().as_bytes());
+    add(outgoing.host.as_ref().map_or(&[], |host| host.as_bytes()));
+    add(outgoing.uri.path_and_query().map_or("", PathAndQuery::as_str).as_bytes());
+    for name in KEYED_FIELDS {
+        for value in exchange.parts.headers.get_all(name) {
+            add(name.as_bytes());
+            add(value.as_bytes());
+        }
+    }
+    CacheKey(*hasher.finalize().as_bytes())
+}
+
+/// The failure of a fetch as the other node learns it. After one that is `unsent`, it tries the direct way.
+fn reported(failure: Failure) -> RelayFailure {
+    let unsent = matches!(
+        failure,
+        Failure::NoTarget
+            | Failure::NameUnknown
+            | Failure::AddressRefused
+            | Failure::ConnectRefused
+            | Failure::ConnectTimeout
+            | Failure::TlsFailed
+            | Failure::TlsCertificate
+    );
+    match failure {
+        Failure::Overloaded | Failure::Internal => RelayFailure::Relay,
+        failure => RelayFailure::Target { failure, unsent },
+    }
+}
+
+fn text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h str> {
+    headers.get(name)?.to_str().ok()
+}

@@ -1,0 +1,114 @@
+//! The value of `tradewind-cache` in a request: what a parent needs to use its cache.
+//!
+//! A parent cannot derive these from the request, which has passed authentication, rewrites and the
+//! conditions of filters at the first node.
+
+use std::fmt;
+use std::time::Duration;
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+
+use super::store::CacheKey;
+use crate::model::ids::RuleId;
+use crate::model::moment::millis;
+use crate::routing::cache::resource::Resource;
+
+/// Spaces separate the words of the value.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+
+/// A request as the cache of the first node sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ParentQuery {
+    /// The key at the first node.
+    pub(super) key: CacheKey,
+    /// The URL that purges compare.
+    pub(super) resource: Resource,
+    /// Whether the request has `Authorization` or has passed an authentication filter.
+    pub(super) is_authenticated: bool,
+    pub(super) ttl: Option<Duration>,
+    pub(super) stale_if_error: Option<Duration>,
+    /// Whether an unsafe request has changed the resource, so that even a fresh entry is revalidated.
+    pub(super) revalidates: bool,
+}
+
+impl ParentQuery {
+    /// Parses the value for a request of this rule. Words of later releases are ignored.
+    pub(super) fn parse(text: &str, rule: &RuleId) -> Option<ParentQuery> {
+        let word = |name: &str| {
+            let mut words = text.split(' ').map(|word| word.split_once('=').unwrap_or((word, "")));
+            words.find(|(known, _)| *known == name).map(|(_, value)| value)
+        };
+        let decoded = |name: &str| percent_decode_str(word(name)?).decode_utf8().ok();
+        let time =
+            |name: &str| word(name).map(|it| it.parse().map(Duration::from_millis)).transpose();
+        let (host, path, query) = (decoded("host")?, decoded("path")?, decoded("query")?);
+        Some(ParentQuery {
+            key: CacheKey(*blake3::Hash::from_hex(word("key")?).ok()?.as_bytes()),
+            resource: Resource::new(rule.clone(), &host, &path, Some(&*query)),
+            is_authenticated: word("authenticated").is_some(),
+            ttl: time("ttl").ok()?,
+            stale_if_error: time("stale-if-error").ok()?,
+            revalidates: word("revalidate").is_some(),
+        })
+    }
+}
+
+impl fmt::Display for ParentQuery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Resource { host, path, query, .. } = &self.resource;
+        write!(f, "key={}", blake3::Hash::from_bytes(self.key.0))?;
+        let query = query.as_deref().unwrap_or_default();
+        for (name, text) in [("host", &**host), ("path", &**path), ("query", query)] {
+            write!(f, " {name}={}", utf8_percent_encode(text, ESCAPED))?;
+        }
+        for (name, time) in [("ttl", self.ttl), ("stale-if-error", self.stale_if_error)] {
+            if let Some(time) = time {
+                write!(f, " {name}={}", millis(time))?;
+            }
+        }
+        if self.is_authenticated {
+            f.write_str(" authenticated")?;
+        }
+        if self.revalidates {
+            f.write_str(" revalidate")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_is_read_as_it_is_written_whatever_its_url_contains() {
+        let rule = RuleId::parse("shop").unwrap();
+        let plain = ParentQuery {
+            key: CacheKey([7; 32]),
+            resource: Resource::new(rule.clone(), "shop.test", "/", None),
+            is_authenticated: false,
+            ttl: None,
+            stale_if_error: None,
+            revalidates: false,
+        };
+        let odd =
+            Resource::new(rule.clone(), "", "/ä%20 authenticated ttl=5\n", Some("a=b revalidate"));
+        let full = ParentQuery {
+            is_authenticated: true,
+            ttl: Some(Duration::from_secs(5)),
+            stale_if_error: Some(Duration::ZERO),
+            revalidates: true,
+            ..plain.clone()
+        };
+        for query in [plain.clone(), ParentQuery { resource: odd, ..plain.clone() }, full] {
+            let text = query.to_string();
+            assert!(text.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{text}");
+            assert_eq!(ParentQuery::parse(&format!("{text} later=1"), &rule), Some(query));
+        }
+        let text = plain.to_string();
+        for wrong in [text.replace("key=07", "key="), text.replace("path", "x"), text + " ttl=soon"]
+        {
+            assert_eq!(ParentQuery::parse(&wrong, &rule), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Applies `routing::parents` to one target of a rule, for fetches and for `explain`.
+
+use std::sync::Arc;
+
+use crate::model::moment::Moment;
+use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::upstream::parents::{Parent, Parents};
+use crate::routing::cache::settings::ParentChoice;
+use crate::routing::hash;
+use crate::routing::parents::{NoParent, Placement, RegionChoice};
+
+/// The parents that may serve one target of a rule.
+pub(crate) struct TargetParents<'a> {
+    parents: &'a Parents,
+    own_region: &'a str,
+    route: &'a ActiveRoute,
+    index: usize,
+    choice: &'a ParentChoice,
+    /// The regions that have parents, and that `balance.regions` allows for this node.
+    regions: Vec<&'a str>,
+}
+
+impl<'a> TargetParents<'a> {
+    pub(crate) fn new(
+        parents: &'a Parents,
+        own_region: &'a str,
+        route: &'a ActiveRoute,
+        index: usize,
+        choice: &'a ParentChoice,
+    ) -> TargetParents<'a> {
+        let rule = &route.rule;
+        let target_region = target_region(route, index);
+        // A parent would refuse a target that its own region must not use.
+        let is_allowed = |region: &&str| {
+            rule.allows_region(own_region, region) && rule.allows_region(region, target_region)
+        };
+        let regions = parents.regions().filter(is_allowed).collect();
+        TargetParents { parents, own_region, route, index, choice, regions }
+    }
+
+    /// The parents that get the misses of a key, in the order in which they are tried; at least one.
+    pub(crate) fn for_key(&self, key: u64, now: Moment) -> Result<Vec<Arc<Parent>>, NoParent> {
+        let region = match self.placement().choose() {
+            RegionChoice::Region(region) => region,
+            RegionChoice::Direct(reason) => return Err(reason),
+            RegionChoice::Nearest => {
+                let learned = &self.route.payload.upstreams[self.index].known.endpoint.learned;
+                learned.round_trips().over_regions().nearest(self.own_region, &self.regions)?
+            }
+        };
+        let parents = self.parents.for_key(region, key, subject(self.route, self.index), now);
+        if parents.is_empty() { Err(NoParent::Unavailable) } else { Ok(parents) }
+    }
+
+    /// The regions whose distance to the target has to be measured now. The caller records the results.
+    pub(super) fn begin_measuring(&self, now: Moment) -> Vec<Arc<str>> {
+        if self.placement().choose() != RegionChoice::Nearest {
+            return Vec::new();
+        }
+        let learned = &self.route.payload.upstreams[self.index].known.endpoint.learned;
+        learned.round_trips().over_regions().begin_measuring(&self.regions, now)
+    }
+
+    fn placement(&self) -> Placement<'_> {
+        let address = &self.route.payload.upstreams[self.index].known.endpoint.address;
+        Placement {
+            choice: self.choice,
+            target_region: target_region(self.route, self.index),
+            via: address.via.as_deref(),
+            regions: &self.regions,
+        }
+    }
+}
+
+/// A hash of a rule and one of its targets, under which the refusals of parents are remembered.
+pub(super) fn subject(route: &ActiveRoute, index: usize) -> u64 {
+    hash::identity(route.id.as_str().as_bytes()) ^ route.payload.upstreams[index].known.identity
+}
+
+fn target_region(route: &ActiveRoute, index: usize) -> &str {
+    route.rule.targets().get(index).map_or("", |target| &target.region)
+}

@@ -1,0 +1,101 @@
+//! Measures which region's parents are nearest to a target whose own region has none.
+//!
+//! The node asks one parent of each region over the relay protocol, because the peer port of a parent
+//! may be unreachable from other regions. No request of a client waits for that. Cost: one small request
+//! a minute for each region and each such target, while the target has misses.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::header::HOST;
+use http::{HeaderMap, Request};
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::timeout;
+
+use crate::model::ids::RuleId;
+use crate::proxy::exchange::worker::Worker;
+use crate::proxy::forward::parent_choice::subject;
+use crate::proxy::routes::active::{ActiveRoute, TargetState};
+use crate::proxy::transport::body::{Progress, RequestBody};
+use crate::proxy::transport::{parent_headers, relay_headers};
+use crate::proxy::upstream::endpoint::Endpoint;
+use crate::proxy::upstream::http2;
+use crate::proxy::upstream::parents::Parent;
+use crate::routing::parents::Legs;
+
+/// Measures the ways to a target over these regions and the direct way, in the background.
+pub(super) fn measure(
+    worker: &Rc<Worker>,
+    route: &ActiveRoute,
+    index: usize,
+    regions: Vec<Arc<str>>,
+) {
+    let target = route.payload.upstreams[index].known.clone();
+    let (parents, now) = (worker.relaying.parents.load(), worker.clock.now());
+    let mut measurements = JoinSet::new();
+    for region in regions {
+        // All nodes ask the same parent.
+        let asked = parents.for_key(&region, target.identity, subject(route, index), now);
+        let (worker, rule, target) = (worker.clone(), route.id.clone(), target.clone());
+        measurements.spawn_local(async move {
+            let Some(parent) = asked.first() else { return (region, None) };
+            let legs = timeout(MEASURE_TIMEOUT, legs_over(&worker, parent, &rule, &target)).await;
+            (region, legs.ok().flatten())
+        });
+    }
+    let worker = worker.clone();
+    spawn_local(async move {
+        let direct = round_trip(&worker, &target.endpoint).await;
+        let results = measurements.join_all().await;
+        let mut distances = target.endpoint.learned.round_trips().over_regions();
+        distances.record(direct, results, worker.clock.now());
+    });
+}
+
+/// The round trip from this node to an endpoint; `None` if it is unreachable.
+pub(crate) async fn round_trip(worker: &Worker, endpoint: &Endpoint) -> Option<Duration> {
+    // The shorter of two, because a busy thread notices a connection late.
+    let shortest = async {
+        let first = worker.pool.reach(endpoint, None).await.ok()?;
+        Some(first.min(worker.pool.reach(endpoint, None).await.unwrap_or(first)))
+    };
+    let measure = async { timeout(CONNECT_TIMEOUT, shortest).await.ok().flatten() };
+    endpoint.learned.round_trips().own(worker.clock.now(), measure).await
+}
+
+async fn legs_over(
+    worker: &Worker,
+    parent: &Parent,
+    rule: &RuleId,
+    target: &TargetState,
+) -> Option<Legs> {
+    let endpoint = &parent.relay.endpoint;
+    let request = Request::get("/")
+        .header(HOST, "tradewind")
+        .header(relay_headers::RULE, rule.as_str())
+        .header(relay_headers::TARGET, &*target.text)
+        .header(parent_headers::DISTANCE, "1");
+    let body = RequestBody::empty(&Progress::new(worker.clock, Instant::now().into()));
+    let mut request = request.body(body).ok()?;
+    http2::rewrite(&mut request, &HeaderMap::new(), endpoint.address.scheme);
+    let mut lease = match worker.pool.kept(endpoint, false, true, Instant::now()) {
+        Some(lease) => lease,
+        None => {
+            let opened = worker.pool.open(endpoint, false).await;
+            opened.inspect_err(|_| parent.relay.note_failure()).ok()?.0
+        }
+    };
+    lease.begin_http2(request);
+    let head = poll_fn(|cx| lease.poll_head(cx)).await.ok()?;
+    lease.give_back();
+    let micros = head.headers().get(parent_headers::DISTANCE)?.to_str().ok()?.parse().ok()?;
+    let to_target = Duration::from_micros(micros).min(CONNECT_TIMEOUT);
+    Some(Legs { to_parent: round_trip(worker, endpoint).await?, to_target })
+}
+
+/// For two connections to the other side of the world.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// For a new connection to the parent, its measurement, and the measurement of the way to it.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(4);

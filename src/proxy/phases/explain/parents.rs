@@ -1,0 +1,60 @@
+//! Explains which parent would get a miss of the cache, or why it would go to the target.
+
+use super::routed::NodeState;
+use crate::proxy::cache::store::CacheKey;
+use crate::proxy::forward::parent_choice::TargetParents;
+use crate::proxy::routes::active::ActiveRoute;
+use crate::routing::cache::settings::ParentChoice;
+use crate::routing::hash;
+use crate::routing::parents::NoParent;
+
+/// Different ways of a rule's targets that are described.
+const MAX_WAYS: usize = 8;
+
+/// One sentence for each way that a miss can take. None in a fleet that neither has nor names parents.
+pub(super) fn describe(
+    route: &ActiveRoute,
+    choice: &ParentChoice,
+    key: CacheKey,
+    node: NodeState<'_>,
+) -> Vec<String> {
+    if node.parents.is_empty() && !matches!(choice, ParentChoice::Region(_)) {
+        return Vec::new();
+    }
+    let usable = route.payload.upstreams.iter().enumerate().filter(|(_, it)| it.weight > 0);
+    // Each way with the first target that takes it.
+    let mut ways: Vec<(String, &str)> = Vec::new();
+    for (index, upstream) in usable {
+        let of_target = TargetParents::new(node.parents, node.region, route, index, choice);
+        let way = match of_target.for_key(hash::identity(&key.0), node.clock.now()) {
+            Ok(parents) => {
+                let names = parents.iter().map(|it| format!("{} in {}", it.node, it.region));
+                format!("goes to the parent {}", names.collect::<Vec<_>>().join(", or else to "))
+            }
+            Err(reason) => format!("uses no parent, because {}", explanation(reason)),
+        };
+        if ways.len() < MAX_WAYS && !ways.iter().any(|(known, _)| *known == way) {
+            ways.push((way, &upstream.known.text));
+        }
+    }
+    match &ways[..] {
+        [(way, _)] => vec![format!("a miss {way}")],
+        ways => ways.iter().map(|(way, target)| format!("a miss for {target} {way}")).collect(),
+    }
+}
+
+fn explanation(reason: NoParent) -> &'static str {
+    match reason {
+        NoParent::Off => "the filter has `parent: none`",
+        NoParent::NoneInRegion => {
+            "no region that `parent`, `via` and `balance.regions` allow has one; \
+             start nodes there with --relay-listen"
+        }
+        NoParent::OtherRegion => "`parent` names a region that cannot reach the target (`via`)",
+        NoParent::Unmeasured => "no parent has reached the target to measure its distance",
+        NoParent::Detour => "the way over the nearest one is a detour from this node",
+        NoParent::Unavailable => {
+            "those of the region are unreachable, are draining or refuse the target; see this node's log"
+        }
+    }
+}

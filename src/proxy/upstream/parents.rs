@@ -1,0 +1,158 @@
+//! The parents of the cache, as traffic threads see them: relays that answer the misses of other nodes.
+//!
+//! The control side (`node/traffic/parents.rs`) publishes the table and sets the state of each parent.
+//! Traffic threads only note their requests, failures and refusals.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::model::ids::NodeId;
+use crate::model::moment::Moment;
+use crate::proxy::upstream::endpoint::Endpoint;
+use crate::proxy::upstream::relays::Relay;
+use crate::proxy::upstream::seen_certificates::SeenCertificates;
+use crate::routing::{hash, parents};
+
+/// The parents that this node knows, by region.
+#[derive(Default)]
+pub(crate) struct Parents(BTreeMap<String, Vec<Arc<Parent>>>);
+
+/// One parent. Behind a load balancer, several nodes answer at its address.
+pub(crate) struct Parent {
+    pub(crate) node: NodeId,
+    pub(crate) region: String,
+    /// Its address and state.
+    pub(crate) relay: Arc<Relay>,
+    /// The nodes that have answered at its address.
+    pub(crate) certificates: Arc<SeenCertificates>,
+    /// The hash of its name.
+    identity: u64,
+    /// When it last answered a probe, in nanoseconds of the clock.
+    answered: AtomicU64,
+    /// Whether a request has asked for a probe since `take_suspected`.
+    is_suspected: AtomicBool,
+    /// Wakes the prober.
+    wake: Arc<Notify>,
+    /// Whether the control side has replaced it, so that it gets no more requests.
+    is_retired: AtomicBool,
+    /// Until when it is not asked for a target of a rule, by the hash of both.
+    refusals: Mutex<BTreeMap<u64, Moment>>,
+}
+
+impl Parents {
+    pub(crate) fn new(all: impl IntoIterator<Item = Arc<Parent>>) -> Parents {
+        let mut parents = Parents::default();
+        for parent in all {
+            parents.0.entry(parent.region.clone()).or_default().push(parent);
+        }
+        parents
+    }
+
+    /// Whether no region has parents.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The regions that have parents, in the order of their names.
+    pub(crate) fn regions(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// The parents of a region that get the misses of a key, in the order in which they are tried.
+    /// `subject` is the hash of the rule and the target.
+    pub(crate) fn for_key(
+        &self,
+        region: &str,
+        key: u64,
+        subject: u64,
+        now: Moment,
+    ) -> Vec<Arc<Parent>> {
+        let all = self.0.get(region).into_iter().flatten();
+        let usable = all.filter(|parent| parent.is_in_service() && !parent.refuses(subject, now));
+        parents::rank(usable, |parent| parent.identity, key).into_iter().cloned().collect()
+    }
+}
+
+impl Parent {
+    /// A parent whose prober waits for `wake`.
+    pub(crate) fn new(
+        node: NodeId,
+        region: String,
+        address: SocketAddr,
+        wake: Arc<Notify>,
+    ) -> Parent {
+        let certificates = Arc::<SeenCertificates>::default();
+        let endpoint = Endpoint::of_parent(address, &region, certificates.clone());
+        Parent {
+            relay: Arc::new(Relay::new(node.as_str().into(), endpoint, address)),
+            identity: hash::identity(node.as_str().as_bytes()),
+            node,
+            region,
+            certificates,
+            answered: AtomicU64::new(0),
+            is_suspected: AtomicBool::new(false),
+            wake,
+            is_retired: AtomicBool::new(false),
+            refusals: Mutex::default(),
+        }
+    }
+
+    /// Whether it may get requests.
+    pub(crate) fn is_in_service(&self) -> bool {
+        self.relay.is_reachable() && !self.relay.is_draining() && !self.is_retired.load(SeqCst)
+    }
+
+    /// No request that begins from now on uses it, even with a table that was loaded earlier.
+    pub(crate) fn retire(&self) {
+        self.is_retired.store(true, SeqCst);
+    }
+
+    /// It has answered a probe.
+    pub(crate) fn note_answer(&self, now: Moment) {
+        self.answered.store(now.as_nanos(), Relaxed);
+    }
+
+    /// Whether it has answered a probe after this moment.
+    pub(crate) fn has_answered_since(&self, moment: Moment) -> bool {
+        self.answered.load(Relaxed) > moment.as_nanos()
+    }
+
+    /// Asks for a probe at once, because a request has been waiting for the parent.
+    pub(crate) fn suspect(&self) {
+        if !self.is_suspected.swap(true, Relaxed) {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Whether a request has asked for a probe since the last call.
+    pub(crate) fn take_suspected(&self) -> bool {
+        self.is_suspected.swap(false, Relaxed)
+    }
+
+    /// It does not serve this target of this rule, or cannot reach it. It is not asked for a while.
+    pub(crate) fn note_refusal(&self, subject: u64, now: Moment) {
+        let mut refusals = self.refusals();
+        refusals.retain(|_, until| now < *until);
+        if refusals.len() < MAX_REFUSALS {
+            refusals.insert(subject, now + REFUSAL_LIFETIME);
+        }
+    }
+
+    fn refuses(&self, subject: u64, now: Moment) -> bool {
+        self.refusals().get(&subject).is_some_and(|until| now < *until)
+    }
+
+    fn refusals(&self) -> MutexGuard<'_, BTreeMap<u64, Moment>> {
+        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How long a parent is not asked for a target that it has refused. Asking costs a round trip.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(30);
+/// Refusals that are remembered of one parent.
+const MAX_REFUSALS: usize = 256;

@@ -1,0 +1,160 @@
+#!/usr/bin/env python3
+"""Simultaneous misses at all nodes of a fleet are one request at the target.
+
+    tests/system/parents.py target/release/tradewind [--nodes 20] [--requests 1000]
+
+The nodes are in four regions, and four of those in the target's region are parents. The target holds
+its response until all requests have been sent. The same holds while no orchestrator runs, and after a
+parent was killed. With `parent: none`, the target gets one request per node. Everything listens on loopback.
+"""
+
+import argparse
+import collections
+import http.server
+import json
+import pathlib
+import socket
+import tempfile
+import threading
+import time
+import urllib.request
+from typing import ClassVar
+
+from groups import HTTP, Fleet, is_ready, require, wait_for
+
+REGIONS = ["fra", "iad", "sin", "syd"]
+PARENTS = 4
+BODY = b"x" * 10_000
+# How long the target works on a response after the last request was sent.
+RESPONSE_TIME = 1.0
+
+Node = collections.namedtuple("Node", "process traffic peer")
+
+
+class Target(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    requests: ClassVar[list] = []
+    may_respond = threading.Event()
+
+    def do_GET(self):
+        self.requests.append(self.path)
+        self.may_respond.wait(30)
+        self.send_response(200)
+        self.send_header("cache-control", "max-age=600")
+        self.send_header("content-length", str(len(BODY)))
+        self.end_headers()
+        self.wfile.write(BODY)
+
+    def log_message(self, *_):
+        pass
+
+
+class TargetServer(http.server.ThreadingHTTPServer):
+    request_queue_size = 128
+
+
+def command(fleet, *arguments):
+    result = fleet.run("orchestrator", *arguments)
+    require(result.returncode == 0, f"{arguments}: {result.stderr}")
+    return result.stdout.strip()
+
+
+def start_node(fleet, name, is_parent):
+    token = command(fleet, "join-token", "--id", name, "--region", name[:3])
+    traffic, peer, relay = (next(fleet.ports) for _ in range(3))
+    arguments = [
+        fleet.binary, "node", "--data", fleet.home / name, "--join", token, "--traffic-threads", "2",
+        "--listen", f"127.0.0.1:{traffic}", "--peer-listen", f"127.0.0.1:{peer}",
+    ]  # fmt: skip
+    if is_parent:
+        arguments += ["--relay-listen", f"127.0.0.1:{relay}"]
+    node = Node(fleet.spawn(name, arguments), traffic, peer)
+    wait_for(f"{name} is ready", lambda: is_ready(peer))
+    return node
+
+
+def known_parents(fleet, node):
+    token = (fleet.home / "orchestrator" / "operator.token").read_text().strip()
+    url = f"http://127.0.0.1:{node.peer}/v1/parents"
+    request = urllib.request.Request(url, headers={"authorization": f"Bearer {token}"})
+    with HTTP.open(request, timeout=10) as response:
+        return json.load(response)
+
+
+def apply_rules(fleet, port):
+    for name, parent in [("shop", "auto"), ("direct", "none")]:
+        data = {
+            "match": {"hosts": [f"{name}.test"]},
+            "filters": [{"cache": {"parent": parent}}],
+            "targets": [{"url": f"http://127.0.0.1:{port}", "region": REGIONS[0]}],
+        }
+        file = fleet.home / f"{name}.json"
+        file.write_text(json.dumps({"id": name, "data": data}))
+        command(fleet, "apply", "-f", file, "--wait=all")
+
+
+def miss_at_once(nodes, count, host, path):
+    """Returns the number of requests at the target, and the parent that Cache-Status names."""
+    Target.may_respond.clear()
+    ports = [node.traffic for node in nodes.values()]
+    clients = [socket.create_connection(("127.0.0.1", ports[at % len(ports)]), 60) for at in range(count)]
+    for client in clients:
+        client.sendall(f"GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n".encode())
+    time.sleep(RESPONSE_TIME)
+    Target.may_respond.set()
+    for client in clients:
+        with client, client.makefile("rb") as stream:
+            head, _, body = stream.read().partition(b"\r\n\r\n")
+        require(head.startswith(b"HTTP/1.1 200") and body == BODY, f"a response is wrong: {head}")
+    asked = Target.requests.count(path)
+    print(f"{path}: {count} misses at {len(nodes)} nodes, {asked} at the target")
+    return asked, head.decode().partition('cache-status: "')[2].partition('"')[0]
+
+
+def run(fleet, options):
+    target = TargetServer(("127.0.0.1", 0), Target)
+    threading.Thread(target=target.serve_forever, daemon=True).start()
+    fleet.start_orchestrator("orchestrator", [])
+    nodes = {}
+    for number in range(options.nodes):
+        rank, region = divmod(number, len(REGIONS))
+        name = f"{REGIONS[region]}{rank}"
+        nodes[name] = start_node(fleet, name, region == 0 and rank < PARENTS)
+    wait_for(
+        "all nodes know the parents",
+        lambda: all(len(known_parents(fleet, node)) == PARENTS for node in nodes.values()),
+    )
+    apply_rules(fleet, target.server_port)
+
+    asked, _ = miss_at_once(nodes, options.requests, "direct.test", "/without-parents")
+    require(asked == len(nodes), "without parents, each node asks the target once")
+    asked, _ = miss_at_once(nodes, options.requests, "shop.test", "/with-parents")
+    require(asked == 1, "the target is asked once")
+    fleet.end(fleet.orchestrators["orchestrator"][0])
+    asked, parent = miss_at_once(nodes, options.requests, "shop.test", "/without-orchestrator")
+    require(asked == 1, "the target is asked once while no orchestrator runs")
+    fleet.end(nodes.pop(parent).process, kill=True)
+    for number in range(PARENTS):
+        asked, _ = miss_at_once(nodes, options.requests, "shop.test", f"/after-a-crash/{number}")
+        require(asked == 1, "the target is asked once after a parent was killed")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("binary", type=pathlib.Path)
+    parser.add_argument("--nodes", type=int, default=20, help="at least 13")
+    parser.add_argument("--requests", type=int, default=1000)
+    parser.add_argument("--first-port", type=int, default=24000)
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as home:
+        fleet = Fleet(options.binary.resolve(), pathlib.Path(home), options.first_port)
+        try:
+            run(fleet, options)
+        finally:
+            for process in list(fleet.processes):
+                fleet.end(process, kill=True)
+    print("passed")
+
+
+if __name__ == "__main__":
+    main()
