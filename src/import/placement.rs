@@ -27,7 +27,7 @@ pub(super) enum Regions {
 }
 
 impl Placement {
-    pub(super) fn has_pools(&self) -> bool {
+    pub(crate) fn has_pools(&self) -> bool {
         self.pools.is_some()
     }
 

@@ -8,9 +8,11 @@ use serde_json::{Value, json};
 
 use super::draft::Draft;
 use super::missing::Note;
-use super::translation::Imported;
+use super::placement::Placement;
+use super::translation::{Import, Imported};
 use super::weights::{Set, scaled};
 use crate::model::limits::TARGETS_PER_RULE;
+use crate::model::rule::Action;
 use crate::wire::rules::document::ParsedRule;
 
 /// The longest part of a pool's name that is taken from the name of a service.
@@ -69,6 +71,27 @@ impl<'a> Pools<'a> {
             pool_rule(&id, &format!("{}/{}", self.name, set.service), set)
         };
         self.services.values().filter_map(rule).collect()
+    }
+}
+
+/// Makes some pool rules again. `changed` gets the service of each pool, and returns its new targets.
+pub(super) fn refresh(
+    import: &mut Import,
+    placement: &Placement,
+    changed: impl Fn(&str) -> Option<Set>,
+) {
+    let Some(pools) = &placement.pools else { return };
+    let refreshed = |rule: &ParsedRule| {
+        let Action::Pool(pool) = &rule.rule.action else { return None };
+        let name = pool.name.as_str();
+        let mut set = changed(name.strip_prefix(pools.as_str())?.strip_prefix('/')?)?;
+        placement.locate(&mut set);
+        pool_rule(rule.id.as_str(), name, &set)
+    };
+    for one in &mut import.rules {
+        if let Some(new) = refreshed(&one.rule) {
+            *one = new;
+        }
     }
 }
 

@@ -14,4 +14,5 @@ mod api;
 mod api_tls;
 mod exec_plugin;
 mod health;
+mod held_rules;
 mod releases;

@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::health::Health;
+use super::held_rules::HeldRules;
 use super::node_writer::NodeWriter;
 use super::releases::Releases;
 use crate::console::client::{Client, Stored, Write};
@@ -20,9 +19,9 @@ use crate::console::failure::Failure;
 use crate::import::translation::{Import, Imported};
 use crate::model::ids::RuleId;
 use crate::model::readiness::is_drain_rule_id;
-use crate::model::rule::Action;
 use crate::model::sync_source::{Marker, SourceKind, SyncSource};
-use crate::wire::rules::document::{ParsedRule, decode_rule_data};
+use crate::wire::rules::document::ParsedRule;
+use crate::wire::rules::pools::is_pool;
 use crate::wire::sync_source::{fingerprint, marker_rule};
 
 /// Where rules come from.
@@ -64,6 +63,8 @@ pub(crate) struct Prefix {
     /// Where pools are written while no orchestrator answers.
     nodes: Option<NodeWriter>,
     releases: Releases,
+    /// Only after a write that succeeded, and only with pools.
+    held: Option<HeldRules>,
     /// The notes that were logged: each is logged once.
     logged_notes: BTreeSet<String>,
     /// Ends with the process.
@@ -139,6 +140,7 @@ impl Prefix {
             has_started: false,
             nodes,
             releases: Releases::default(),
+            held: None,
             logged_notes: BTreeSet::new(),
             _lock: lock,
         })
@@ -187,6 +189,7 @@ impl Prefix {
         let Some(nodes) = &mut self.nodes else { return Failure::failed(NO_ORCHESTRATOR) };
         if !nodes.is_in_outage() {
             nodes.begin_outage(&self.shared.client);
+            self.held = None;
         }
         match nodes.write(import, &self.mark).await {
             Ok(()) => Failure::failed(format!("{NO_ORCHESTRATOR}, so only pools are kept current")),
@@ -223,20 +226,21 @@ impl Prefix {
     }
 
     async fn write(&mut self, import: &Import, scope: Scope) -> Result<(), NotWritten> {
-        let mut held =
-            self.shared.client.list(&self.shared.text).await.map_err(NotWritten::Failed)?;
-        // Drains belong to operators, whatever the prefix is.
-        held.retain(|rule| !is_drain_rule_id(&rule.id));
-        if self.shared.sends_heartbeats() {
-            held.retain(|rule| rule.id != self.heartbeat_marker.as_str());
-        }
-        let marked = self.check_mark(&held)?;
+        let (held, mut writes) = if let Some(found) = self.changed_pools(import) {
+            found
+        } else {
+            let held = self.list().await.map_err(NotWritten::Failed)?;
+            let writes = self.differences(import, &held.rules, scope);
+            (held, writes)
+        };
+        let marked = self.check_mark(&held.rules)?;
         let is_marked = marked.is_some_and(|mark| mark.data.as_ref() == Some(&self.mark.data));
+        let has_pools = import.rules.iter().any(Imported::is_pool);
         if scope == Scope::Pools && !is_marked {
             return Ok(());
         }
-        let mut writes = self.differences(import, &held, scope);
         if writes.is_empty() && is_marked {
+            self.held = has_pools.then_some(held);
             return Ok(());
         }
         let mark = Write::new(self.mark.id.clone(), Some(self.mark.data.clone()));
@@ -260,7 +264,34 @@ impl Prefix {
             let cause = "a pool that was written at a node has not been adopted yet";
             return Err(NotWritten::Failed(Failure::failed(cause)));
         }
+        if has_pools {
+            self.held = held.after(&writes, &applied);
+        }
         Ok(())
+    }
+
+    async fn list(&self) -> Result<HeldRules, Failure> {
+        let mut held = self.shared.client.list(&self.shared.text).await?;
+        // Drains belong to operators, whatever the prefix is.
+        held.retain(|rule| !is_drain_rule_id(&rule.id));
+        if self.shared.sends_heartbeats() {
+            held.retain(|rule| rule.id != self.heartbeat_marker.as_str());
+        }
+        Ok(HeldRules::listed(held))
+    }
+
+    /// The rules after the last write, and the writes since then, if these only change pools. They
+    /// expect no version, because a replica has often written the same already.
+    fn changed_pools(&mut self, import: &Import) -> Option<(HeldRules, Vec<Write>)> {
+        let held = self.held.take().filter(HeldRules::is_recent)?;
+        let mut writes = self.differences(import, &held.rules, Scope::All);
+        for write in &mut writes {
+            if write.expected == Some(0) || !write.data.as_deref().is_some_and(is_pool) {
+                return None;
+            }
+            write.expected = None;
+        }
+        Some((held, writes))
     }
 
     /// The writes that make the held rules equal to the import.
@@ -283,10 +314,7 @@ impl Prefix {
         }
         for rule in held.values() {
             let Some(id) = RuleId::parse(&rule.id) else { continue };
-            let is_pool = |data: &Bytes| {
-                decode_rule_data(data).is_ok_and(|rule| matches!(rule.action, Action::Pool(_)))
-            };
-            if scope == Scope::All || rule.data.as_ref().is_some_and(is_pool) {
+            if scope == Scope::All || rule.data.as_deref().is_some_and(is_pool) {
                 let version = self.overtaking_version(&id, rule.version);
                 writes.push(Write {
                     expected: Some(rule.version),

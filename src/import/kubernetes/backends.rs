@@ -8,7 +8,9 @@ use super::listeners::Condition;
 use super::objects::{Cluster, Object, list};
 use crate::import::draft::Draft;
 use crate::import::missing::Note;
-use crate::import::pools::segment;
+use crate::import::placement::Placement;
+use crate::import::pools::{refresh, segment};
+use crate::import::translation::Import;
 use crate::import::weights::Set;
 
 /// Where references of a route lead.
@@ -156,6 +158,27 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
         }
     }
     backends.sets
+}
+
+/// Makes the pools of some Services again, after nothing but their endpoints has changed.
+pub(crate) fn refresh_pools(
+    import: &mut Import,
+    services: &BTreeSet<(String, String)>,
+    cluster: &Cluster,
+    placement: &Placement,
+) {
+    refresh(import, placement, |identity| {
+        let mut parts = identity.split('/');
+        let (namespace, name) = (parts.next()?, parts.next()?);
+        if !services.contains(&(namespace.to_owned(), name.to_owned())) {
+            return None;
+        }
+        let port = &json!(parts.next()?.parse::<u64>().ok()?);
+        let scheme = parts.next().unwrap_or("http");
+        let mut backends = Backends::new();
+        backends.add(&Reference { namespace, name, port, weight: 1, scheme }, cluster);
+        backends.sets.pop()
+    });
 }
 
 fn is_tcp(port: &Value) -> bool {

@@ -26,6 +26,7 @@ mod selectors;
 mod served;
 mod traefik_objects;
 
+pub(crate) use backends::refresh_pools;
 pub(crate) use gateways::{Gateways, is_named};
 pub(crate) use listeners::{Condition, Parent};
 pub(crate) use objects::{Cluster, Key, Object, list};

@@ -117,7 +117,7 @@ impl Object {
     }
 
     /// The namespace and name of the Service, if this is an EndpointSlice.
-    fn service_of_slice(&self) -> Option<(String, String)> {
+    pub(crate) fn service_of_slice(&self) -> Option<(String, String)> {
         let name = self.body["metadata"]["labels"]["kubernetes.io/service-name"].as_str()?;
         (self.key.0 == "EndpointSlice").then(|| (self.namespace().to_owned(), name.to_owned()))
     }

@@ -11,6 +11,7 @@ mod kubeconfig;
 mod secrets;
 mod status;
 mod status_writer;
+mod translator;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -26,6 +27,7 @@ pub(crate) use self::duties::Duties;
 use self::entrances::Entrances;
 use self::status::{Outcome, patches};
 use self::status_writer::StatusWriter;
+use self::translator::Translator;
 use self::watch::{Change, RESOURCES, watch};
 use super::api::Api;
 use super::health::Activity;
@@ -87,12 +89,14 @@ impl Kubernetes {
         let controller = Some(self.controller.clone());
         let mut cluster = Cluster::for_controller(controller);
         let mut listed = BTreeSet::new();
+        let mut translator = Translator::default();
         let (mut next_comparison, mut logged) = (RESYNC_INTERVAL, String::new());
         // Since when nodes are awaited.
         let mut pending = None;
         let mut has_started = false;
         loop {
             for change in next_batch(&mut changes, next_comparison).await {
+                translator.note(&change, &cluster);
                 change.apply(&mut cluster, &mut listed);
             }
             // Half of the objects would delete the rules of the others.
@@ -105,8 +109,8 @@ impl Kubernetes {
                 return failure;
             }
             let choices = entrances.update(&cluster);
-            let mut outcome = outcome(&cluster, choices, ids);
-            next_comparison = match write_rules(prefix, &outcome).await {
+            let outcome = translator.update(&cluster, choices, ids);
+            next_comparison = match write_rules(prefix, outcome).await {
                 Ok(is_in_force) => {
                     health.works(Activity::Updating);
                     outcome.secret_faults = duties.update(&cluster, choices);
@@ -115,7 +119,7 @@ impl Kubernetes {
                     // Nodes usually have the rules in a moment, and no status reports so short a
                     // delay.
                     if pending.is_none_or(|since| at.saturating_sub(since) > PENDING_MS) {
-                        statuses.send_replace(patches(&cluster, &outcome, is_in_force, &time(at)));
+                        statuses.send_replace(patches(&cluster, outcome, is_in_force, &time(at)));
                     }
                     if is_in_force { RESYNC_INTERVAL } else { POLL_INTERVAL }
                 }
