@@ -133,6 +133,12 @@ impl PurgeEffects {
         self.progress.publish(applied);
     }
 
+    /// This process gets no more purges. After a hand-over it still finishes requests, while its
+    /// successor confirms purges in the name of the node.
+    pub(super) fn end(&self) {
+        self.cache.empty();
+    }
+
     fn refuse(&mut self, request: u64, why: PurgeRefused) {
         if let Some(reply) = self.waiting.remove(&request) {
             // The caller may have given up.

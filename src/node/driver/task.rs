@@ -89,6 +89,7 @@ impl Driver {
     /// Closes the stream, and the disk after it has stored everything pending.
     async fn end(mut self, done: Option<(End, oneshot::Sender<()>)>) {
         let (end, done) = done.map_or((End::Replaced, None), |(end, done)| (end, Some(done)));
+        self.purges.end();
         self.follow.stop(end).await;
         // Don't wait for a disk that hangs: acknowledged writes are stored already.
         let _ = tokio::time::timeout(DISK_DEADLINE, self.disk.end()).await;

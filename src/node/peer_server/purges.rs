@@ -41,16 +41,21 @@ pub(super) async fn purge(
     Extension(caller): Extension<Caller>,
     body: Bytes,
 ) -> Response {
-    let request = match read_request(&caller, &body) {
+    let mut request = match read_request(&caller, &body) {
         Ok(request) => request,
         Err(response) => return *response,
     };
+    let began = server.clock.now();
     let purged = match server.orchestrators.purge(&request).await {
         Some(purged) => {
             wait_until_applied(&server, purged.receipt).await;
             Ok(purged)
         }
-        None => issue_here(&server, request).await,
+        None => {
+            let spent = server.clock.now().since(began);
+            request.wait = request.wait.map(|wait| wait.saturating_sub(spent).max(wait / 10));
+            issue_here(&server, request).await
+        }
     };
     let refuse = |code, why: PurgeRefused| {
         problem::response(StatusCode::SERVICE_UNAVAILABLE, code, &why.to_string())

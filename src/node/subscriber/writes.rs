@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -42,6 +42,8 @@ pub(crate) struct Orchestrators {
     token: Option<MetadataValue<Ascii>>,
     connector: Connector,
     membership: Membership,
+    /// The URL and the connection of the last purge. Programs may purge many times a second.
+    purge_connection: Arc<ArcSwapOption<(String, Channel)>>,
 }
 
 /// The outcome of a forwarded write.
@@ -110,7 +112,14 @@ impl Orchestrators {
     ) -> Orchestrators {
         let known = configured.iter().map(|url| Arc::from(url.as_str())).collect();
         let (known, membership) = (Arc::new(ArcSwap::from_pointee(known)), Membership::new());
-        Orchestrators { configured: Arc::new(configured), known, token, connector, membership }
+        Orchestrators {
+            configured: Arc::new(configured),
+            known,
+            token,
+            connector,
+            membership,
+            purge_connection: Arc::default(),
+        }
     }
 
     /// The URL and the token for one of them, and what connects to it.
@@ -209,7 +218,21 @@ impl Orchestrators {
 
     /// Passes purges on to the orchestrator that the node follows; none if it does not confirm them.
     pub(crate) async fn purge(&self, request: &PurgeRequest) -> Option<Purged> {
-        let (_, channel) = self.connect_followed().await?;
+        // A purge that waits needs a checked connection: its timeout is too long to find a dead one.
+        let kept = self.purge_connection.load_full().filter(|_| request.wait.is_none());
+        if let Some((url, channel)) = kept.as_deref()
+            && self.followed().as_ref() == Some(url)
+            && let Some(purged) = self.purge_at(channel.clone(), request).await
+        {
+            return Some(purged);
+        }
+        self.purge_connection.store(None);
+        let (url, channel) = self.connect_followed().await?;
+        self.purge_connection.store(Some(Arc::new((url, channel.clone()))));
+        self.purge_at(channel, request).await
+    }
+
+    async fn purge_at(&self, channel: Channel, request: &PurgeRequest) -> Option<Purged> {
         let mut client = PurgeServiceClient::new(channel);
         let call = client.purge(self.request(request.forwarded()));
         let answer = tokio::time::timeout(PURGE_TIMEOUT + request.wait.unwrap_or_default(), call);

@@ -28,6 +28,7 @@ use crate::wire::proto::{
     ApplyRulesRequest, GetRuleHistoryRequest, GetRuleRequest, PutRuleRequest, RecoverRequest,
     RuleWrite,
 };
+use crate::wire::purges::request::PurgeRequest;
 
 /// A single member of etcd, at free ports.
 struct Etcd {
@@ -124,6 +125,26 @@ async fn version(client: &mut RuleServiceClient<Channel>, id: &str) -> u64 {
 
 async fn reaches(client: &mut RuleServiceClient<Channel>, id: &str, wanted: u64) {
     eventually(async { while version(client, id).await < wanted {} }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs etcd"]
+async fn etcd_colleagues_exchange_purges_also_those_from_before_their_start() {
+    let purge = async |orchestrator: &Orchestrator| {
+        let request = PurgeRequest::from_json(br#"{"urls": ["http://a.example/"]}"#).unwrap();
+        let shared = orchestrator.shared();
+        shared.purges.issue(request, &shared.fleet).await.unwrap();
+    };
+    let etcd = Etcd::start().await;
+    let one = etcd.orchestrator("one").await;
+    purge(&one).await;
+    let two = etcd.orchestrator("two").await;
+    purge(&two).await;
+    purge(&one).await;
+    for orchestrator in [&one, &two] {
+        let mut logs = orchestrator.shared().purges.subscribe();
+        drop(eventually(logs.wait_for(|logs| logs.recent(10).len() == 3)).await.unwrap());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -155,4 +155,17 @@ impl World {
         self.counts.lost += u64::from(lost || cut);
         !(lost || cut)
     }
+
+    /// One way, with a little jitter: cities on a circle, 15 ms a step, 0.2 ms within one.
+    pub(super) fn distance(&mut self, a: usize, b: usize) -> Duration {
+        let (a, b) = (self.nodes[a].city, self.nodes[b].city);
+        let steps = a.abs_diff(b).min(self.options.cities - a.abs_diff(b));
+        let base = Duration::from_micros(200) + MS * 15 * u32::try_from(steps).unwrap();
+        base.mul_f64(self.rng.random_range(1.0..1.1))
+    }
+
+    pub(super) fn distance_to_authority(&mut self, a: usize) -> Duration {
+        let steps = self.nodes[a].city.min(self.options.cities - self.nodes[a].city);
+        MS + MS * 15 * u32::try_from(steps).unwrap()
+    }
 }
