@@ -13,6 +13,9 @@ use crate::model::plural::plural;
 use crate::schema::quantity::parse_duration;
 use crate::wire::purges::request::PurgeFields;
 
+/// The next step if the orchestrator does not take a purge.
+const AT_A_NODE: &str = "purge at any node instead: add --node http://HOST:7500";
+
 #[derive(Debug, Args)]
 pub(crate) struct PurgeArguments {
     /// Purge these URLs, for all schemes, ports and variants. A URL without a query covers all its
@@ -67,7 +70,7 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
         Some(node) => node.json(Method::POST, "/v1/purge", Some(&json!(fields))).await?,
         None => {
             let orchestrator = client.fleet.connect_to_write().await.map_err(suggest_node)?;
-            orchestrator.purge(fields).await?.json()
+            orchestrator.purge(fields).await.map_err(|failure| failure.or_next(AT_A_NODE))?.json()
         }
     };
     output::print(client.fleet.output, &answer, || summary(request.purges.len(), &answer))?;
@@ -106,7 +109,7 @@ fn suggest_node(failure: Failure) -> Failure {
     if failure.is_usage() {
         return failure;
     }
-    failure.next("purge at any node instead: add --node http://HOST:7500")
+    failure.next(AT_A_NODE)
 }
 
 fn summary(purges: usize, answer: &Value) -> String {

@@ -69,7 +69,7 @@ impl Journal {
 }
 
 fn framed(records: &[Vec<u8>]) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(records.iter().map(|it| HEADER_BYTES + it.len()).sum());
     for record in records {
         bytes.extend_from_slice(&u32::try_from(record.len()).unwrap_or(u32::MAX).to_be_bytes());
         bytes.extend_from_slice(&blake3::hash(record).as_bytes()[..8]);

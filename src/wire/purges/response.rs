@@ -17,6 +17,8 @@ use crate::wire::proto::purge::Scope;
 pub(crate) const LISTED_PURGES: usize = 100;
 /// Purges in the document of the dashboard.
 pub(crate) const DASHBOARD_PURGES: usize = 20;
+/// Characters of a path or a tag in a list. The dashboard gets its list every second.
+const MAX_LISTED_CHARACTERS: usize = 300;
 
 /// What became of a request to purge.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +82,11 @@ pub(crate) fn list_message(logs: &PurgeLogs, count: usize) -> proto::ListPurgesR
             && let Some(query) = url.find('?')
         {
             url.replace_range(query.., "?...");
+        }
+        if let Some(Scope::Url(text) | Scope::Prefix(text) | Scope::Tag(text)) = &mut purge.scope
+            && let Some((end, _)) = text.char_indices().nth(MAX_LISTED_CHARACTERS)
+        {
+            text.replace_range(end.., "...");
         }
         proto::ListedPurge {
             purge: Some(purge),
