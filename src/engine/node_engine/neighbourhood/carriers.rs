@@ -14,7 +14,7 @@ const MIN_CARRIERS: usize = 2;
 
 impl Neighbourhood {
     /// A digest of a peer has shown whether its release carries purges.
-    pub(in crate::engine::node_engine) fn note_carrier(&mut self, peer: PeerAddr, carries: bool) {
+    pub(crate) fn note_carrier(&mut self, peer: PeerAddr, carries: bool) {
         if carries {
             self.without_purges.remove(&peer);
         } else if self.active.contains_key(&peer) || self.passive.contains_key(&peer) {
