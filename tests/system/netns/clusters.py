@@ -36,7 +36,6 @@ INGRESSES = {
 }
 LOADED_HOSTS = ("shop.example.com", "near.example.com")
 TERMINATING = {"ready": False, "serving": True, "terminating": True}
-SECONDS_SERVING = 5
 
 
 def report(text):
@@ -135,7 +134,7 @@ def no_cluster_has_pods(control, fra, iad):
     wait_for_own_pods(fra, iad)
 
 
-def pods_are_replaced(cluster, other, when):
+def pods_are_replaced(cluster, other, when, seconds_serving=5):
     """Each pod serves for a while after it has become unready, as with a `preStop` hook."""
     unready = {}
     with load(cluster, other) as results:
@@ -143,13 +142,13 @@ def pods_are_replaced(cluster, other, when):
             cluster.add_pod()
             cluster.set_conditions([pod], **TERMINATING)
             unready[pod] = time.time()
-            time.sleep(SECONDS_SERVING)
+            time.sleep(seconds_serving)
             cluster.remove_pods([pod])
         time.sleep(1)
     requests = results[cluster.region]
     # Retries would hide a pool that is out of date.
     delay = max(last_use(requests, [pod]) - at for pod, at in unready.items())
-    assert delay < SECONDS_SERVING - 0.5, f"a pod was in use {delay:.2f} s after it became unready"
+    assert delay < seconds_serving - 0.5, f"a pod was in use {delay:.2f} s after it became unready"
     assert cluster.get("local") in cluster.pods
     report(f"none of {len(requests)} requests fails while pods are replaced {when}; they leave within {delay:.2f} s")
 
@@ -170,7 +169,8 @@ def pools_reach_all_nodes(fra, iad, origin):
 def pods_are_replaced_without_an_orchestrator(control, orchestrator, fra, iad):
     orchestrator.send_signal(signal.SIGSTOP)
     try:
-        pods_are_replaced(fra, iad, "with the orchestrator frozen")
+        # Before each write, the node waits for the orchestrator's health check.
+        pods_are_replaced(fra, iad, "with the orchestrator frozen", seconds_serving=15)
     finally:
         orchestrator.send_signal(signal.SIGCONT)
     pools_reach_all_nodes(fra, iad, "ledger")
