@@ -198,7 +198,7 @@ fn a_region_that_is_left_out_sees_no_connection_whatever_fails() {
         let refused = eventually(PATIENCE, "the checks fail", || {
             http(node.traffic, "GET", "/", None).filter(|response| response.status == 503)
         });
-        assert!(refused.head.contains("in the regions that this node may use"), "{refused:?}");
+        assert!(refused.body.contains("in the regions that this node may use"), "{refused:?}");
     }
     assert_eq!(iad.state.connections.load(SeqCst), 0);
     let elsewhere = start("sin");

@@ -6,6 +6,7 @@ use crate::engine::followers::tests::hello;
 use crate::engine::problems::Problem;
 use crate::engine::relay_regions::RelayRegions;
 use crate::engine::traffic_problems::traffic_problems;
+use crate::model::balance::{BalanceOptions, RegionName, RegionPreference};
 use crate::model::follow::Hello;
 use crate::model::relay_problem::{RelayFault, RelayProblem};
 use crate::model::rule::{Action, Target};
@@ -192,38 +193,32 @@ fn lost_relays_are_suspected_when_older_nodes_blame_the_target() {
 
 #[test]
 fn a_standby_is_a_warning_while_it_gets_requests_and_so_is_a_region_without_targets() {
-    let rules = |steps: &str| {
-        let text = format!(
-            "{{ id: shop, data: {{ balance: {{ regions: [{steps}] }}, targets: [\
-             {{ url: 'http://a', region: fra }}, {{ url: 'http://b', region: ams, priority: 1 }}] }} }}"
-        );
-        let rule = crate::wire::rules::document::rules_from_yaml_or_json(&text).unwrap().remove(0);
-        Rules::from([(rule.id, (Version::new(7).unwrap(), Arc::new(rule.rule)))])
+    let rules = |from: &str, used: &str| {
+        let mut rules = shop(&[1, 1]);
+        let rule = Arc::make_mut(&mut rules.values_mut().next().unwrap().1);
+        let Action::Forward(targets) = &mut rule.action else { panic!("{rule:?}") };
+        targets[1].priority = 1;
+        "ams".clone_into(&mut targets[1].region);
+        let steps = vec![vec![RegionName::of(used)]];
+        let regions = vec![RegionPreference { from: vec![from.to_owned()], steps }];
+        rule.balance_options = Some(Box::new(BalanceOptions { regions, ..Default::default() }));
+        rules
     };
-    for (steps, place, failed, expected) in [
-        ("{ use: [[any]] }", 0, 0, None),
-        (
-            "{ use: [[any]] }",
-            1,
-            0,
-            Some("shop: requests go to the standby http://b:80 (priority 1)"),
-        ),
-        ("{ use: [[ams]] }", 1, 0, None),
-        (
-            "{ from: [ams], use: [[any]] }",
-            9,
-            10,
-            Some("shop: the nodes in fra answer 503, because no"),
-        ),
+    let on_standby = "shop: requests go to the standby http://10.1.0.10:8081 (priority 1)";
+    for (from, used, place, failed, expected) in [
+        ("fra", "any", 0, 0, None),
+        ("fra", "any", 1, 0, Some(on_standby)),
+        ("fra", "ams", 1, 0, None),
+        ("ams", "any", 9, 10, Some("shop: the nodes in fra answer 503, because no entry")),
     ] {
         let (mut traffic, node) = (FleetTraffic::default(), NodeId::parse("fra1").unwrap());
         for now in 0..5 {
             traffic.heard(&node, "fra", &second(place, failed, TargetCondition::Used), at(now));
         }
-        let texts = texts(&traffic, &rules(steps), 5);
+        let texts = texts(&traffic, &rules(from, used), 5);
         match expected {
             Some(text) => assert!(texts.iter().any(|it| it.starts_with(text)), "{texts:?}"),
-            None => assert!(texts.is_empty(), "{steps}: {texts:?}"),
+            None => assert!(texts.is_empty(), "{used}: {texts:?}"),
         }
     }
 }

@@ -111,6 +111,25 @@ fn the_cookie_names_the_target_that_responded_and_the_log_says_what_happened() {
 }
 
 #[test]
+fn the_cache_stores_neither_the_cookie_nor_its_private() {
+    let origin = Origin::start(|_, stream| {
+        let head = "HTTP/1.1 200 OK\r\ncache-control: public, max-age=600\r\ncontent-length: 2";
+        write!(stream, "{head}\r\n\r\nok").is_ok()
+    });
+    let targets = [target(origin.address, json!({}))];
+    let balance = json!({ "sticky": { "cookie": "at" } });
+    let data = json!({ "targets": targets, "balance": balance, "filters": [{ "cache": {} }] });
+    let bed = Bed::start(rule(&data));
+    let miss = get(&bed, "");
+    assert!(set_cookie(&miss).is_some(), "{miss}");
+    assert_eq!(field(&miss, "cache-control"), Some("private, max-age=600"));
+    origin.next();
+    let hit = get(&bed, "");
+    assert!(origin.is_left_alone() && set_cookie(&hit).is_none(), "{hit}");
+    assert_eq!(field(&hit, "cache-control"), Some("public, max-age=600"));
+}
+
+#[test]
 fn a_101_carries_the_cookie() {
     let origin = Origin::start(shouting);
     let bed = Bed::start(sticky(&[target(origin.address, json!({}))]));
@@ -167,7 +186,8 @@ fn a_left_out_target_has_no_check_and_no_state_and_the_503_names_the_cause() {
     let response = bed.get();
     let cause = field(&response, "proxy-status").unwrap();
     assert_eq!(status(&response), 503);
-    assert!(cause.contains("destination_unavailable") && cause.contains("regions"), "{cause}");
+    assert!(cause.contains("destination_unavailable"), "{cause}");
+    assert!(response.contains("in the regions that this node may use"), "{response}");
     assert!(bed.state.new_checks().is_empty() && bed.state.known_targets() == 0);
 
     let open = Origin::start(named);
