@@ -49,6 +49,8 @@ const COMMANDS: &[&str] = &[
     "certificate put absent.pem",
     "certificate renew absent.example",
     "certificate remove absent.example",
+    "purge --list",
+    "purge --list --node NODE",
     "status",
     "status --node NODE",
     "propagation wiki",
