@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::scripted::{Asked, CacheBed, Client, FRESH};
 use crate::proxy::cache::store::CacheStore;
-use crate::proxy::tests::bed::Setup;
+use crate::proxy::tests::bed::{Setup, eventually};
 
 const LIMIT: u64 = 1 << 20;
 
@@ -109,7 +109,7 @@ fn an_unstored_fetch_ends_when_its_last_reader_leaves() {
     let chunk = [b"10000\r\n".as_slice(), &numbered(0x10000), b"\r\n"].concat();
     while asked.stream.write_all(&chunk).is_ok() {}
     bed.await_in_flight(0);
-    assert_eq!(bed.store.statistics().bytes, 0);
+    eventually("the memory is free again", || bed.store.statistics().bytes == 0);
 }
 
 #[test]

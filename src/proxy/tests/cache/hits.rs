@@ -6,6 +6,8 @@ use serde_json::json;
 
 use super::scripted::{CacheBed, FRESH};
 use crate::model::traffic::Requests;
+use crate::proxy::tests::bed::block_on;
+use crate::proxy::tests::http2;
 
 const TAGGED: &str = "cache-control: max-age=60\r\netag: \"1\"\r\n\
                       last-modified: Tue, 15 Nov 1994 08:12:31 GMT\r\n";
@@ -27,6 +29,20 @@ fn the_second_request_is_a_hit_with_its_age_and_its_own_id() {
     for name in ["surrogate-key", "cache-tag", "cache-groups"] {
         assert_eq!((miss.field(name), hit.field(name)), (None, None), "{name}");
     }
+}
+
+#[test]
+fn a_client_of_http2_gets_the_entry_that_one_of_http1_has_fetched() {
+    let bed = CacheBed::start();
+    let page = "x".repeat(300_000);
+    bed.miss("GET /", "", FRESH, &page);
+    block_on(async {
+        let client = http2::connect(&bed.bed, &h2::client::Builder::new()).await;
+        let response = http2::ask(&client, http2::get("http://shop/")).await.unwrap();
+        assert_eq!(response.headers()["content-length"], "300000");
+        assert!(http2::whole(response.into_body()).await.unwrap().0 == page);
+    });
+    assert!(bed.target.is_left_alone());
 }
 
 #[test]
