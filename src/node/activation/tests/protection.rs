@@ -179,7 +179,7 @@ fn fields_of_later_releases_close_what_may_be_protected() {
         ("other nodes", with(&elsewhere, &LATER), [200; 3]),
         ("a later selector", with(&elsewhere, &nested(11, &LATER)), [503, 503, 200]),
         ("a later filter", with(&site(json!([])), &nested(2, &LATER)), [503, 503, 200]),
-        ("filter 200", with(&site(json!([])), &nested(2, &[0xc2, 0x0c, 0])), [200; 3]),
+        ("filter 299", with(&site(json!([])), &nested(2, &[0xda, 0x12, 0])), [200; 3]),
         ("a later condition", with(&hostless, &matching(b"a.x")), [503, 200, 200]),
         ("a later host pattern", with(&hostless, &matching(b"a*.x")), [503, 200, 503]),
     ] {
