@@ -96,7 +96,7 @@ fn a_rule_that_cannot_be_compiled_leaves_its_last_version_and_no_trace() {
     assert_eq!(status(&bed.get()), 200, "the last version serves");
     let shown = bed.shown();
     assert!(shown.contains("rule=\"one\",target="), "and is still counted: {shown}");
-    assert!(!shown.contains("new"));
+    assert!(!shown.contains("rule=\"new\""));
 }
 
 #[test]
