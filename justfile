@@ -74,6 +74,11 @@ helm: release
 traefik count="200" *seed: release
     tests/system/traefik_differential.py {{ binary }} "$@"
 
+# The public suite of HTTP cache tests, from a checkout of http-tests/cache-tests (needs Node)
+[group('system tests')]
+cache-tests suite: release
+    tests/system/cache_tests.py "$1" {{ binary }}
+
 # A thousand nodes of a group come and go; `--help` lists the options
 [group('system tests')]
 groups *arguments: release

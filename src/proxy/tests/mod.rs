@@ -11,6 +11,7 @@ mod bed;
 mod bounds;
 mod buffering;
 mod cache;
+mod cache_privacy;
 mod clients;
 mod compression;
 mod connection_auth;

@@ -12,7 +12,7 @@ use super::contents::{Contents, Member};
 use super::entry::{Entry, NewEntry};
 use super::key::CacheKey;
 use super::marks::Marks;
-use super::memory::{Charge, Evict, body_size};
+use super::memory::{Charge, Evict};
 use super::purging::Purging;
 use super::tickets::FetchTicket;
 use super::urls::Urls;
@@ -213,7 +213,7 @@ impl CacheStore {
         let mut is_made = false;
         let making = async {
             let coded = make.await.ok_or(())?;
-            let charge = self.charge_for_body(coded.len()).ok_or(())?;
+            let charge = self.charge(coded.len()).ok_or(())?;
             is_made = true;
             Ok::<Bytes, ()>(charge.into_body(coded))
         };
@@ -310,20 +310,6 @@ impl CacheStore {
         charge.grow(bytes).then_some(charge)
     }
 
-    /// A copy that counts until its last clone or slice is dropped. None if there is no room.
-    pub(crate) fn copy(&self, chunk: &[u8]) -> Option<Bytes> {
-        Some(self.charge_for_body(chunk.len())?.into_body(chunk.to_vec()))
-    }
-
-    /// The body that consists of these results of `copy`.
-    pub(crate) fn join(&self, chunks: &[Bytes]) -> Option<Bytes> {
-        if let [only] = chunks {
-            return Some(only.clone());
-        }
-        let charge = self.charge_for_body(chunks.iter().map(Bytes::len).sum())?;
-        Some(charge.into_body(chunks.concat()))
-    }
-
     /// Keeps the cache below `allowed` bytes too, and evicts what exceeds them.
     pub(crate) fn restrict(&self, allowed: u64) {
         let limit = self.limit.min(allowed);
@@ -340,11 +326,6 @@ impl CacheStore {
             purges: self.purging.purges(),
             emptied: self.purging.emptied(),
         }
-    }
-
-    fn charge_for_body(&self, length: usize) -> Option<Charge> {
-        let mut charge = Charge::empty(self.contents.clone());
-        charge.add(body_size(length)).then_some(charge)
     }
 }
 

@@ -92,7 +92,7 @@ impl Charge {
         Bytes::from_owner(ChargedBody { bytes, _charge: self })
     }
 
-    pub(super) fn add(&mut self, bytes: u64) -> bool {
+    fn add(&mut self, bytes: u64) -> bool {
         // An eviction frees nothing if a client still reads the body, and another thread may take
         // what it has freed.
         const ATTEMPTS: usize = 4;

@@ -74,6 +74,7 @@ impl Page {
     }
 
     fn new_entry(&self, store: &CacheStore) -> Result<NewEntry, Unstored> {
+        let charge = store.charge(self.length).ok_or(Unstored::NoMemory)?;
         let host = "origin".to_owned();
         Ok(NewEntry {
             status: StatusCode::OK,
@@ -81,7 +82,7 @@ impl Page {
             terms: self.terms(at(0)),
             target: TargetAddress { scheme: Scheme::Http, host, port: self.port, via: None },
             parent: None,
-            body: store.copy(&vec![0; self.length]).ok_or(Unstored::NoMemory)?,
+            body: charge.into_body(vec![0; self.length]),
         })
     }
 
