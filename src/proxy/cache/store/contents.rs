@@ -33,8 +33,8 @@ pub(super) struct Contents {
 /// An entry in the index.
 pub(super) struct Member {
     pub(super) entry: Arc<Entry>,
-    /// Its name in the eviction policy. It is the same after a revalidation or a new fetch, so that
-    /// the policy remembers its use.
+    /// Its name in the eviction policy. An entry that replaces it keeps the name, so that the policy
+    /// remembers its use.
     id: CacheKey,
     size: u64,
 }
@@ -45,6 +45,8 @@ struct Sizes {
     stored: u64,
     /// The limit of `stored` that the policy has.
     room: u64,
+    /// The bytes of all entries that were ever added and replaced none.
+    added: u64,
 }
 
 /// The right to change the contents.
@@ -97,12 +99,13 @@ impl Contents {
         let mut index = self.index.write(&key);
         let members = index.entry(key).or_default();
         let mut leaving: Vec<Member> = members.extract_if(.., |it| replaces(&it.entry)).collect();
+        let replaced_id = leaving.first().map(|member| member.id);
         if members.len() >= MAX_VARIANTS {
             let unused = members.iter().rposition(|member| !member.entry.is_used());
             leaving.push(members.remove(unused.unwrap_or(members.len() - 1)));
             self.evictions.fetch_add(1, Relaxed);
         }
-        let id = free_id(entry, members);
+        let id = replaced_id.unwrap_or_else(|| change.new_id(entry, members));
         members.reserve_exact(1);
         members.insert(0, Member { entry: entry.clone(), id, size });
         drop(index);
@@ -199,6 +202,21 @@ impl Change<'_> {
         memory.limit().saturating_sub(self.headroom() + unstored).saturating_sub(needed)
     }
 
+    /// The id for an entry that replaces none. The policy favours an entry whose id it has recently
+    /// evicted, and remembers a fixed number of ids, which for large entries reaches too far back. So
+    /// ids change whenever as many bytes have been added as the cache holds.
+    fn new_id(&mut self, entry: &Entry, others: &[Member]) -> CacheKey {
+        self.sizes.added = self.sizes.added.wrapping_add(entry.size());
+        let period = self.sizes.added / self.contents.memory.limit().max(1);
+        let variant = entry.terms.variant.digest();
+        let mut id = CacheKey::of(&[&entry.key.0, variant, &period.to_le_bytes()]);
+        // Entries of different sets of targets have the same key and variant.
+        while others.iter().any(|other| other.id == id) {
+            id = CacheKey::of(&[&id.0]);
+        }
+        id
+    }
+
     fn headroom(&self) -> u64 {
         self.contents.memory.limit() / HEADROOM_DIVISOR
     }
@@ -244,13 +262,4 @@ impl Change<'_> {
         self.contents.entries.fetch_sub(1, Relaxed);
         self.removed.push(member.entry);
     }
-}
-
-/// The id for an entry. Only entries of different sets of targets have the same key and variant.
-fn free_id(entry: &Entry, others: &[Member]) -> CacheKey {
-    let mut id = CacheKey::of(&[&entry.key.0, entry.terms.variant.digest()]);
-    while others.iter().any(|other| other.id == id) {
-        id = CacheKey::of(&[&id.0]);
-    }
-    id
 }

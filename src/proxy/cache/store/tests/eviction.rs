@@ -55,7 +55,7 @@ fn hit_ratio(objects: u32, length: usize, threads: u32) -> f64 {
 #[test]
 #[ignore = "slow; run in release"]
 fn the_hit_ratio_with_room_for_a_tenth_is_66_percent() {
-    for (length, threads) in [(1 << 10, 1), (1 << 10, 8), (16 << 10, 8), (100 << 10, 2)] {
+    for (length, threads) in [(100 << 10, 2), (1 << 10, 1), (1 << 10, 8), (16 << 10, 8)] {
         let ratio = hit_ratio(100_000, length, threads);
         println!("{length} bytes, {threads} threads: {ratio:.4}");
         assert!(ratio >= 0.66, "{length} bytes, {threads} threads: {ratio}");
@@ -64,7 +64,7 @@ fn the_hit_ratio_with_room_for_a_tenth_is_66_percent() {
 
 #[test]
 fn the_hit_ratio_of_a_small_cache_is_better_than_that_of_lru() {
-    // LRU reaches 53 % with these numbers.
+    // LRU reaches 54 % with these numbers.
     let ratio = hit_ratio(5_000, 16 << 10, 4);
     assert!(ratio >= 0.57, "{ratio}");
 }
