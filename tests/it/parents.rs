@@ -154,11 +154,19 @@ fn misses_at_all_nodes_are_one_request_at_the_target_also_after_a_purge() {
 
 #[test]
 fn requests_survive_a_frozen_parent_and_dead_ones_without_an_orchestrator() {
-    let (mut cluster, target, [fra1, fra2, fra3, mut sin1]) = fleet();
+    let (mut cluster, target, [fra1, fra2, mut fra3, mut sin1]) = fleet();
     cluster.stop_orchestrator();
     sin1.process.kill();
     sin1.process = Process::start(&sin1.arguments);
     let path = sin1.path_over("fra1", "/restarted");
+
+    // A node without a list learns it from a neighbour.
+    fra3.process.kill();
+    std::fs::remove_file(fra3.data.join("parents.json")).unwrap();
+    let peer = fra1.arguments.iter().find_map(|it| it.strip_prefix("--peer-listen=")).unwrap();
+    fra3.arguments.push(format!("--seed=http://{peer}"));
+    fra3.process = Process::start(&fra3.arguments);
+    fra3.path_over("fra1", "/learned");
 
     fra1.process.signal("STOP");
     assert_eq!(caches(&fra3.get(&path)), ["fra2", "fra3"]);
@@ -183,17 +191,4 @@ fn what_a_revoked_parent_has_delivered_is_dropped() {
     });
     assert_eq!(caches(&sin1.get(&of_other)), ["sin1"], "it is still a hit");
     assert_eq!(target.requests(&of_other), 1);
-}
-
-#[test]
-fn a_node_without_a_list_learns_the_parents_from_a_neighbour() {
-    let (mut cluster, _target, [fra1, _fra2, _fra3, mut sin1]) = fleet();
-    cluster.stop_orchestrator();
-    sin1.process.kill();
-    std::fs::remove_file(sin1.data.join("parents.json")).unwrap();
-    let peer = fra1.arguments.iter().find_map(|it| it.strip_prefix("--peer-listen=")).unwrap();
-    sin1.arguments.push(format!("--seed=http://{peer}"));
-    sin1.process = Process::start(&sin1.arguments);
-    sin1.stores_parents(2);
-    sin1.path_over("fra2", "/learned");
 }

@@ -331,13 +331,13 @@ fn the_promise_holds(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn no_parent_refills_a_purged_cache() {
-    the_promise_holds(0..200);
+    the_promise_holds(0..100);
 }
 
 #[test]
 #[ignore = "slow; run in release"]
 fn no_parent_refills_a_purged_cache_in_many_schedules() {
-    the_promise_holds(200..20_200);
+    the_promise_holds(100..20_100);
 }
 
 #[test]

@@ -68,9 +68,7 @@ def start_node(fleet, name, is_parent):
     ]  # fmt: skip
     if is_parent:
         arguments += ["--relay-listen", f"127.0.0.1:{relay}"]
-    node = Node(fleet.spawn(name, arguments), traffic, peer)
-    wait_for(f"{name} is ready", lambda: is_ready(peer))
-    return node
+    return Node(fleet.spawn(name, arguments), traffic, peer)
 
 
 def known_parents(fleet, node):
@@ -120,6 +118,8 @@ def run(fleet, options):
         rank, region = divmod(number, len(REGIONS))
         name = f"{REGIONS[region]}{rank}"
         nodes[name] = start_node(fleet, name, region == 0 and rank < PARENTS)
+    for name, node in nodes.items():
+        wait_for(f"{name} is ready", lambda port=node.peer: is_ready(port), pause=0.2)
     wait_for(
         "all nodes know the parents",
         lambda: all(len(known_parents(fleet, node)) == PARENTS for node in nodes.values()),
@@ -139,6 +139,13 @@ def run(fleet, options):
         require(asked == 1, "the target is asked once after a parent was killed")
 
 
+def show_warnings(fleet):
+    for log in sorted(fleet.home.glob("*.log")):
+        for line in log.read_text().splitlines():
+            if "parent" in line:
+                print(f"{log.stem}: {line}")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("binary", type=pathlib.Path)
@@ -150,6 +157,9 @@ def main():
         fleet = Fleet(options.binary.resolve(), pathlib.Path(home), options.first_port)
         try:
             run(fleet, options)
+        except BaseException:
+            show_warnings(fleet)
+            raise
         finally:
             for process in list(fleet.processes):
                 fleet.end(process, kill=True)

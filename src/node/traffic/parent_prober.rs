@@ -19,6 +19,7 @@ use crate::engine::relays::parents::ParentHealth;
 use crate::model::follow::RelayNode;
 use crate::model::ids::NodeId;
 use crate::model::limits;
+use crate::model::moment::Moment;
 use crate::proxy::cache::store::CacheStore;
 use crate::proxy::upstream::parents::{Parent, Parents};
 use crate::proxy::upstream::relay_probe::{ProbeConnection, probe};
@@ -49,6 +50,8 @@ struct Listed {
     health: ParentHealth,
     /// The connection for probes, while the parent is in use.
     connection: Option<ProbeConnection>,
+    /// When its last probe began.
+    probe_begun: Moment,
 }
 
 impl ParentProber {
@@ -123,7 +126,13 @@ impl ParentProber {
         let parent =
             Parent::new(entry.node.clone(), entry.region.clone(), address, self.wake.clone());
         let health = ParentHealth::new(rand::random(), self.clock.now());
-        Listed { entry, parent: Arc::new(parent), health, connection: None }
+        Listed {
+            entry,
+            parent: Arc::new(parent),
+            health,
+            connection: None,
+            probe_begun: Moment::START,
+        }
     }
 
     /// Drops the responses of the parents at whose address a revoked node has answered. A listed one is
@@ -152,7 +161,7 @@ impl ParentProber {
     fn begin_probes(&mut self) {
         let now = self.clock.now();
         for listed in &mut self.listed {
-            let Listed { parent, health, connection, .. } = listed;
+            let Listed { parent, health, connection, probe_begun, .. } = listed;
             if parent.relay.take_requested() {
                 health.requested(now);
             }
@@ -167,13 +176,14 @@ impl ParentProber {
                 *connection = None;
             }
             if self.probes.len() < MAX_PROBES && health.begin_probe(now) {
+                *probe_begun = now;
                 let (relaying, parent, kept) =
                     (self.relaying.clone(), parent.clone(), connection.take());
                 self.probes.spawn(async move {
                     let probing = probe(&relaying, &parent.region, parent.relay.address, kept);
                     let result = match timeout(PROBE_TIMEOUT, probing).await {
                         Ok(result) => result.map_err(|failure| failure.cause()),
-                        Err(_) => Err("no answer to a probe"),
+                        Err(_) => Err(NO_ANSWER),
                     };
                     (parent, result)
                 });
@@ -190,6 +200,9 @@ impl ParentProber {
             parent.note_answer(now);
             answer.is_draining == Some(true)
         });
+        // A busy parent answers probes late. Avoiding it would send its load on to the targets.
+        let is_busy = result == Err(NO_ANSWER) && parent.has_answered_since(listed.probe_begun);
+        let result = if is_busy { Ok(parent.relay.is_draining()) } else { result };
         listed.health.probed(result, now);
         publish_state(parent, &listed.health, result.err().unwrap_or_default());
     }
@@ -223,6 +236,8 @@ fn local_address(mut listen: SocketAddr) -> SocketAddr {
     listen
 }
 
+/// The cause of a probe that has timed out.
+const NO_ANSWER: &str = "no answer to a probe";
 /// How often the task looks for revocations, and for probes that are due.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// Enough for a new connection to the other side of the world. It is shorter than for a relay, because

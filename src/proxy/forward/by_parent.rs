@@ -148,6 +148,7 @@ impl TargetAttempt<'_> {
     }
 
     fn read_response(&mut self, parent: &Parent, mut response: TargetResponse) -> Asked {
+        parent.note_answer(response.at);
         let headers = response.head.headers();
         let asked = match (RelayFailure::of(headers), self.origin_of(&response)) {
             (None, Some((result, target))) => {

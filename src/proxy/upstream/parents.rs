@@ -32,7 +32,7 @@ pub(crate) struct Parent {
     pub(crate) certificates: Arc<SeenCertificates>,
     /// The hash of its name.
     identity: u64,
-    /// When it last answered a probe, in nanoseconds of the clock.
+    /// When it last answered a probe or a request, in nanoseconds of the clock.
     answered: AtomicU64,
     /// Whether a request has asked for a probe since `take_suspected`.
     is_suspected: AtomicBool,
@@ -112,12 +112,12 @@ impl Parent {
         self.is_retired.store(true, SeqCst);
     }
 
-    /// It has answered a probe.
+    /// It has answered a probe or a request.
     pub(crate) fn note_answer(&self, now: Moment) {
-        self.answered.store(now.as_nanos(), Relaxed);
+        self.answered.fetch_max(now.as_nanos(), Relaxed);
     }
 
-    /// Whether it has answered a probe after this moment.
+    /// Whether it has answered a probe or a request after this moment.
     pub(crate) fn has_answered_since(&self, moment: Moment) -> bool {
         self.answered.load(Relaxed) > moment.as_nanos()
     }
