@@ -195,14 +195,16 @@ def pods_are_replaced_without_an_orchestrator(control, orchestrator, fra, iad):
 def a_leaving_pod_keeps_its_visitors(fra, iad):
     jar = f"{fra.machine.home}/cookies"
     pod = fra.get("editor", f"-c {jar}")
-    fra.set_conditions([pod], **TERMINATING)
-    new_visitors = lambda: {fra.get("editor") for _ in range(20)}
-    until(lambda: new_visitors() == set(fra.pods) - {pod}, "new visitors avoid the leaving pod")
+    owner = fra if pod in fra.pods else iad
+    owner.set_conditions([pod], **TERMINATING)
+    others = {*fra.pods, *iad.pods} - {pod}
+    new_visitors = lambda: {cluster.get("editor") for cluster in (fra, iad) * 20}
+    until(lambda: new_visitors() <= others, "new visitors avoid the leaving pod")
     for cluster in (fra, iad):
         answers = {cluster.get("editor", f"-b {jar}") for _ in range(20)}
         assert answers == {pod}, f"the visitor of {pod} gets {answers} in {cluster.region}"
-    fra.remove_pods([pod])
-    assert fra.get("editor", f"-b {jar}") in {*fra.pods, *iad.pods}
+    owner.remove_pods([pod])
+    assert fra.get("editor", f"-b {jar}") in others
     report("a leaving pod keeps its visitors at both nodes, and gets no new one")
 
 
