@@ -17,8 +17,8 @@ use crate::tls::store::Certificates;
 
 #[derive(Debug, Args)]
 pub(crate) struct TrafficArguments {
-    /// An address for HTTPS from clients (repeatable). Certificates come from --certificate, or from an
-    /// orchestrator with --acme
+    /// An address for HTTPS from clients (repeatable). Certificates come from --certificate, or from the
+    /// fleet: see `tradewind certificate`
     #[arg(
         long = "listen-tls",
         env = "TRADEWIND_LISTEN_TLS",

@@ -4,6 +4,7 @@
 #[path = "../../src/orchestrator/certificates/tests/authority.rs"]
 #[allow(dead_code, clippy::unwrap_used, reason = "the orchestrator's own tests use the rest")]
 pub mod authority;
+mod beside_uploads;
 mod dns_challenge;
 
 use std::io::{Read, Write};

@@ -21,7 +21,19 @@ import tempfile
 import threading
 import time
 
-from helm_cluster import ETCD, HOST, Cluster, apply, attempt, certificate, get, make, require, run, wait_for
+from helm_cluster import (
+    ETCD,
+    HOST,
+    Cluster,
+    apply,
+    attempt,
+    certificate,
+    get,
+    make,
+    require,
+    run,
+    wait_for,
+)
 
 CHART = pathlib.Path(__file__).resolve().parents[2] / "packaging/helm/tradewind"
 REQUIRED = "image.repository=tradewind,nodes.tokenSecret=node-token,sync.tokenSecret=sync-token"
@@ -43,6 +55,7 @@ MISTAKES = {
 }
 BALANCER = "192.0.2.1"
 GATEWAY = "gateway.networking.k8s.io/v1"
+NGINX = "nginx.ingress.kubernetes.io"
 SHOP = "shop.example.com"
 
 
@@ -144,13 +157,14 @@ class Release:
         [self.orchestrator] = cluster.start_pods("statefulset", "tradewind/tradewind-orchestrator")
         wait_for("the orchestrator is ready", lambda: self.orchestrator.passes("readinessProbe"))
         self.tradewind = self.orchestrator.exec
-        store_token("node-token", self.tradewind(*"join-token --group edge-fra --region fra --write kubernetes-".split()))
+        group = "--group edge-fra --region fra --write kubernetes-"
+        store_token("node-token", self.tradewind("join-token", *group.split()))
         rights = "--role writer --prefix kubernetes- --host * --pool prod/*"
         store_token("sync-token", self.tradewind("token", "kubernetes-sync", *rights.split()))
         self.nodes = cluster.start_pods("deployment", "tradewind/tradewind-nodes")
         self.syncs = cluster.start_pods("deployment", "tradewind/tradewind-sync")
-        for probe in ["livenessProbe", "readinessProbe"]:
-            wait_for(f"the nodes pass their {probe}", lambda: all(node.passes(probe) for node in self.nodes))
+        probes = [(node, probe) for node in self.nodes for probe in ["livenessProbe", "readinessProbe"]]
+        wait_for("the nodes pass their probes", lambda: all(node.passes(probe) for node, probe in probes))
         for team in ["shop", "blog"]:
             namespace(team)
             slice_fields = {
@@ -188,10 +202,15 @@ class Release:
     def check_secrets(self):
         # In the order of cert-manager: the Secret is missing until the challenge was answered.
         challenge = "/.well-known/acme-challenge/token"
-        everybody = {"nginx.ingress.kubernetes.io/whitelist-source-range": "0.0.0.0/0,::/0"}
+        everybody = {f"{NGINX}/whitelist-source-range": "0.0.0.0/0,::/0"}
         apply(ingress("shop/web", SHOP, "tls"), ingress("shop/solver", SHOP, path=challenge, annotations=everybody))
         self.all_respond("a solver answers over plain HTTP", SHOP, challenge, 200)
         self.all_respond("other paths are redirected", SHOP, "/", 308)
+        private = {f"{NGINX}/whitelist-source-range": "192.0.2.0/24", f"{NGINX}/use-regex": "true"}
+        solver = ingress("blog/solver", "a.example.com", path=challenge, annotations=everybody)
+        apply(ingress("blog/private", "a.example.com", annotations=private), solver)
+        self.all_respond("a private host refuses clients", "a.example.com", "/", 403)
+        self.all_respond("its solver answers all the same", "a.example.com", challenge, 200)
         put_secret("shop/unnamed", [SHOP])
         first = put_secret("shop/tls", [SHOP, "bank.example.com"])
         self.all_serve("a Secret is served", SHOP, first)
@@ -220,15 +239,13 @@ class Release:
 
     def check_quiet(self):
         """Neither a restart nor a new label on a Secret commits a certificate."""
+        # A process that has run for a minute commits its marker for heartbeats, so these begin anew.
+        self.restart_syncs()
         before = self.revision()
-        self.syncs[1].process.terminate()
-        require(self.syncs[1].process.wait() == 0, "sync does not end normally")
-        self.syncs[1].start()
+        self.restart_syncs()
         run("kubectl", "label", "secret", "tls", "-n", "shop", "a=b")
         time.sleep(3)
-        # The marker for heartbeats is the only commit that may fall into this time.
-        markers = self.tradewind("rule", "list").count("sync.heartbeat")
-        require(self.revision() - before <= markers, "there are commits although nothing has changed")
+        require(self.revision() == before, "there are commits although nothing has changed")
         print("ok: no commit without a change")
 
     def check_gateway(self):
@@ -254,6 +271,28 @@ class Release:
         self.all_serve("it is removed with its grant", host, None)
         run("kubectl", "patch", "gateway", "edge", "-n", "shop", "--type=merge", "-p", '{"spec":{"gatewayClassName":"x"}}')
         wait_for("a Gateway of another class loses its address", lambda: not has(BALANCER)())
+
+    def check_missing_permission(self):
+        """Certificates stay in use, and `check` names the cause."""
+        apply(ingress("shop/web", SHOP, "tls"))
+        last = put_secret("shop/tls", [SHOP])
+        self.all_serve("it is served again", SHOP, last)
+        upgrade = ["helm", "upgrade", "tradewind", CHART, "-n", "tradewind", "--reuse-values", "--set"]
+        run(*upgrade, "sync.secrets=false")
+        for sync in self.syncs:
+            sync.container["args"].append("--heartbeat-timeout=2s")
+        self.restart_syncs()
+        check = self.orchestrator.command("check")
+        wait_for("check names the missing permission", lambda: "Secret cannot be listed" in attempt(*check).stdout)
+        self.all_serve("the certificate stays", SHOP, last)
+        run(*upgrade, "sync.secrets=true")
+        wait_for("check is well once the role is back", lambda: attempt(*check).returncode == 0)
+
+    def restart_syncs(self):
+        for sync in self.syncs:
+            sync.process.terminate()
+            require(sync.process.wait() == 0, "sync does not end normally")
+            sync.start()
 
     def check_shutdown(self):
         require(f"{HOST}:7600" in self.tradewind("status", "--all"), "the relays do not advertise their balancer")
@@ -308,6 +347,7 @@ def main():
             release.check_addresses()
             release.check_secrets()
             release.check_gateway()
+            release.check_missing_permission()
             release.check_shutdown()
             check_keys_and_etcd(cluster)
         except BaseException:

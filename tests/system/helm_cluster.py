@@ -44,7 +44,8 @@ def wait_for(what, claim, timeout=60):
 
 
 def attempt(*command, stdin=None):
-    return subprocess.run([str(part) for part in command], input=stdin, text=True, capture_output=True)
+    command = [str(part) for part in command]
+    return subprocess.run(command, check=False, input=stdin, text=True, capture_output=True)
 
 
 def run(*command, stdin=None):
@@ -74,8 +75,9 @@ def get(kind, name):
 
 def certificate(file, names, days=30):
     """Writes a self-signed certificate to FILE.crt and FILE.key."""
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test"
     run(
-        *"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test".split(),
+        *request.split(),
         *["-keyout", f"{file}.key", "-out", f"{file}.crt", "-days", days],
         *["-addext", "subjectAltName=" + ",".join(names), "-addext", "basicConstraints=CA:FALSE"],
     )

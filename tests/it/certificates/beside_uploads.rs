@@ -1,0 +1,40 @@
+//! Ordered certificates for names that also have an uploaded one.
+
+use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+use super::{WAIT, connect, with_authority};
+use crate::harness::eventually;
+
+const NAME: &str = "shop.example.com";
+
+#[test]
+fn rules_order_nothing_for_an_uploaded_name_and_the_longest_valid_certificate_is_served() {
+    let (authority, mut fleet) = with_authority(1);
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(vec![NAME.to_owned()]).unwrap();
+    params.not_after = date_time_ymd(2100, 1, 1);
+    let uploaded = fleet.home.path().join("shop.pem");
+    std::fs::write(&uploaded, params.self_signed(&key).unwrap().pem() + &key.serialize_pem())
+        .unwrap();
+    fleet.ok(&["certificate", "put", "shop.pem"]);
+    let rule = format!(
+        "{{id: a, data: {{match: {{hosts: [{NAME}, b.example.com]}}, respond: {{status: 200}}}}}}"
+    );
+    std::fs::write(fleet.home.path().join("rule.yaml"), rule).unwrap();
+    fleet.ok(&["apply", "rule.yaml"]);
+    fleet.orchestrator.take().unwrap().terminate();
+    fleet.arguments.push("--acme-rules".to_owned());
+    fleet.start_orchestrator();
+    let https = fleet.nodes[0].https;
+    let serves = |name: &str, root: &std::path::Path| {
+        eventually(WAIT, name, || connect(https, name, root).ok());
+    };
+    serves("b.example.com", &authority.root);
+    assert_eq!(fleet.ok(&["certificate", "list"]).matches(NAME).count(), 1);
+
+    fleet.ok(&["certificate", "add", NAME]);
+    serves(NAME, &uploaded);
+    assert_eq!(fleet.run(&["certificate", "remove", NAME]).status.code(), Some(2), "which one?");
+    fleet.ok(&["certificate", "remove", NAME, "--from", "upload"]);
+    serves(NAME, &authority.root);
+}
