@@ -279,8 +279,8 @@ class Release:
         self.all_serve("it is served again", SHOP, last)
         upgrade = ["helm", "upgrade", "tradewind", CHART, "-n", "tradewind", "--reuse-values", "--set"]
         run(*upgrade, "sync.secrets=false")
-        for sync in self.syncs:
-            sync.container["args"].append("--heartbeat-timeout=2s")
+        # Both pods have this list.
+        self.syncs[0].container["args"].append("--heartbeat-timeout=2s")
         self.restart_syncs()
         check = self.orchestrator.command("check")
         wait_for("check names the missing permission", lambda: "Secret cannot be listed" in attempt(*check).stdout)
