@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::node_state::{Severity, span};
 use super::problems::Problem;
 use crate::model::moment::Moment;
-use crate::model::sync_source::{Heartbeat, Marker, Markers, SyncFailure, SyncSource};
+use crate::model::sync_source::{Heartbeat, Marker, Markers, SourceKind, SyncFailure, SyncSource};
 use crate::model::words::words;
 
 /// The heartbeats that one orchestrator has received, by prefix.
@@ -209,8 +209,12 @@ impl SourceStatus {
                 ("sync_silent", "has stopped or is cut off".to_owned(), next)
             }
         };
+        // A failure may concern only the TLS Secrets or the published addresses.
+        let is_partial =
+            source.kind == SourceKind::Kubernetes && self.state == SourceState::Failing;
+        let others = if is_partial { ", or their certificates or addresses," } else { "" };
         let text = format!(
-            "{command} for {} {what}, so the rules {prefix}* are not updated: {}",
+            "{command} for {} {what}, so the rules {prefix}*{others} are not updated: {}",
             source.description(),
             self.detail(now)
         );

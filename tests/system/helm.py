@@ -283,7 +283,7 @@ class Release:
         self.syncs[0].container["args"].append("--heartbeat-timeout=2s")
         self.restart_syncs()
         check = self.orchestrator.command("check")
-        wait_for("check names the missing permission", lambda: "Secret cannot be listed" in attempt(*check).stdout)
+        wait_for("check names the missing permission", lambda: "Secret cannot be listed" in attempt(*check).stderr)
         self.all_serve("the certificate stays", SHOP, last)
         run(*upgrade, "sync.secrets=true")
         wait_for("check is well once the role is back", lambda: attempt(*check).returncode == 0)
