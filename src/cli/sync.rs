@@ -142,7 +142,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 let (mut prefix, ids) = what.prefix(kubernetes.source().await?).await?;
                 kubernetes.duties.check(&prefix)?;
                 let heartbeats = Heartbeats::new(&prefix);
-                Err(heartbeats.send_during(kubernetes.follow(&mut prefix, &ids, &now)).await)
+                Err(heartbeats.send_during(kubernetes.follow(&mut prefix, &ids, now)).await)
             }
         }
     };

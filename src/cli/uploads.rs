@@ -53,7 +53,7 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), Failure> {
         names.clone_from(&pair.names);
     }
     let client = arguments.client.connect_to_write().await?;
-    let changed = client.put_certificate(&pair, &names, MANUAL_SOURCE).await?;
+    let changed = client.put_certificate(&pair.chain, &pair.key, &names, MANUAL_SOURCE).await?;
     if pair.lacks_issuer() {
         eprintln!(
             "warning: the file has no certificate of the issuer; unless that is a root CA, many \

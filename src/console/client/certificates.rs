@@ -7,7 +7,6 @@ use crate::console::failure::Failure;
 use crate::identity::grant::Grant;
 use crate::model::certificate::Challenge;
 use crate::model::limits;
-use crate::tls::upload::CertificatePair;
 use crate::wire::proto;
 use crate::wire::proto::certificate_service_client::CertificateServiceClient;
 
@@ -130,14 +129,15 @@ impl Client {
     /// Uploads a certificate for these of its names; returns the names whose certificate has changed.
     pub(crate) async fn put_certificate(
         &self,
-        pair: &CertificatePair,
+        chain: &[Bytes],
+        key: &Bytes,
         names: &[String],
         source: &str,
     ) -> Result<Vec<String>, Failure> {
         self.check_encrypted()?;
         let request = self.request(proto::PutCertificateRequest {
-            chain: pair.chain.clone(),
-            key: pair.key.clone(),
+            chain: chain.to_vec(),
+            key: key.clone(),
             names: names.to_vec(),
             source: source.to_owned(),
         });

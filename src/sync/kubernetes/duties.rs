@@ -15,6 +15,7 @@ use super::watch::Change;
 use crate::console::failure::Failure;
 use crate::import::choices::Choices;
 use crate::import::kubernetes::{Cluster, Served, TlsReference};
+use crate::model::moment::WallTime;
 use crate::sync::api::Api;
 use crate::sync::prefix::{Prefix, SharedPrefix};
 
@@ -48,6 +49,7 @@ impl Duties {
         api: &Api,
         prefix: &SharedPrefix,
         changes: &mpsc::Sender<Change>,
+        now: fn() -> WallTime,
         tasks: &mut JoinSet<()>,
     ) -> RunningDuties {
         let (patches, newest_patches) = watch::channel(Vec::new());
@@ -58,7 +60,7 @@ impl Duties {
             tasks.spawn(writer.run(newest_patches));
         }
         if self.serves_secrets {
-            let secrets = SecretSync::new(api.clone(), prefix.clone());
+            let secrets = SecretSync::new(api.clone(), prefix.clone(), now);
             tasks.spawn(secrets.run(newest_references, newest_faults, changes.clone()));
         }
         RunningDuties { duties: self.clone(), patches, references, faults, logged: String::new() }

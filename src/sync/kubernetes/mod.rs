@@ -74,7 +74,7 @@ impl Kubernetes {
         &self,
         prefix: &mut Prefix,
         ids: &str,
-        now: &(dyn Fn() -> WallTime + Sync),
+        now: fn() -> WallTime,
     ) -> Failure {
         let (sender, mut changes) = mpsc::channel(CHANGES);
         let mut tasks = JoinSet::new();
@@ -84,7 +84,7 @@ impl Kubernetes {
         }
         let (statuses, newest_patches) = tokio::sync::watch::channel(Vec::new());
         tasks.spawn(StatusWriter::new(self.api.clone()).run(newest_patches));
-        let mut duties = self.duties.start(&self.api, prefix.shared(), &sender, &mut tasks);
+        let mut duties = self.duties.start(&self.api, prefix.shared(), &sender, now, &mut tasks);
         let mut entrances = Entrances::new(self.choices.clone());
         let controller = Some(self.controller.clone());
         let mut cluster = Cluster::for_controller(controller);

@@ -17,10 +17,10 @@ use super::certificates::{Content, SecretFaults, content, plan, source};
 use super::watch::{Change, TLS_SECRETS};
 use crate::console::failure::Failure;
 use crate::import::kubernetes::{Object, SecretName, TlsReference};
+use crate::model::moment::WallTime;
 use crate::sync::api::Api;
 use crate::sync::health::Activity;
 use crate::sync::prefix::SharedPrefix;
-use crate::telemetry::clock::Clock;
 
 /// Changes of Secrets that wait to be read.
 const CHANGES: usize = 256;
@@ -33,6 +33,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct SecretSync {
     api: Api,
     prefix: SharedPrefix,
+    now: fn() -> WallTime,
     /// The `resourceVersion` of every TLS Secret; none until they were listed.
     versions: Option<BTreeMap<SecretName, Value>>,
     /// The Secrets that objects name, as far as they exist.
@@ -45,9 +46,9 @@ pub(super) struct SecretSync {
 }
 
 impl SecretSync {
-    pub(super) fn new(api: Api, prefix: SharedPrefix) -> SecretSync {
+    pub(super) fn new(api: Api, prefix: SharedPrefix, now: fn() -> WallTime) -> SecretSync {
         let (contents, read_at, faults, logged) = Default::default();
-        SecretSync { api, prefix, versions: None, contents, read_at, faults, logged }
+        SecretSync { api, prefix, now, versions: None, contents, read_at, faults, logged }
     }
 
     /// Follows the `references` until their sender is dropped. A change of the `faults` is also
@@ -175,12 +176,12 @@ impl SecretSync {
     ) -> Result<(), Failure> {
         let SharedPrefix { client, text: prefix, .. } = &self.prefix;
         let held = client.certificates().await?.uploads;
-        let mut plan = plan(references, &self.contents, &held, prefix, Clock::new().wall());
+        let mut plan = plan(references, &self.contents, &held, prefix, (self.now)());
         let mut result = Ok(());
         let mut refused_names = BTreeSet::new();
         for (secret, pair, names) in std::mem::take(&mut plan.uploads) {
             let source = source(prefix, secret);
-            match client.put_certificate(pair, &names, &source).await {
+            match client.put_certificate(&pair.chain, &pair.key, &names, &source).await {
                 Ok(changed) if changed.is_empty() => {}
                 Ok(changed) => {
                     tracing::info!(
