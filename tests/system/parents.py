@@ -6,6 +6,7 @@
 The nodes are in four regions, and four of those in the target's region are parents. The target holds
 its response until all requests have been sent. The same holds while no orchestrator runs, and after a
 parent was killed. With `parent: none`, the target gets one request per node. Everything listens on loopback.
+It needs a release build and an idle machine, because nodes avoid a parent that is silent for 1.5 s.
 """
 
 import argparse
@@ -64,7 +65,7 @@ def start_node(fleet, name, is_parent):
     traffic, peer, relay = (next(fleet.ports) for _ in range(3))
     arguments = [
         fleet.binary, "node", "--data", fleet.home / name, "--join", token, "--traffic-threads", "2",
-        "--listen", f"127.0.0.1:{traffic}", "--peer-listen", f"127.0.0.1:{peer}",
+        "--listen", f"127.0.0.1:{traffic}", "--peer-listen", f"127.0.0.1:{peer}", "--access-log", "off",
     ]  # fmt: skip
     if is_parent:
         arguments += ["--relay-listen", f"127.0.0.1:{relay}"]
@@ -142,7 +143,7 @@ def run(fleet, options):
 def show_warnings(fleet):
     for log in sorted(fleet.home.glob("*.log")):
         for line in log.read_text().splitlines():
-            if "parent" in line:
+            if "parent of the cache" in line:
                 print(f"{log.stem}: {line}")
 
 
