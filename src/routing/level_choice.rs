@@ -18,7 +18,7 @@ use super::ejection::KeptOut;
 use super::eligible::Eligible;
 use super::levels::{Levels, RANKS, Weights, is_available};
 use super::selector::{Selector, SetNumber};
-use super::sets::{Position, Sets};
+use super::sets::{Sets, Turn};
 use crate::model::limits::REGION_STEPS;
 use crate::model::moment::Moment;
 use crate::model::rule::Balance;
@@ -91,7 +91,7 @@ impl<'a> LevelChoice<'a> {
         &self,
         selector: &Selector,
         rng: &mut impl Rng,
-    ) -> Result<(Option<SetNumber>, Option<(usize, Position)>), NoneReady> {
+    ) -> Result<(Option<SetNumber>, Option<Turn>), NoneReady> {
         if !self.whole.exist() {
             return Ok((None, None));
         }

@@ -80,7 +80,7 @@ impl Position {
         self,
         candidates: &[Candidate<'_>],
         among: impl Iterator<Item = usize> + Clone,
-    ) -> Option<(usize, Position)> {
+    ) -> Option<Turn> {
         let fraction = match self {
             Position::Turn(fraction) => fraction,
             Position::Key(key) => {
@@ -113,7 +113,10 @@ pub(super) struct Sets<'a> {
 }
 
 /// The targets of the chosen set, and the target at the request's position.
-pub(super) type Found<'a> = (Eligible<'a>, Option<(usize, Position)>);
+pub(super) type Found<'a> = (Eligible<'a>, Option<Turn>);
+
+/// The target whose turn it is in a set, and the request's position there.
+pub(super) type Turn = (usize, Position);
 
 /// Which targets make a set available; each includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -186,7 +186,6 @@ impl Following {
         let (node, key, head) = (hello.node.clone(), hello.key, hello.head);
         let trusted = trusted_key(shared.cluster.trust(), &hello, is_certified);
         shared.others.heard_tick(hello.beacon_tick, shared.clock.wall());
-        let region = hello.region.clone();
         if head.is_some_and(|signed| signed.head.cluster != shared.cluster.id) {
             shared.fleet.refusals.note(&node, OTHER_CLUSTER, shared.clock.now());
             // It can say to whom it does not belong, or follow if it trusts nobody else yet.
@@ -215,7 +214,7 @@ impl Following {
         let following = Following {
             shared: shared.clone(),
             node,
-            region,
+            region: hello.region.clone(),
             stream,
             head,
             shares_limits: hello.rule_format > 0,

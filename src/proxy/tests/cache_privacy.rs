@@ -130,7 +130,7 @@ fn check(scheme: &Scheme) {
     let markings = MARKINGS.len() - usize::from(!scheme.names_user);
     let pages = Cell::new(0);
     let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(2) };
-    for marking in 0..markings {
+    for (marking, fields) in MARKINGS.iter().enumerate().take(markings) {
         let outcome = TestRunner::new(config.clone()).run(&rounds, |rounds| {
             let path = format!("/{marking}/{}", pages.replace(pages.get() + 1));
             // This round does not depend on chance: each user follows another one.
@@ -144,7 +144,7 @@ fn check(scheme: &Scheme) {
             }
             Ok(())
         });
-        outcome.unwrap_or_else(|failure| panic!("{}: {failure}", MARKINGS[marking]));
+        outcome.unwrap_or_else(|failure| panic!("{fields}: {failure}"));
     }
 
     // The cache was in use, also for users.

@@ -129,7 +129,7 @@ impl World {
             Effect::SendReport(report) if !is_older => {
                 if let Some(follower) = self.authority.followers.get(&index) {
                     let (ticket, positions) = (follower.ticket, report.purges.clone().unwrap());
-                    self.to_authority(
+                    self.send_to_authority(
                         index,
                         PurgeHappening::Report { node: index, ticket, positions },
                     );
@@ -169,7 +169,7 @@ impl World {
                 }
             }
             PurgeEffect::HandIn(batches) => {
-                self.to_authority(index, PurgeHappening::HandIn(batches))
+                self.send_to_authority(index, PurgeHappening::HandIn(batches))
             }
             PurgeEffect::Issued { batch, requests } => {
                 for change in requests {
@@ -181,7 +181,7 @@ impl World {
         }
     }
 
-    fn to_authority(&mut self, index: usize, happening: PurgeHappening) {
+    fn send_to_authority(&mut self, index: usize, happening: PurgeHappening) {
         let delay = self.distance_to_authority(index);
         self.at(delay, Happening::Purge(happening));
     }

@@ -140,11 +140,6 @@ impl Entry {
         self.coded_cell(coding).get()
     }
 
-    /// The rule and the URL by which it is purged.
-    pub(crate) fn resource(&self) -> &Resource {
-        &self.resource
-    }
-
     pub(super) fn coded_cell(&self, coding: Coding) -> &OnceCell<Bytes> {
         &self.content.coded[coding as usize]
     }
