@@ -34,7 +34,7 @@ pub enum PurgeScope {
     Url {
         /// Begins with `/`.
         path: String,
-        /// The query without its `?`, compared byte for byte; none covers every query.
+        /// The query without its `?`; none covers every query.
         query: Option<String>,
     },
     /// A path and everything below it, by whole segments. Invariant: begins with `/` and does not
@@ -80,7 +80,8 @@ pub struct AppliedPurges {
 }
 
 impl Purge {
-    /// Whether it covers this response. This is the definition, which the cache's index must match.
+    /// Whether it covers this response. The cache's index must cover the same, and adds the other
+    /// spellings of a URL (`routing::cache::spelling`).
     pub fn covers(&self, subject: &PurgeSubject<'_>) -> bool {
         let in_scope = match &self.scope {
             PurgeScope::Url { path, query } => {

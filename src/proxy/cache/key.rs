@@ -46,6 +46,8 @@ pub(crate) enum KeyPart<'p> {
     /// The path and query before a rewrite. Purges name these.
     ReceivedPath,
     ReceivedQuery,
+    /// A name in `ignoreQuery`. Purges compare an entry with the names under which it was stored.
+    Ignored,
     /// The prefix that a rewrite has removed.
     Prefix,
     Field(&'p HeaderName),
@@ -105,6 +107,9 @@ impl<'r> KeySource<'r> {
             if let Some(query) = kept_query(self.settings, uri) {
                 visit(KeyPart::ReceivedQuery, query.as_bytes());
             }
+        }
+        for name in &self.settings.ignore_query {
+            visit(KeyPart::Ignored, name.as_bytes());
         }
         if let Some(prefix) = &self.outgoing.removed_prefix {
             visit(KeyPart::Prefix, prefix.as_bytes());
@@ -167,6 +172,7 @@ impl KeyPart<'_> {
             KeyPart::ReceivedQuery => 7,
             KeyPart::Prefix => 8,
             KeyPart::Field(_) => 9,
+            KeyPart::Ignored => 20,
         }
     }
 }

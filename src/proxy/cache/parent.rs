@@ -120,6 +120,7 @@ fn key_at_parent(query: &ParentQuery, exchange: &Exchange) -> CacheKey {
     add(resource.host.as_bytes());
     add(resource.path.as_bytes());
     add(resource.query.as_deref().unwrap_or_default().as_bytes());
+    add(resource.ignored.as_bytes());
     add(outgoing.host.as_ref().map_or(&[], |host| host.as_bytes()));
     add(outgoing.uri.path_and_query().map_or("", PathAndQuery::as_str).as_bytes());
     for name in KEYED_FIELDS {

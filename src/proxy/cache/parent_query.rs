@@ -42,9 +42,13 @@ impl ParentQuery {
         let time =
             |name: &str| word(name).map(|it| it.parse().map(Duration::from_millis)).transpose();
         let (host, path, query) = (decoded("host")?, decoded("path")?, decoded("query")?);
+        let resource = Resource::new(rule.clone(), &host, &path, Some(&*query));
         Some(ParentQuery {
             key: CacheKey(*blake3::Hash::from_hex(word("key")?).ok()?.as_bytes()),
-            resource: Resource::new(rule.clone(), &host, &path, Some(&*query)),
+            resource: Resource {
+                ignored: decoded("ignored").unwrap_or_default().into(),
+                ..resource
+            },
             is_authenticated: word("authenticated").is_some(),
             ttl: time("ttl").ok()?,
             stale_if_error: time("stale-if-error").ok()?,
@@ -55,11 +59,14 @@ impl ParentQuery {
 
 impl fmt::Display for ParentQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Resource { host, path, query, .. } = &self.resource;
+        let Resource { host, path, query, ignored, .. } = &self.resource;
         write!(f, "key={}", blake3::Hash::from_bytes(self.key.0))?;
         let query = query.as_deref().unwrap_or_default();
         for (name, text) in [("host", &**host), ("path", &**path), ("query", query)] {
             write!(f, " {name}={}", utf8_percent_encode(text, ESCAPED))?;
+        }
+        if !ignored.is_empty() {
+            write!(f, " ignored={}", utf8_percent_encode(ignored, ESCAPED))?;
         }
         for (name, time) in [("ttl", self.ttl), ("stale-if-error", self.stale_if_error)] {
             if let Some(time) = time {
@@ -94,6 +101,7 @@ mod tests {
         let odd =
             Resource::new(rule.clone(), "", "/ä%20 authenticated ttl=5\n", Some("a=b revalidate"));
         let full = ParentQuery {
+            resource: plain.resource.clone().ignoring(&["utm_*".to_owned(), "%5B".to_owned()]),
             is_authenticated: true,
             ttl: Some(Duration::from_secs(5)),
             stale_if_error: Some(Duration::ZERO),

@@ -166,7 +166,8 @@ impl<'r> Keyed<'r> {
         let rule = self.route.id.clone();
         CacheRequest {
             key: self.key,
-            resource: Resource::new(rule, &url.authority.host, &url.path, query.as_deref()),
+            resource: Resource::new(rule, &url.authority.host, &url.path, query.as_deref())
+                .ignoring(&self.settings.ignore_query),
             credentials: self.credentials,
             settings: self.settings.clone(),
             set: self.set,

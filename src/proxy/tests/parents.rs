@@ -179,6 +179,21 @@ fn a_parent_that_is_behind_does_not_refill_a_purged_cache() {
 }
 
 #[test]
+fn a_purged_url_with_an_ignored_parameter_is_not_refilled_by_the_parent() {
+    let filters = json!({ "filters": [{ "cache": { "ignoreQuery": ["utm_*"] } }] });
+    let (_origin, parent, [child, _]) = fleet(&filters);
+    for url in ["/?id=7", "/?id=8"] {
+        assert_eq!(body(&child.get(url, "x-version: 1\r\n")), "1");
+    }
+    for node in [&parent, &child] {
+        let query = Some("utm_source=mail&id=7".to_owned());
+        node.purge(1, PurgeScope::Url { path: "/".to_owned(), query }, false);
+    }
+    assert_eq!(body(&child.get("/?id=7", "x-version: 2\r\n")), "2");
+    assert_eq!(body(&child.get("/?id=8", "x-version: 2\r\n")), "1");
+}
+
+#[test]
 fn a_stale_response_of_the_parent_stays_stale_and_is_sent_only_if_the_target_fails() {
     let (origin, parent, [first, second]) = fleet(&json!({}));
     let lenient = "x-control: max-age=600, stale-while-revalidate=600\r\n";

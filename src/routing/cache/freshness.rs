@@ -141,12 +141,22 @@ impl Freshness {
 
     /// Whether the response may be used in place of a failure; `rule` is the rule's `staleIfError`.
     pub fn may_serve_on_error(&self, now: Moment, rule: Option<Duration>) -> bool {
-        let extension = match self.on_error {
+        self.is_within(self.extension_on_error(rule), now)
+    }
+
+    /// For how much longer `may_serve_on_error` holds; none if it does not.
+    pub fn time_left_on_error(&self, now: Moment, rule: Option<Duration>) -> Option<Duration> {
+        let left = (self.lifetime + self.extension_on_error(rule)).saturating_sub(self.age(now));
+        let unconfirmed = MAX_UNCONFIRMED.saturating_sub(now.since(self.received));
+        self.may_serve_on_error(now, rule).then(|| left.min(unconfirmed))
+    }
+
+    fn extension_on_error(&self, rule: Option<Duration>) -> Duration {
+        match self.on_error {
             OnError::For(time) => time,
             OnError::IfRuleAllows => rule.unwrap_or_default(),
             OnError::Usual => rule.unwrap_or(DEFAULT_STALE_IF_ERROR),
-        };
-        self.is_within(extension, now)
+        }
     }
 
     /// Whether the response has been unconfirmed for so long that it must not be used at all.

@@ -17,6 +17,7 @@ pub mod conditions;
 pub mod stored_head;
 
 pub mod resource;
+mod spelling;
 pub mod stamps;
 
 mod fields;

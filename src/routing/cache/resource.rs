@@ -13,17 +13,26 @@ pub struct Resource {
     pub path: Box<str>,
     /// Without its `?`, and without the parameters of `ignoreQuery`. Invariant: not empty.
     pub query: Option<Box<str>>,
+    /// The names in `ignoreQuery`, joined with `&`. The URL of a purge may have these parameters.
+    pub ignored: Box<str>,
 }
 
 impl Resource {
     /// The resource with a host and a path as routing compares them.
     pub fn new(rule: RuleId, host: &str, path: &str, query: Option<&str>) -> Resource {
         let query = query.filter(|query| !query.is_empty()).map(Box::from);
-        Resource { rule, host: host.into(), path: path.into(), query }
+        Resource { rule, host: host.into(), path: path.into(), query, ignored: Box::default() }
+    }
+
+    /// The same for a filter with these names in `ignoreQuery`.
+    #[must_use]
+    pub fn ignoring(self, names: &[String]) -> Resource {
+        Resource { ignored: names.join("&").into(), ..self }
     }
 
     /// The memory that its texts take, in bytes.
     pub fn size(&self) -> usize {
-        self.host.len() + self.path.len() + self.query.as_deref().map_or(0, str::len)
+        let query = self.query.as_deref().map_or(0, str::len);
+        self.host.len() + self.path.len() + query + self.ignored.len()
     }
 }

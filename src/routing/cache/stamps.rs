@@ -8,8 +8,10 @@
 //! therefore costs misses, and never serves a purged response.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use super::resource::Resource;
+use super::spelling;
 use super::tags::Tags;
 use crate::model::ids::NodeId;
 use crate::model::moment::Moment;
@@ -21,6 +23,8 @@ use crate::model::writer::may_write;
 const ROW_OVERHEAD: usize = 256;
 /// The same for the table of a host, whose first row allocates a node of a tree.
 const HOST_OVERHEAD: usize = 768;
+/// Queries of one path with which a response is compared one by one. Any further ones cover it.
+pub(super) const MAX_COMPARED_QUERIES: usize = 1_000;
 
 /// The number of batches that a node had applied at some time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -152,15 +156,19 @@ impl Stamps {
         let host = &*subject.resource.host;
         let suffixes = host.match_indices('.').map(|(at, _)| &host[at..]);
         let tables = [host, ""].into_iter().chain(suffixes).filter_map(|it| self.hosts.get(it));
+        let resource = subject.resource;
+        let path = spelling::path(&resource.path);
+        let query = spelling::query(resource.query.as_deref().unwrap_or_default());
         let mut key = String::new();
         for scopes in tables {
-            for (kind, name, query) in scopes_of(subject) {
+            for (kind, name, query) in scopes_of(subject, &path, &query) {
                 write_key(&mut key, kind, name, query);
-                for row in scopes.get(key.as_str()).into_iter().flatten() {
-                    if may_write(&row.rule_prefixes, subject.resource.rule.as_str()) {
-                        verdict = verdict.and(row.verdict(since));
-                    }
+                if let Some(rows) = scopes.get(key.as_str()) {
+                    verdict = verdict.and(verdict_of(rows, resource, since));
                 }
+            }
+            if !resource.ignored.is_empty() {
+                verdict = verdict.and(verdict_of_other_queries(scopes, resource, since));
             }
         }
         verdict
@@ -215,8 +223,45 @@ impl Row {
     }
 }
 
+/// What the rows of one scope mean for a resource that lies in it.
+fn verdict_of(rows: &[Row], resource: &Resource, since: Stamp) -> Verdict {
+    let rows = rows.iter().filter(|row| may_write(&row.rule_prefixes, resource.rule.as_str()));
+    rows.fold(Verdict::Current, |verdict, row| verdict.and(row.verdict(since)))
+}
+
+/// The verdict of the purged URLs that differ from a resource only in parameters of `ignoreQuery`.
+fn verdict_of_other_queries(scopes: &HostRows, resource: &Resource, since: Stamp) -> Verdict {
+    let (path, ignored) = (spelling::path(&resource.path), spelling::query(&resource.ignored));
+    let query = spelling::query(resource.query.as_deref().unwrap_or_default());
+    // Such a URL has at least one parameter more than the resource.
+    let kinds: &[char] = if query.is_empty() { &[URL, LONG_URL] } else { &[LONG_URL] };
+    let (mut verdict, mut compared, mut start) = (Verdict::Current, 0, String::new());
+    for kind in kinds {
+        write_key(&mut start, *kind, &path, Some(""));
+        for (key, rows) in scopes.range::<str, _>((Bound::Included(&*start), Bound::Unbounded)) {
+            let Some(purged) = key.strip_prefix(&start) else { break };
+            let stricter = verdict.and(verdict_of(rows, resource, since));
+            if stricter == verdict {
+                continue;
+            }
+            compared += 1;
+            if compared > MAX_COMPARED_QUERIES
+                || spelling::is_same_without(&ignored, purged, &query)
+            {
+                verdict = stricter;
+            }
+            if verdict == Verdict::Gone {
+                return verdict;
+            }
+        }
+    }
+    verdict
+}
+
 /// The first letter of a key, for each kind of scope.
 const URL: char = 'u';
+/// A URL with several parameters.
+const LONG_URL: char = 'l';
 const PREFIX: char = 'p';
 const TAG: char = 't';
 const PARENT: char = 'n';
@@ -226,14 +271,20 @@ fn scope_key(scope: &PurgeScope) -> String {
     let mut key = String::new();
     match scope {
         PurgeScope::Url { path, query } => {
+            let query = spelling::query(query.as_deref().unwrap_or_default());
             // A resource has no empty query, so `/a?` stands for `/a`.
-            write_key(&mut key, URL, path, query.as_deref().filter(|query| !query.is_empty()));
+            let named = Some(query.as_str()).filter(|query| !query.is_empty());
+            write_key(&mut key, url_kind(&query), &spelling::path(path), named);
         }
-        PurgeScope::Prefix(prefix) => write_key(&mut key, PREFIX, prefix, None),
+        PurgeScope::Prefix(prefix) => write_key(&mut key, PREFIX, &spelling::path(prefix), None),
         PurgeScope::Tag(tag) => write_key(&mut key, TAG, tag, None),
         PurgeScope::All => write_key(&mut key, PREFIX, "", None),
     }
     key
+}
+
+fn url_kind(query: &str) -> char {
+    if query.contains('&') { LONG_URL } else { URL }
 }
 
 /// The keys in `Stamps::hosts` of the hosts of a purge.
@@ -245,11 +296,15 @@ fn host_keys(hosts: &[HostPattern]) -> impl Iterator<Item = String> {
     named.chain(hosts.is_empty().then(String::new))
 }
 
-/// The parts of the key of each scope that covers a response.
-fn scopes_of<'s>(subject: &Subject<'s>) -> impl Iterator<Item = (char, &'s str, Option<&'s str>)> {
-    let Subject { resource, tags, parents } = *subject;
-    let path = &*resource.path;
-    let with_query = resource.query.as_deref().map(|query| (URL, path, Some(query)));
+/// The parts of the key of each scope that covers a response, whose `path` and `query` are in the form
+/// of `spelling`.
+fn scopes_of<'s>(
+    subject: &Subject<'s>,
+    path: &'s str,
+    query: &'s str,
+) -> impl Iterator<Item = (char, &'s str, Option<&'s str>)> {
+    let Subject { tags, parents, .. } = *subject;
+    let with_query = (!query.is_empty()).then(|| (url_kind(query), path, Some(query)));
     let folders = path.match_indices('/').filter(|(at, _)| *at > 0).map(|(at, _)| &path[..at]);
     let prefixes = ["", path].into_iter().chain(folders).map(|prefix| (PREFIX, prefix, None));
     let tags = tags.iter().map(|tag| (TAG, tag, None));

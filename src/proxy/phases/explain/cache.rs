@@ -110,6 +110,7 @@ fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {
             KeyPart::Path => format!("path {value}"),
             KeyPart::ReceivedPath => format!("received path {value}"),
             KeyPart::ReceivedQuery => format!("received query {value}"),
+            KeyPart::Ignored => format!("no parameter {value}"),
             KeyPart::Prefix => format!("removed prefix {value}"),
             KeyPart::Field(name) => format!("header {name}"),
         };
@@ -161,7 +162,9 @@ fn stored_under(
         trace.steps.push(request.step(source, text));
         return Ok(());
     };
-    let step = request.step(source, describe_entry(&entry, freshness, now));
+    let settings = request.filters().cache_for(&request.input);
+    let stale_if_error = settings.and_then(|settings| settings.stale_if_error);
+    let step = request.step(source, describe_entry(&entry, freshness, now, stale_if_error));
     let has_sets = request.route.payload.upstreams.iter().any(|upstream| upstream.set.is_some());
     if freshness.is_fresh(now) && !has_sets {
         return Err(step.responds("cache", entry.status));
@@ -182,10 +185,18 @@ fn describe_variants(entries: &[Arc<Entry>]) -> String {
     text
 }
 
-fn describe_entry(entry: &Entry, freshness: Freshness, now: Moment) -> String {
+fn describe_entry(
+    entry: &Entry,
+    freshness: Freshness,
+    now: Moment,
+    stale_if_error: Option<Duration>,
+) -> String {
     let ttl = freshness.ttl_seconds(now);
     let state = if freshness.is_fresh(now) {
         format!("is fresh for {ttl}s more")
+    } else if let Some(left) = freshness.time_left_on_error(now, stale_if_error) {
+        let left = seconds(left);
+        format!("is stale, so it is revalidated; if the targets fail, it answers for {left} more")
     } else {
         "is stale, so it is revalidated".to_owned()
     };

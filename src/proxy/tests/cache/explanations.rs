@@ -60,6 +60,7 @@ fn explain_says_why_a_request_would_reach_a_target() {
     for (method, path, reason) in [
         ("GET", "/cookie", "(set_cookie)"),
         ("GET", "/stale", "is stale"),
+        ("GET", "/stale", "if the targets fail, it answers for "),
         ("POST", "/", "bypasses"),
     ] {
         let (action, text) = explained(&bed, method, path, "de");

@@ -8,7 +8,7 @@ use crate::model::ids::{NodeId, RuleId};
 use crate::model::purge::{Purge, PurgeScope, PurgeSubject};
 use crate::model::rule::HostPattern;
 use crate::routing::cache::resource::Resource;
-use crate::routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
+use crate::routing::cache::stamps::{MAX_COMPARED_QUERIES, Stamp, Stamps, Subject, Verdict};
 use crate::routing::cache::tags::Tags;
 
 fn purge_of(scope: PurgeScope) -> Purge {
@@ -26,9 +26,9 @@ fn any_purge() -> impl Strategy<Value = Purge> {
         "([ab]\\.)?x".prop_map(HostPattern::Suffix),
     ];
     let scope = prop_oneof![
-        ("(/[ab]?){1,2}", prop::option::of("[12]"))
+        ("/|(/[ab]){1,2}", prop::option::of("[12]"))
             .prop_map(|(path, query)| PurgeScope::Url { path, query }),
-        "(/[ab]?)?/[ab]".prop_map(PurgeScope::Prefix),
+        "(/[ab]){1,2}".prop_map(PurgeScope::Prefix),
         select(vec!["t", "u", "/a"]).prop_map(|tag| PurgeScope::Tag(tag.to_owned())),
         Just(PurgeScope::All),
     ];
@@ -40,7 +40,7 @@ fn any_purge() -> impl Strategy<Value = Purge> {
 }
 
 fn any_resource() -> impl Strategy<Value = Resource> {
-    let parts = ("[rs][12]", "([ab]\\.){0,2}a?x", "(/[ab]{0,2}){1,3}", prop::option::of("[12]"));
+    let parts = ("[rs][12]", "([ab]\\.){0,2}a?x", "/|(/[ab]{1,2}){1,3}", prop::option::of("[12]"));
     parts.prop_map(|(rule, host, path, query)| {
         Resource::new(RuleId::parse(&rule).unwrap(), &host, &path, query.as_deref())
     })
@@ -81,6 +81,75 @@ proptest! {
             prop_assert_eq!(stamps.verdict(&subject, Stamp(since as u64)), expected);
         }
     }
+}
+
+fn url(url: &str) -> PurgeScope {
+    let (path, query) = url.split_once('?').map_or((url, None), |it| (it.0, Some(it.1.to_owned())));
+    PurgeScope::Url { path: path.to_owned(), query }
+}
+
+/// Whether a purge of these scopes covers the stored URL of a filter that ignores these parameters.
+fn is_covered(scopes: Vec<PurgeScope>, stored: &str, ignored: &[&str]) -> bool {
+    let mut stamps = Stamps::default();
+    stamps.apply(&scopes.into_iter().map(purge_of).collect::<Vec<_>>(), after(0));
+    let (path, query) = stored.split_once('?').unwrap_or((stored, ""));
+    let ignored: Vec<String> = ignored.iter().map(ToString::to_string).collect();
+    let resource = Resource::new(page().rule, "a.x", path, Some(query)).ignoring(&ignored);
+    let subject = Subject { resource: &resource, tags: &Tags::default(), parents: &[] };
+    assert_eq!(stamps.verdict(&subject, stamps.current()), Verdict::Current);
+    stamps.verdict(&subject, Stamp(0)) == Verdict::Gone
+}
+
+#[test]
+fn a_purge_covers_every_spelling_of_its_url() {
+    for (one, other, expected) in [
+        ("/img/d", "//img//d", true),
+        ("/img/d", "/img%2Fd", true),
+        ("/img/d", "/img%5Cd", true),
+        ("/img/d", "/img;v=1/.;x/d%3Bx", true),
+        ("/img/d", "/img/d/", true),
+        ("/", "//;x", true),
+        ("/a@b[1]", "/a%40b%5B1%5D", true),
+        ("/%C3%A9", "/é", true),
+        ("/a?q=%c3%a9+b", "/a?q=%C3%A9%20b&", true),
+        ("/img/d", "/img/D", false),
+        ("/img/d", "/imgd", false),
+        ("/a%40", "/a%2540", false),
+        ("/a?q=1&r=2", "/a?q=1%26r=2", false),
+    ] {
+        assert_eq!(is_covered(vec![url(one)], other, &[]), expected, "{one} {other}");
+        assert_eq!(is_covered(vec![url(other)], one, &[]), expected, "{other} {one}");
+    }
+    for (stored, expected) in
+        [("//img/d", true), ("/img%2Fd", true), ("/img;x/d", true), ("/images;x/d", false)]
+    {
+        for prefix in ["/img", "//img;y"] {
+            let scope = PurgeScope::Prefix(prefix.to_owned());
+            assert_eq!(is_covered(vec![scope], stored, &[]), expected, "{prefix} {stored}");
+        }
+    }
+}
+
+#[test]
+fn a_url_with_ignored_parameters_covers_the_entry_that_it_is_served_from() {
+    let ignored = ["utm_*", "fbclid", "f%5Bx%5D"];
+    for (purged, stored, expected) in [
+        ("/a?utm_source=x", "/a", true),
+        ("/a?utm_source=x%26y&fbclid", "/a", true),
+        ("/a?fbclid=1&id=7&utm_term=x&page=2", "/a?id=7&page=2", true),
+        ("/a?id=7&f%5Bx%5D=1", "/a?id=7", true),
+        ("/a?utm_source=x", "/a?id=7", false),
+        ("/a?id=7&utm_source=x", "/a", false),
+        ("/a?id=7&utm_source=x", "/a?id=8", false),
+        ("/a?id=7&fbclid2=x", "/a?id=7", false),
+        ("/ab?utm_source=x", "/a", false),
+    ] {
+        assert_eq!(is_covered(vec![url(purged)], stored, &ignored), expected, "{purged} {stored}");
+        assert!(!is_covered(vec![url(purged)], stored, &[]), "{purged} {stored}");
+    }
+    let others = |count: usize| (0..count).map(|id| url(&format!("/a?id={id}&page=2"))).collect();
+    assert!(!is_covered(others(MAX_COMPARED_QUERIES), "/a?id=x", &ignored));
+    assert!(is_covered(others(MAX_COMPARED_QUERIES + 1), "/a?id=x", &ignored));
 }
 
 #[test]
