@@ -8,7 +8,9 @@ use super::fleet_figures::{rate, rounded};
 use crate::engine::fleet_traffic::FleetTraffic;
 use crate::model::cache_traffic::{CacheRequests, CacheResult, CacheSize};
 use crate::model::moment::Moment;
+use crate::model::rule::Rule;
 use crate::model::traffic::share;
+use crate::routing::cache::settings::CacheSettings;
 
 /// Rules that are listed.
 const RULES_MAX: usize = 100;
@@ -39,6 +41,22 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
     Some(cache)
 }
 
+/// The label of a rule or a site that has `cache` filters of its own.
+pub(super) fn label(rule: &Rule) -> Option<Value> {
+    let caches = rule.filters.iter().filter_map(|filter| {
+        let (filter, conditions) = filter.parts();
+        Some((!filter.settings::<CacheSettings>()?.off, conditions.is_empty()))
+    });
+    let text = match caches.collect::<Vec<_>>()[..] {
+        [] => return None,
+        [(true, true)] => "cache",
+        [(false, true)] => "cache off",
+        ref all if all.iter().any(|(is_on, _)| *is_on) => "cache for some requests",
+        _ => "cache off for some requests",
+    };
+    Some(json!({ "kind": "cache", "text": text, "warns": false }))
+}
+
 fn figures(requests: &CacheRequests, seconds: f64) -> Value {
     let mut figures = json!({ "requestsPerSecond": rate(requests.total(), seconds) });
     if requests.total() > 0 {
@@ -54,4 +72,25 @@ fn figures(requests: &CacheRequests, seconds: f64) -> Value {
 
 fn part(count: u64, requests: &CacheRequests) -> f64 {
     rounded(share(count, requests.total()).min(1.0), 1e5)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::rules::document::rule_data_from_json;
+
+    #[test]
+    fn the_label_says_whether_a_rule_caches_all_requests() {
+        let when = json!([{ "path": { "prefix": "/a" } }]);
+        for (filters, text) in [
+            (json!([]), None),
+            (json!([{ "cache": {} }]), Some("cache")),
+            (json!([{ "cache": { "off": true } }]), Some("cache off")),
+            (json!([{ "cache": {}, "when": when }]), Some("cache for some requests")),
+        ] {
+            let data = json!({ "filters": filters, "targets": [{ "url": "http://127.0.0.1:1" }] });
+            let rule = rule_data_from_json("a", &data).unwrap_or_else(|it| panic!("{it}")).rule;
+            assert_eq!(label(&rule).as_ref().and_then(|label| label["text"].as_str()), text);
+        }
+    }
 }

@@ -355,6 +355,7 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
         }
         labels.extend(canary(id, rule, facts.overview, targets));
         labels.extend(fleet_balance::labels(id, rule, facts.overview));
+        labels.extend(fleet_cache::label(rule));
         let used = rule.targets().iter();
         let used = used.filter_map(|target| targets.places.get(&target.address).copied());
         for (name, value) in [
