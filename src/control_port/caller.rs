@@ -30,6 +30,8 @@ pub(crate) enum Caller {
 pub(crate) enum Right {
     /// Nothing.
     Open,
+    /// To read the definitions of the gRPC services, which every role needs for a generic client.
+    Describe,
     /// To read the state of the fleet.
     Read,
     /// To purge the cache. The endpoint adds the prefixes and hosts of the token to each purge.
@@ -67,7 +69,7 @@ impl Caller {
             Caller::Expired(_) => right == Right::Renew,
             Caller::Nobody => false,
             Caller::Known(identity @ Identity { role, .. }) => match right {
-                Right::Open => true,
+                Right::Open | Right::Describe => true,
                 Right::Read => *role != Role::Purger,
                 Right::Purge => *role != Role::Reader,
                 // Nodes pass on what is written at their peer ports.
@@ -265,8 +267,8 @@ const GRPC: &[Endpoint] = &[
     ("POST", "/grpc.health.v1.Health/Check", Right::Open),
     ("POST", "/grpc.health.v1.Health/List", Right::Open),
     ("POST", "/grpc.health.v1.Health/Watch", Right::Open),
-    ("POST", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Right::Read),
-    ("POST", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Right::Read),
+    ("POST", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Right::Describe),
+    ("POST", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Right::Describe),
     ("POST", "/tradewind.v1.CertificateService/AddCertificates", Right::OperateOwn),
     ("POST", "/tradewind.v1.CertificateService/GetSealingKeys", Right::Node),
     ("POST", "/tradewind.v1.CertificateService/ListCertificates", Right::Read),
