@@ -74,6 +74,12 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
         }
     };
     output::print(client.fleet.output, &answer, || summary(request.purges.len(), &answer))?;
+    for tag in arguments.tag.iter().filter(|tag| tag.contains([',', ' '])) {
+        eprintln!("warning: {tag:?} was purged as one tag; repeat --tag to purge several");
+    }
+    for warning in texts(&answer["warnings"]) {
+        eprintln!("warning: {warning}");
+    }
     let progress = &answer["progress"];
     if progress["complete"] == false {
         let cause = format!("{} did not confirm the purge in time", nodes(progress, "waiting"));

@@ -12,16 +12,19 @@ use tokio_util::sync::CancellationToken;
 
 use super::fleet::state::FleetState;
 use super::identity::ClusterIdentity;
+use super::indexes::cached_hosts::CachedHosts;
+use super::records::Records;
 use crate::engine::purges::issuer::{BatchSigner, Issuer, Receipt};
 use crate::engine::purges::logs::{Inserted, PurgeLogs, RETAINED_BYTES};
 use crate::engine::purges::port::PurgeRefused;
 use crate::engine::purges::progress::Progress;
+use crate::model::moment::Moment;
 use crate::model::purge::{Purge, PurgePositions};
 use crate::model::purge_batch::PurgeBatch;
 use crate::storage::journal::Journal;
 use crate::wire::purges::batch_proto::{decode_batch, encode_batch};
 use crate::wire::purges::request::PurgeRequest;
-use crate::wire::purges::response::Purged;
+use crate::wire::purges::response::{Purged, limit_warnings};
 
 /// The file of the batches, in the data directory.
 const FILE_NAME: &str = "purges.log";
@@ -37,6 +40,8 @@ pub(crate) struct Purges {
     cluster: Arc<ClusterIdentity>,
     logs: watch::Sender<PurgeLogs>,
     requests: mpsc::Sender<Submission>,
+    cached_hosts: CachedHosts,
+    started: Moment,
 }
 
 /// Seals and stores batches.
@@ -62,10 +67,15 @@ type Reply = oneshot::Sender<Receipt>;
 impl Purges {
     /// Reads the batches that earlier processes have stored. This blocks.
     pub(crate) fn open(data: &Path, cluster: Arc<ClusterIdentity>) -> (Arc<Purges>, PurgeWriter) {
-        let (journal, records) = Journal::open(data.join(FILE_NAME), 2 * RETAINED_BYTES as u64);
         let (sender, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
-        let purges = Arc::new(Purges { cluster, logs: watch::Sender::default(), requests: sender });
-        purges.receive(records.iter().filter_map(|record| decode_batch(record).ok()).collect());
+        let (logs, cached_hosts) = (watch::Sender::default(), CachedHosts::default());
+        let started = cluster.clock.now();
+        let purges = Arc::new(Purges { cluster, logs, requests: sender, cached_hosts, started });
+        let mut invalid = 0;
+        let journal = Journal::open(data.join(FILE_NAME), 2 * RETAINED_BYTES as u64, |record| {
+            invalid += purges.insert_trusted(decode_batch(record).ok());
+        });
+        warn_of_untrusted(invalid);
         let writer = PurgeWriter {
             stored: purges.logs().positions().clone(),
             purges: purges.clone(),
@@ -91,20 +101,24 @@ impl Purges {
     pub(crate) async fn issue(
         &self,
         request: PurgeRequest,
+        records: &Records,
         fleet: &FleetState,
     ) -> Result<Purged, PurgeRefused> {
         let (reply, issued) = oneshot::channel();
         let PurgeRequest { purges, wait } = request;
+        let mut warnings = limit_warnings(&purges);
+        warnings.extend(self.cached_hosts.warning(&records.view().ledger, &purges));
         let submission = Submission { purges, is_awaited: wait.is_some(), reply };
         self.requests.try_send(submission).map_err(|_| PurgeRefused::TooMany)?;
         let receipt = issued.await.map_err(|_| PurgeRefused::TooMany)?;
-        let Some(wait) = wait else { return Ok(Purged { receipt, progress: None }) };
+        let Some(wait) = wait else { return Ok(Purged { receipt, progress: None, warnings }) };
         let deadline = fleet.clock.now() + wait;
         let mut pause = POLL_INTERVAL;
         loop {
-            let progress = Progress::of(&fleet.followers(), receipt);
+            let progress =
+                Progress::of(&fleet.followers(), receipt, self.started, fleet.clock.now());
             if progress.is_complete() || fleet.clock.now() >= deadline {
-                return Ok(Purged { receipt, progress: Some(progress) });
+                return Ok(Purged { receipt, progress: Some(progress), warnings });
             }
             tokio::time::sleep(pause).await;
             // Each look reads all nodes, and one frozen node keeps every caller waiting.
@@ -112,8 +126,13 @@ impl Purges {
         }
     }
 
-    /// Verifies and takes batches of a node, a colleague or the disk.
+    /// Verifies and takes batches of a node or a colleague.
     pub(crate) fn receive(&self, batches: Vec<Arc<PurgeBatch>>) {
+        warn_of_untrusted(self.insert_trusted(batches));
+    }
+
+    /// Returns the number of batches that it has refused.
+    fn insert_trusted(&self, batches: impl IntoIterator<Item = Arc<PurgeBatch>>) -> usize {
         let (cluster, mut invalid) = (&self.cluster, 0_usize);
         for batch in batches {
             if !self.logs.borrow().lacks(&batch) {
@@ -132,9 +151,7 @@ impl Purges {
                 self.insert(Arc::new(unsigned.sign(&cluster.keys.key)));
             }
         }
-        if invalid > 0 {
-            tracing::warn!(batches = invalid, "ignored purges that no trusted key has signed");
-        }
+        invalid
     }
 
     fn insert(&self, batch: Arc<PurgeBatch>) {
@@ -196,16 +213,15 @@ impl PurgeWriter {
     /// Syncs the batches that the disk lacks. Purges go on if the disk fails: the nodes keep them, too.
     async fn store(&mut self) {
         let logs = self.purges.logs();
-        let records: Vec<Vec<u8>> = logs.after(&self.stored).map(|new| encode_batch(new)).collect();
-        if records.is_empty() {
+        if logs.after(&self.stored).next().is_none() {
             return;
         }
         let Some(mut journal) = self.journal.take() else { return };
-        self.stored.clone_from(logs.positions());
+        let stored = std::mem::replace(&mut self.stored, logs.positions().clone());
         let writing = tokio::task::spawn_blocking(move || {
             let start = PurgePositions::default();
-            let all = || logs.after(&start).map(|batch| encode_batch(batch)).collect();
-            let written = journal.append(&records, all);
+            let after = |positions| logs.after(positions).map(|batch| encode_batch(batch));
+            let written = journal.append(after(&stored), after(&start));
             (journal, written)
         });
         let Ok((journal, written)) = writing.await else { return };
@@ -216,5 +232,11 @@ impl PurgeWriter {
             tracing::error!(%error, "cannot store purges; they still reach the connected nodes");
         }
         self.has_failed = written.is_err();
+    }
+}
+
+fn warn_of_untrusted(batches: usize) {
+    if batches > 0 {
+        tracing::warn!(batches, "ignored purges that no trusted key has signed");
     }
 }

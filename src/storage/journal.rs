@@ -2,16 +2,17 @@
 //!
 //! A record has its length and a checksum in front, so one that a crash has cut off is recognised. The
 //! file is created by the first write, and opened anew for each: during a hand-over two processes use it.
+//! Records are read and written one at a time, so the size of the file costs no memory.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use super::private_file;
 
 /// The length of a record, and its checksum.
-const HEADER_BYTES: usize = 4 + 8;
+const HEADER_BYTES: u64 = 4 + 8;
 
 /// A file of records. Its methods block.
 #[derive(Debug)]
@@ -24,38 +25,35 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Opens a file that may not exist, and returns its intact records.
-    pub(crate) fn open(path: PathBuf, max_bytes: u64) -> (Journal, Vec<Vec<u8>>) {
-        let bytes = fs::read(&path).unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
+    /// Opens a file that may not exist, and passes its intact records to `take`.
+    pub(crate) fn open(path: PathBuf, max_bytes: u64, take: impl FnMut(&[u8])) -> Journal {
+        let is_damaged = match File::open(&path).and_then(|file| read_records(file, take)) {
+            Ok(is_intact) => !is_intact,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+            Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "a journal cannot be read");
+                true
             }
-            Vec::new()
-        });
-        let (mut rest, mut records) = (&bytes[..], Vec::new());
-        while let Some((record, after)) = split_record(rest) {
-            records.push(record.to_vec());
-            rest = after;
-        }
-        (Journal { path, max_bytes, is_damaged: !rest.is_empty() }, records)
+        };
+        Journal { path, max_bytes, is_damaged }
     }
 
     /// Appends records and syncs them. If the file is too large or damaged, it is replaced by the
     /// records of `all` instead, which have to include the new ones.
     pub(crate) fn append(
         &mut self,
-        records: &[Vec<u8>],
-        all: impl FnOnce() -> Vec<Vec<u8>>,
+        records: impl IntoIterator<Item = Vec<u8>>,
+        all: impl IntoIterator<Item = Vec<u8>>,
     ) -> io::Result<()> {
         let size = fs::metadata(&self.path).map_or(0, |file| file.len());
         let must_rewrite = self.is_damaged || size > self.max_bytes;
         self.is_damaged = true;
         if must_rewrite {
-            private_file::replace(&self.path, &framed(&all()))?;
+            private_file::replace_with(&self.path, |file| write_records(file, all))?;
         } else {
             let mut file =
                 OpenOptions::new().append(true).create(true).mode(0o600).open(&self.path)?;
-            file.write_all(&framed(records))?;
+            write_records(&mut file, records)?;
             file.sync_data()?;
         }
         if let Some(directory) = self.path.parent()
@@ -68,55 +66,98 @@ impl Journal {
     }
 }
 
-fn framed(records: &[Vec<u8>]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(records.iter().map(|it| HEADER_BYTES + it.len()).sum());
+fn write_records(file: &mut File, records: impl IntoIterator<Item = Vec<u8>>) -> io::Result<()> {
     for record in records {
-        bytes.extend_from_slice(&u32::try_from(record.len()).unwrap_or(u32::MAX).to_be_bytes());
-        bytes.extend_from_slice(&blake3::hash(record).as_bytes()[..8]);
-        bytes.extend_from_slice(record);
+        let length = u32::try_from(record.len()).unwrap_or(u32::MAX).to_be_bytes();
+        // One write for each record, so that those of two processes do not mix.
+        file.write_all(&[&length[..], &checksum(&record), &record].concat())?;
     }
-    bytes
+    Ok(())
 }
 
-/// The first record, if it is intact, and the bytes after it.
-fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
-    let (length, checksum) = header.split_first_chunk::<4>()?;
-    let (record, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-    (blake3::hash(record).as_bytes()[..8] == *checksum).then_some((record, rest))
+/// Reads up to the first damaged record, and returns whether there is none.
+fn read_records(file: File, mut take: impl FnMut(&[u8])) -> io::Result<bool> {
+    let mut reader = BufReader::new(file);
+    let mut read = |length: u64| -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        reader.by_ref().take(length).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    };
+    loop {
+        let header = read(HEADER_BYTES)?;
+        let Some((length, expected)) = header.split_first_chunk::<4>() else {
+            return Ok(header.is_empty());
+        };
+        let record = read(u32::from_be_bytes(*length).into())?;
+        if checksum(&record) != *expected {
+            return Ok(false);
+        }
+        take(&record);
+    }
+}
+
+fn checksum(record: &[u8]) -> [u8; 8] {
+    let mut first = [0; 8];
+    first.copy_from_slice(&blake3::hash(record).as_bytes()[..8]);
+    first
 }
 
 #[cfg(test)]
 mod tests {
+    use std::iter;
+
     use super::*;
+
+    fn open(path: &std::path::Path, max_bytes: u64) -> (Journal, Vec<Vec<u8>>) {
+        let mut records = Vec::new();
+        let journal = Journal::open(path.to_owned(), max_bytes, |it| records.push(it.to_vec()));
+        (journal, records)
+    }
 
     #[test]
     fn a_record_that_was_cut_off_hides_neither_earlier_nor_later_ones() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("journal");
         let [one, two, three] = ["one", "two", "three"].map(|text| text.as_bytes().to_vec());
-        let (mut journal, records) = Journal::open(path.clone(), 1_000);
-        assert!(records.is_empty() && !path.exists());
-        journal.append(&[one.clone(), two], || unreachable!("the file is small")).unwrap();
-        let bytes = fs::read(&path).unwrap();
-        fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
-        let (mut journal, records) = Journal::open(path.clone(), 1_000);
-        assert_eq!(records, std::slice::from_ref(&one));
-        let all = vec![one, three];
-        journal.append(&all[1..], || all.clone()).unwrap();
-        assert_eq!(Journal::open(path, 1_000).1, all);
+        for missing in 1..HEADER_BYTES as usize + two.len() {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("journal");
+            let (mut journal, records) = open(&path, 1_000);
+            assert!(records.is_empty() && !path.exists());
+            let unused = iter::from_fn(|| unreachable!("the file is small"));
+            journal.append([one.clone(), two.clone()], unused).unwrap();
+            let bytes = fs::read(&path).unwrap();
+            fs::write(&path, &bytes[..bytes.len() - missing]).unwrap();
+            let (mut journal, records) = open(&path, 1_000);
+            assert_eq!(records, std::slice::from_ref(&one));
+            let all = vec![one.clone(), three.clone()];
+            journal.append([three.clone()], all.clone()).unwrap();
+            assert_eq!(open(&path, 1_000).1, all);
+        }
     }
 
     #[test]
     fn the_file_stays_near_its_limit() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("journal");
-        let (mut journal, _) = Journal::open(path.clone(), 100);
+        let (mut journal, _) = open(&path, 100);
         for number in 0..10 {
             let newest = vec![vec![number; 30]];
-            journal.append(&newest, || newest.clone()).unwrap();
+            journal.append(newest.clone(), newest.clone()).unwrap();
             assert!(fs::metadata(&path).unwrap().len() <= 100 + 42);
-            assert_eq!(Journal::open(path.clone(), 100).1.last(), newest.last());
+            assert_eq!(open(&path, 100).1.last(), newest.last());
         }
+    }
+
+    #[test]
+    fn a_rewrite_writes_each_record_before_it_takes_the_next() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("journal");
+        fs::write(&path, "damaged").unwrap();
+        let all = (0..3).map(|number| {
+            let written = fs::metadata(directory.path().join("journal.new")).unwrap().len();
+            assert_eq!(written, number * (HEADER_BYTES + 30));
+            vec![0; 30]
+        });
+        open(&path, 100).0.append([], all).unwrap();
+        assert_eq!(open(&path, 100).1.len(), 3);
     }
 }

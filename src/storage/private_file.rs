@@ -12,13 +12,21 @@ pub(crate) fn create_new(path: &Path) -> io::Result<File> {
 
 /// Writes a file in place of an existing one: after a crash it has its previous content or this one.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace_with(path, |file| file.write_all(content))
+}
+
+/// The same for content that `write` produces piece by piece.
+pub(crate) fn replace_with(
+    path: &Path,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = Path::new(&name);
     // What a process that was killed has left.
     let _ = fs::remove_file(new);
     let mut file = create_new(new)?;
-    file.write_all(content)?;
+    write(&mut file)?;
     file.sync_all()?;
     fs::rename(new, path)
 }

@@ -143,6 +143,31 @@ fn each_kind_of_purge_removes_its_responses_at_all_nodes_and_leaves_the_ledger_a
 }
 
 #[test]
+fn a_purge_that_probably_covers_nothing_has_a_warning() {
+    let origin = Origin::start();
+    let (fleet, _) = caching_fleet(&origin, 1);
+    let (url, node) = (fleet.url(), format!("http://{}", fleet.nodes[0].peer));
+    let warnings = |arguments: &[&str], at: [&str; 2]| {
+        let output = run(&[&["purge"], arguments, &at].concat());
+        assert!(output.status.success(), "{output:?}");
+        let said = String::from_utf8(output.stderr).unwrap();
+        said.lines().filter(|line| line.starts_with("warning: ")).collect::<String>()
+    };
+    for at in [["--orchestrator", &*url], ["--node", &*node]] {
+        let said = warnings(&["http://shop.example/a", "http://eu.shpo.example/a"], at);
+        assert!(said.contains("has a cache for eu.shpo.example;"), "{said}");
+        assert!(warnings(&["--host", SHOP, "--tag", "a,b"], at).contains("as one tag"));
+        for host in [SHOP, "*.example", "*"] {
+            assert_eq!(warnings(&["--host", host, "--tag", "a"], at), "");
+        }
+    }
+    let data = json!({ "match": { "hosts": ["*.shpo.example"] }, "site": {}, "filters": [{ "cache": {} }] });
+    let file = fleet.rules_file("site.json", &json!({ "id": "site", "data": data }).to_string());
+    ok(&["apply", "-f", &file, "--orchestrator", &url]);
+    assert_eq!(warnings(&["http://eu.shpo.example/a"], ["--orchestrator", &url]), "");
+}
+
+#[test]
 fn waiting_names_a_frozen_node_which_applies_the_purge_after_the_orchestrator_has_restarted() {
     let origin = Origin::start();
     let (mut fleet, nodes) = caching_fleet(&origin, 1);
@@ -158,7 +183,7 @@ fn waiting_names_a_frozen_node_which_applies_the_purge_after_the_orchestrator_ha
         // The next process has no stream to the node, so only its disk keeps this purge.
         fleet.orchestrator.take().unwrap().kill();
         fleet.start_orchestrator();
-        let said = String::from_utf8(purge("http://shop.example/a").stdout).unwrap();
+        let said = ok(&["purge", "http://shop.example/a", "--wait", "--orchestrator", &url]);
         assert!(said.contains("not reachable, and purged on return: 1 node (n1)"), "{said}");
         fleet.orchestrator.take().unwrap().kill();
         fleet.start_orchestrator();
@@ -169,6 +194,24 @@ fn waiting_names_a_frozen_node_which_applies_the_purge_after_the_orchestrator_ha
     assert_eq!(purged, ["shop.example/a"]);
     let purges = listed(fleet.http);
     assert_ne!(purges[0]["log"], purges[1]["log"], "each start opens a new log");
+}
+
+#[test]
+fn a_restarted_orchestrator_waits_for_nodes_that_have_not_reconnected_yet() {
+    let origin = Origin::start();
+    let (mut fleet, nodes) = caching_fleet(&origin, 1);
+    let purged = origin.purged_by(&nodes, &["shop.example/a"], || {
+        fleet.nodes[0].process.as_ref().unwrap().signal("STOP");
+        fleet.orchestrator.take().unwrap().kill();
+        fleet.start_orchestrator();
+        let url = fleet.url();
+        let purge = ["purge", "http://shop.example/a", "--wait", "--orchestrator", &url];
+        let early = run(&[&purge[..], &["--timeout=100ms"]].concat());
+        assert_eq!(early.status.code(), Some(3), "{early:?}");
+        fleet.nodes[0].process.as_ref().unwrap().signal("CONT");
+        assert_eq!(ok(&purge).trim(), "issued 1 purge; applied at 1 node");
+    });
+    assert_eq!(purged, ["shop.example/a"]);
 }
 
 #[test]
@@ -249,6 +292,10 @@ fn a_token_purges_only_its_hosts_and_rules_and_a_purger_does_nothing_else() {
     for file in [&purger, &writer] {
         purges_only_the_shop(&cluster, file, &[]);
         purges_only_the_shop(&cluster, file, &["--node", &at_node]);
+    }
+    for (file, is_limited) in [(&writer, true), (&purger, false)] {
+        let said = cluster.run(&["purge", "http://shop.example/a", "--token-file", file]).stderr;
+        assert_eq!(String::from_utf8_lossy(&said).contains("the rules shop-* "), is_limited);
     }
     assert!(cluster.ok(&["purge", "--list"]).contains("anna"));
     cluster.stop_orchestrator();

@@ -224,7 +224,7 @@ impl Client {
             }
             tonic::Code::PermissionDenied => {
                 Failure::failed(format!("{what}: {}", status.message())).next(
-                    "ask an operator for a token with another role or prefix: tradewind token NAME",
+                    "ask an operator for a token with another role, prefix or host: tradewind token NAME",
                 )
             }
             // Not what the orchestrator says, but what happened on the way to it.

@@ -1,6 +1,8 @@
 //! Which nodes have applied a batch, for those who wait for a purge.
 
-use crate::engine::followers::Followers;
+use crate::engine::followers::{Follower, Followers, reconnect_spread};
+use crate::engine::times::TIMES;
+use crate::model::moment::Moment;
 
 use super::issuer::Receipt;
 
@@ -14,7 +16,7 @@ pub struct Progress {
     pub applied: u32,
     /// Nodes of earlier releases, which have no cache.
     pub without_cache: u32,
-    /// Reachable nodes that have not reported it yet.
+    /// Nodes that are connected or about to reconnect, and have not reported it yet.
     pub waiting: NodeNames,
     /// Nodes that are not reachable. They apply it when they return.
     pub absent: NodeNames,
@@ -33,14 +35,20 @@ pub struct NodeNames {
 
 impl Progress {
     /// What the reports of an orchestrator's nodes say. A node that has shut down is left out: its
-    /// cache has ended with it.
-    pub fn of(followers: &Followers, receipt: Receipt) -> Progress {
+    /// cache has ended with it. A node that has just lost its stream, or has had none since the
+    /// orchestrator `started`, probably still serves, and is awaited for the time of a reconnect.
+    pub fn of(followers: &Followers, receipt: Receipt, started: Moment, now: Moment) -> Progress {
+        let grace = TIMES.next_stream + reconnect_spread(followers.len());
+        let may_return = |node: &Follower| now.since(node.lost.unwrap_or(started)) < grace;
         let mut progress = Progress::default();
         for follower in followers.iter().filter(|follower| !follower.shut_down) {
             let name = follower.hello.node.as_str();
             match follower.report.as_ref().map(|report| &report.purges) {
                 Some(Some(positions)) if positions.get(receipt.log) >= receipt.number => {
                     progress.applied += 1;
+                }
+                _ if follower.stream.is_none() && may_return(follower) => {
+                    progress.waiting.add(name)
                 }
                 _ if follower.stream.is_none() => progress.absent.add(name),
                 Some(None) => progress.without_cache += 1,

@@ -163,16 +163,19 @@ async fn keep_file(
     messages: mpsc::Sender<Message>,
     clock: Clock,
 ) {
-    let opening =
-        tokio::task::spawn_blocking(move || Journal::open(path, 2 * RETAINED_BYTES as u64));
-    let Ok((mut journal, records)) = opening.await else { return };
+    let opening = tokio::task::spawn_blocking(move || {
+        let mut stored = Vec::new();
+        let take = |record: &[u8]| stored.extend(decode_batch(record).ok());
+        let journal = Journal::open(path, 2 * RETAINED_BYTES as u64, take);
+        (journal, stored)
+    });
+    let Ok((mut journal, stored)) = opening.await else { return };
     // Sending fails only after the driver has ended, which also ends `batches`.
     let send = |input| messages.send(Message::input(Input::Purges(input)));
-    for page in records.chunks(MAX_PAGE_BATCHES) {
-        let restored = page.iter().filter_map(|record| decode_batch(record).ok()).collect();
-        let _ = send(PurgeInput::Restored(restored)).await;
+    for page in stored.chunks(MAX_PAGE_BATCHES) {
+        let _ = send(PurgeInput::Restored(page.to_vec())).await;
     }
-    drop(records);
+    drop(stored);
     let mut ticks = tokio::time::interval(CLOCK_INTERVAL);
     loop {
         let unstored = tokio::select! {
@@ -192,8 +195,8 @@ async fn keep_file(
 
 fn store(mut journal: Journal, unstored: Unstored) -> Journal {
     let start = PurgePositions::default();
-    let all = || unstored.logs.after(&start).map(|batch| encode_batch(batch)).collect();
-    if let Err(error) = journal.append(&[encode_batch(&unstored.batch)], all) {
+    let all = unstored.logs.after(&start).map(|batch| encode_batch(batch));
+    if let Err(error) = journal.append([encode_batch(&unstored.batch)], all) {
         tracing::error!(%error, "cannot store a purge; it still reaches the other nodes");
     }
     unstored.answer();

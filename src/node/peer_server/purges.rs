@@ -30,7 +30,7 @@ use crate::node::peers::client::PROTOBUF;
 use crate::node::peers::purge_progress::Search;
 use crate::wire::purges::batch_proto::{encode_update, parse_positions};
 use crate::wire::purges::request::PurgeRequest;
-use crate::wire::purges::response::{LISTED_PURGES, Purged, list_json};
+use crate::wire::purges::response::{LISTED_PURGES, Purged, limit_warnings, list_json};
 
 /// How long the response waits until a purge has come back from the orchestrator to this node.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -77,10 +77,11 @@ async fn wait_until_applied(server: &PeerState, receipt: Receipt) {
 async fn issue_here(server: &PeerState, request: PurgeRequest) -> Result<Purged, PurgeRefused> {
     let (reply, issued) = oneshot::channel();
     let PurgeRequest { purges, wait } = request;
+    let warnings = limit_warnings(&purges);
     let message = Message::Purge { purges, is_awaited: wait.is_some(), reply };
     server.notes.send(message).await.map_err(|_| PurgeRefused::TooMany)?;
     let receipt = issued.await.map_err(|_| PurgeRefused::TooMany)??;
-    let Some(wait) = wait else { return Ok(Purged { receipt, progress: None }) };
+    let Some(wait) = wait else { return Ok(Purged { receipt, progress: None, warnings }) };
     let view = server.view.load_full();
     let search = Search {
         peers: &server.peers,
@@ -90,7 +91,7 @@ async fn issue_here(server: &PeerState, request: PurgeRequest) -> Result<Purged,
         receipt,
     };
     let neighbours = view.neighbours.iter().map(|neighbour| neighbour.card.clone()).collect();
-    Ok(Purged { receipt, progress: Some(search.run(neighbours, wait).await) })
+    Ok(Purged { receipt, progress: Some(search.run(neighbours, wait).await), warnings })
 }
 
 #[derive(Deserialize)]

@@ -42,7 +42,7 @@ pub(super) async fn purge(
         Ok(request) => request,
         Err(response) => return *response,
     };
-    match shared.purges.issue(request, &shared.fleet).await {
+    match shared.purges.issue(request, &shared.records, &shared.fleet).await {
         Ok(purged) => problem::json(StatusCode::OK, &purged.json()),
         Err(why) => problem::response(StatusCode::SERVICE_UNAVAILABLE, "busy", &why.to_string()),
     }

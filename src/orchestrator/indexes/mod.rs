@@ -2,6 +2,7 @@
 //! to date by each commit.
 
 pub(super) mod balance;
+pub(super) mod cached_hosts;
 pub(super) mod certificate_records;
 pub(super) mod ledger_index;
 pub(super) mod maintenance;

@@ -131,7 +131,11 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
     let reports =
         RelayServiceServer::new(node_reports::NodeReportService { shared: shared.clone() });
     let sync = SyncHeartbeats { records: shared.records.clone(), fleet: shared.fleet.clone() };
-    let purges = PurgeCalls { purges: shared.purges.clone(), fleet: shared.fleet.clone() };
+    let purges = PurgeCalls {
+        purges: shared.purges.clone(),
+        records: shared.records.clone(),
+        fleet: shared.fleet.clone(),
+    };
     // In a forwarded request, each purge repeats its hosts and limits.
     let purges = PurgeServiceServer::new(purges).max_decoding_message_size(8 * MAX_REQUEST_BYTES);
     Routes::default()

@@ -9,6 +9,7 @@ use crate::control_port::caller::Caller;
 use crate::control_port::purge_rights::limit_purges;
 use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::purges::Purges;
+use crate::orchestrator::records::Records;
 use crate::wire::proto;
 use crate::wire::proto::purge_service_server::PurgeService;
 use crate::wire::purges::request::PurgeRequest;
@@ -17,6 +18,7 @@ use crate::wire::purges::response::{LISTED_PURGES, list_message};
 /// Passes calls to the purge logs.
 pub(super) struct PurgeCalls {
     pub(super) purges: Arc<Purges>,
+    pub(super) records: Arc<Records>,
     pub(super) fleet: Arc<FleetState>,
 }
 
@@ -27,7 +29,7 @@ impl PurgeService for PurgeCalls {
         let mut request = PurgeRequest::from_message(request.into_inner())
             .map_err(|invalid| Status::invalid_argument(invalid.to_string()))?;
         limit_purges(&caller, &mut request.purges).map_err(Status::permission_denied)?;
-        match self.purges.issue(request, &self.fleet).await {
+        match self.purges.issue(request, &self.records, &self.fleet).await {
             Ok(purged) => Ok(Response::new(purged.message())),
             Err(refused) => Err(Status::resource_exhausted(refused.to_string())),
         }

@@ -133,7 +133,7 @@ async fn etcd_colleagues_exchange_purges_also_those_from_before_their_start() {
     let purge = async |orchestrator: &Orchestrator| {
         let request = PurgeRequest::from_json(br#"{"urls": ["http://a.example/"]}"#).unwrap();
         let shared = orchestrator.shared();
-        shared.purges.issue(request, &shared.fleet).await.unwrap();
+        shared.purges.issue(request, &shared.records, &shared.fleet).await.unwrap();
     };
     let etcd = Etcd::start().await;
     let one = etcd.orchestrator("one").await;

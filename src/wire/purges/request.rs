@@ -1,7 +1,7 @@
 //! Requests to purge: the command line, the JSON of `POST /v1/purge`, and the gRPC message.
 //!
-//! All three are read by `PurgeFields::parse`, which brings hosts and paths into the form in which caches
-//! compare them. It does not check rights.
+//! All three are read by `PurgeFields::parse`, which brings hosts and paths into the form in which routing
+//! compares them. It does not check rights.
 
 use std::time::Duration;
 
@@ -189,7 +189,10 @@ fn wait(is_awaited: bool, timeout_ms: u32) -> Result<Option<Duration>, InvalidPu
 fn url_scope(url: &str) -> Result<(HostPattern, PurgeScope), InvalidPurge> {
     let is_http = |scheme: &str| ["http", "https"].contains(&scheme.to_ascii_lowercase().as_str());
     let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| is_http(scheme)) else {
-        return invalid(format!("{url:?} is not a URL such as https://shop.example.com/a"));
+        return invalid(format!(
+            "{url:?} is not a URL such as https://shop.example.com/a: begin it with http:// or \
+             https://, which purge the same"
+        ));
     };
     // Clients do not send the fragment.
     let rest = rest.split_once('#').map_or(rest, |(sent, _)| sent);

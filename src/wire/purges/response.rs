@@ -8,7 +8,7 @@ use super::batch_proto::purge_message;
 use crate::engine::purges::issuer::Receipt;
 use crate::engine::purges::logs::PurgeLogs;
 use crate::engine::purges::progress::{NodeNames, Progress};
-use crate::model::purge::LogId;
+use crate::model::purge::{LogId, Purge};
 use crate::wire::error::WireError;
 use crate::wire::proto;
 use crate::wire::proto::purge::Scope;
@@ -26,6 +26,8 @@ pub(crate) struct Purged {
     pub(crate) receipt: Receipt,
     /// Only if the caller has waited.
     pub(crate) progress: Option<Progress>,
+    /// Why the purges may cover less than the caller expects.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Purged {
@@ -39,7 +41,7 @@ impl Purged {
             absent_nodes: progress.absent.names,
         });
         let Receipt { log, number } = self.receipt;
-        proto::PurgeResponse { log: log.to_string(), number, progress }
+        proto::PurgeResponse { log: log.to_string(), number, progress, warnings: self.warnings }
     }
 
     pub(crate) fn from_message(message: proto::PurgeResponse) -> Result<Purged, WireError> {
@@ -51,7 +53,11 @@ impl Purged {
             absent: NodeNames { count: progress.absent, names: progress.absent_nodes },
             by_neighbours: false,
         });
-        Ok(Purged { receipt: Receipt { log, number: message.number }, progress })
+        Ok(Purged {
+            receipt: Receipt { log, number: message.number },
+            progress,
+            warnings: message.warnings,
+        })
     }
 
     /// The body of the response to `POST /v1/purge`.
@@ -70,8 +76,21 @@ impl Purged {
                 "byNeighbours": progress.by_neighbours,
             });
         }
+        if !self.warnings.is_empty() {
+            body["warnings"] = json!(self.warnings);
+        }
         body
     }
+}
+
+/// A warning if the token of the request, whose purges all have the same limit, covers only some rules.
+pub(crate) fn limit_warnings(purges: &[Purge]) -> Vec<String> {
+    let limited = purges.first().filter(|purge| !purge.rule_prefixes.is_empty());
+    let warning = |purge: &Purge| {
+        let prefixes = purge.rule_prefixes.join("*, ");
+        format!("this token purges only what the rules {prefixes}* have stored")
+    };
+    limited.map(warning).into_iter().collect()
 }
 
 /// The newest purges as a message.

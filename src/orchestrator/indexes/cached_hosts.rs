@@ -1,0 +1,73 @@
+//! The hosts for which a rule or a site has a `cache` filter, to warn about purges that cover nothing.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use super::ledger_index::LedgerIndex;
+use crate::engine::protection::host_index::HostIndex;
+use crate::engine::protection::scope::Scope;
+use crate::model::head::Position;
+use crate::model::ledger::Ledger;
+use crate::model::purge::Purge;
+use crate::model::record::Record;
+use crate::model::rule::HostPattern;
+use crate::wire::rules::protection::has_cache;
+use crate::wire::rules::rollout_proto::versions;
+use crate::wire::rules::scope::{rule_scope, site_scope};
+
+/// Hosts that one warning names.
+const MAX_NAMED_HOSTS: usize = 10;
+
+/// The index of the hosts with a cache.
+#[derive(Default)]
+pub(crate) struct CachedHosts(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    scopes: LedgerIndex<Vec<Scope>>,
+    indexed: Option<Position>,
+    hosts: HostIndex<()>,
+}
+
+impl CachedHosts {
+    /// A warning if no rule or site has a cache for some hosts of these purges.
+    pub(crate) fn warning(&self, ledger: &Ledger, purges: &[Purge]) -> Option<String> {
+        let state = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.indexed < Some(ledger.position()) {
+            state.scopes.follow(ledger, caching_scopes);
+            state.hosts = HostIndex::default();
+            for pattern in state.scopes.rules.values().flatten().flat_map(Scope::patterns) {
+                state.hosts.insert(pattern, ());
+            }
+            state.indexed = Some(ledger.position());
+        }
+        // The prefixes and tags of a request all have the same hosts.
+        let mut lists: Vec<&[HostPattern]> = purges.iter().map(|it| &it.hosts[..]).collect();
+        lists.dedup();
+        let is_uncached = |host: &&HostPattern| state.hosts.overlapping(Some(*host)).is_empty();
+        let uncached: BTreeSet<String> =
+            lists.into_iter().flatten().filter(is_uncached).map(name).collect();
+        let more = if uncached.len() > MAX_NAMED_HOSTS { ", ..." } else { "" };
+        let named: Vec<String> = uncached.into_iter().take(MAX_NAMED_HOSTS).collect();
+        (!named.is_empty()).then(|| {
+            let hosts = named.join(", ");
+            format!("no rule or site has a cache for {hosts}{more}; check the spelling")
+        })
+    }
+}
+
+/// The scope of each version of a rule that has a cache. A rule in a rollout has two versions.
+fn caching_scopes(record: &Record) -> Option<Vec<Scope>> {
+    let versions = versions(record.body.data().filter(|_| record.is_live_rule())?);
+    let caching = versions.iter().filter(|data| has_cache(data));
+    let scopes: Vec<Scope> =
+        caching.filter_map(|data| rule_scope(data).or_else(|| site_scope(data))).collect();
+    Some(scopes).filter(|scopes| !scopes.is_empty())
+}
+
+fn name(host: &HostPattern) -> String {
+    match host {
+        HostPattern::Exact(name) => name.clone(),
+        HostPattern::Suffix(suffix) => format!("*.{suffix}"),
+    }
+}
