@@ -33,11 +33,10 @@ fn read(
         Some(region) => ParentChoice::Region(region.into()),
     };
     let off = settings.flag("off", findings).unwrap_or(false);
-    for key in ["ttl", "staleIfError", "ignoreQuery", "parent"] {
-        if off && settings.has(key) {
-            let flaw = Flaw::new("has no effect with off: true").code(ProblemCode::Conflict);
-            findings.add(&settings.place(key), flaw.hint("remove one of the two"));
-        }
+    let others = ["ttl", "staleIfError", "ignoreQuery", "parent"];
+    if off && let Some(key) = others.into_iter().find(|key| settings.has(key)) {
+        let flaw = Flaw::new("has no effect with off: true").code(ProblemCode::Conflict);
+        findings.add(&settings.place(key), flaw.hint("remove off, or all other settings"));
     }
     Some(Filter::Other(Arc::new(CacheSettings { ttl, stale_if_error, ignore_query, parent, off })))
 }
