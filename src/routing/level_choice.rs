@@ -86,6 +86,11 @@ impl<'a> LevelChoice<'a> {
         self.fitness.iter().any(|it| matches!(it, Fitness::OnTrial | Fitness::Ejected))
     }
 
+    /// Whether all priorities in use come before that of this target.
+    pub(super) fn stops_before_priority(&self, index: usize) -> bool {
+        *self.ranks.end() < usize::from(self.levels.of_target[index].priority)
+    }
+
     /// The set that has the request, and the target at the request's position.
     pub(super) fn set(
         &self,

@@ -110,6 +110,11 @@ impl Levels {
         })
     }
 
+    /// Whether a target has a later priority than the first one.
+    pub fn is_standby(&self, index: usize) -> bool {
+        self.of_target[index].priority > self.first.priority
+    }
+
     /// Whether the priority of a target is in use: each lower one has too few available targets.
     fn is_priority_in_use<'c>(
         &self,
@@ -118,10 +123,10 @@ impl Levels {
         outlier: &Outlier,
         now: Moment,
     ) -> bool {
-        let priority = self.of_target[index].priority;
-        if priority <= self.first.priority {
+        if !self.is_standby(index) {
             return true;
         }
+        let priority = self.of_target[index].priority;
         let mut weights = [Weights::default(); PRIORITIES];
         for (other, level) in self.of_target.iter().enumerate() {
             if !level.leaving && level.priority < priority {

@@ -129,6 +129,18 @@ pub fn choose_set(
     Some(ChosenSet { number: number?, turn })
 }
 
+/// Whether a request would now go to a priority before that of this target, if only as a trial.
+pub fn stops_before_priority(
+    criteria: Criteria<'_>,
+    levels: &Levels,
+    candidates: &[Candidate<'_>],
+    index: usize,
+    now: Moment,
+) -> bool {
+    let sets = Sets { criteria, candidates, now, tried: &[], turn: None };
+    LevelChoice::new(levels, sets).is_ok_and(|choice| choice.stops_before_priority(index))
+}
+
 #[inline]
 fn without_levels(
     sets: Sets<'_>,

@@ -1,7 +1,7 @@
 //! One request of the cache to a target, up to the head of its response: a miss or a revalidation.
 //!
-//! A fetch has an `Exchange` of its own, so it can outlive the client that began it. It announces its
-//! head to the waiters, and leaves the body of a storable response to a `Receiver`.
+//! A fetch has an `Exchange` of its own, so it can outlive the client that began it while others wait.
+//! It announces its head to them, and leaves the body of a storable response to a `Receiver`.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -149,17 +149,39 @@ impl Fetch {
         self
     }
 
-    /// Runs the fetch in a task of its own, which goes on if the handle is dropped.
-    pub(super) fn spawn(mut self) -> tokio::task::JoinHandle<FetchResult> {
+    /// Runs the fetch for the client that has begun it. If all its clients leave before the head, it is
+    /// cancelled like any other request, because it may be a long poll. A revalidation goes on.
+    pub(super) fn spawn_for_client(self) -> impl Future<Output = Option<FetchResult>> + use<> {
+        let announcer = self.announcer.as_ref().filter(|_| self.stale.is_none());
+        let waiter = announcer.map(Announcer::add_waiter);
+        let abandoned = announcer.map(Announcer::abandoned);
+        let fetch = self.holding_thread();
+        let task = tokio::task::spawn_local(async move {
+            let Some(abandoned) = abandoned else { return Some(Box::pin(fetch.run()).await) };
+            tokio::select! {
+                biased;
+                result = Box::pin(fetch.run()) => Some(result),
+                () = abandoned => None,
+            }
+        });
+        async move {
+            let result = task.await;
+            drop(waiter);
+            result.ok().flatten()
+        }
+    }
+
+    /// Keeps a draining thread running until the fetch ends, which may be after its client has left.
+    fn holding_thread(mut self) -> Fetch {
         self.permit = self.exchange.worker.connections.clone().try_acquire_owned().ok();
-        tokio::task::spawn_local(self.run())
+        self
     }
 
     /// Runs a fetch that no client waits for, and counts it for rollouts as a request would be.
     pub(super) fn spawn_in_background(self) {
         let is_own = self.exchange.client.node().is_none();
         let route = self.exchange.route.clone().filter(|_| is_own);
-        let fetch = self.spawn();
+        let fetch = tokio::task::spawn_local(self.holding_thread().run());
         tokio::task::spawn_local(async move {
             let result = fetch.await.ok()?;
             let status = match &result.response {

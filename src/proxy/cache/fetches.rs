@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::{HeaderMap, StatusCode};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::shared_body::SharedBody;
 use super::store::{CacheKey, FetchTicket};
@@ -19,7 +20,7 @@ use crate::routing::cache::terms::Terms;
 
 /// The running fetches of all traffic threads. Only misses take its lock.
 #[derive(Default)]
-pub(super) struct Fetches(Mutex<HashMap<FetchKey, RunningFetch>>);
+pub(super) struct Fetches(Mutex<HashMap<FetchKey, ListedFetch>>);
 
 /// Equal for requests that probably can use the same response. Waiters check that when it arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -32,10 +33,17 @@ pub(super) struct FetchKey {
     pub(super) variant: [u8; 32],
 }
 
-/// A fetch as its waiters see it.
-#[derive(Clone)]
+/// A fetch in the table. It holds no receiver, so the receivers are the requests that wait.
+struct ListedFetch {
+    ticket: Arc<FetchTicket>,
+    begun: Instant,
+    announcement: watch::Sender<Option<Announcement>>,
+}
+
+/// A fetch as one of its waiters sees it.
 pub(super) struct RunningFetch {
     pub(super) ticket: Arc<FetchTicket>,
+    pub(super) begun: Instant,
     announcement: watch::Receiver<Option<Announcement>>,
 }
 
@@ -84,11 +92,19 @@ impl Fetches {
     ) -> Turn {
         let mut running = self.lock();
         if let Some(fetch) = running.get(&key).filter(|fetch| is_current(&fetch.ticket)) {
-            return Turn::Wait(fetch.clone());
+            return Turn::Wait(RunningFetch {
+                ticket: fetch.ticket.clone(),
+                begun: fetch.begun,
+                announcement: fetch.announcement.subscribe(),
+            });
         }
-        let (sender, receiver) = watch::channel(None);
-        let ticket = Arc::new(begin());
-        running.insert(key, RunningFetch { ticket: ticket.clone(), announcement: receiver });
+        let (sender, ticket) = (watch::Sender::new(None), Arc::new(begin()));
+        let listed = ListedFetch {
+            ticket: ticket.clone(),
+            begun: Instant::now(),
+            announcement: sender.clone(),
+        };
+        running.insert(key, listed);
         Turn::Fetch(Announcer { fetches: self.clone(), key, ticket, announcement: sender })
     }
 
@@ -100,13 +116,13 @@ impl Fetches {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<FetchKey, RunningFetch>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<FetchKey, ListedFetch>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl RunningFetch {
-    /// Waits for the head of the response; `None` if the fetch has ended without sending a request.
+    /// Waits for the head of the response; `None` if the fetch has ended without one.
     pub(super) async fn announcement(&mut self) -> Option<Announcement> {
         let announced = self.announcement.wait_for(Option::is_some).await.ok()?;
         announced.clone()
@@ -117,6 +133,17 @@ impl Announcer {
     /// Wakes all waiters at once. Requests that join later get the same announcement.
     pub(super) fn announce(&self, announcement: Announcement) {
         self.announcement.send_replace(Some(announcement));
+    }
+
+    /// Counts the client that has begun the fetch as a waiter, until the result is dropped.
+    pub(super) fn add_waiter(&self) -> watch::Receiver<Option<Announcement>> {
+        self.announcement.subscribe()
+    }
+
+    /// Completes when no request waits for the fetch. One that joins just then begins another fetch.
+    pub(super) fn abandoned(&self) -> impl Future<Output = ()> + use<> {
+        let announcement = self.announcement.clone();
+        async move { announcement.closed().await }
     }
 }
 

@@ -11,11 +11,13 @@ use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use http::uri::{PathAndQuery, Uri};
 
 use super::store::CacheKey;
-use crate::filters::ReceivedRequest;
+use crate::filters::{ReceivedRequest, cookie_pairs};
+use crate::model::rule::{Balance, HashKey};
 use crate::proxy::exchange::{Exchange, OutgoingUrl};
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::transport::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
 use crate::routing::cache::settings::CacheSettings;
+use crate::routing::sticky::Visit;
 
 /// What a key is made from: a client's request, or one that is explained.
 pub(crate) struct KeySource<'r> {
@@ -51,6 +53,8 @@ pub(crate) enum KeyPart<'p> {
     /// The prefix that a rewrite has removed.
     Prefix,
     Field(&'p HeaderName),
+    /// The header by which `policy: hash` selects the target, such as the name of a tenant.
+    HashedField(&'p str),
 }
 
 impl<'r> KeySource<'r> {
@@ -114,6 +118,11 @@ impl<'r> KeySource<'r> {
         if let Some(prefix) = &self.outgoing.removed_prefix {
             visit(KeyPart::Prefix, prefix.as_bytes());
         }
+        if let Balance::Hash(HashKey::Header(name)) = &self.route.payload.policy.balance {
+            for value in self.received.parts.headers.get_all(name) {
+                visit(KeyPart::HashedField(name), value.as_bytes());
+            }
+        }
         let mut field = |name: &HeaderName, value: &[u8]| visit(KeyPart::Field(name), value);
         for (name, value) in self.identity {
             field(name, value.as_bytes());
@@ -173,6 +182,7 @@ impl KeyPart<'_> {
             KeyPart::Prefix => 8,
             KeyPart::Field(_) => 9,
             KeyPart::Ignored => 20,
+            KeyPart::HashedField(_) => 10,
         }
     }
 }
@@ -198,6 +208,13 @@ pub(crate) fn remove_ignored_query(settings: &CacheSettings, outgoing: &mut Outg
     if let Ok(shortened) = PathAndQuery::try_from(shortened) {
         outgoing.uri = shortened.into();
     }
+}
+
+/// Whether the rule's sticky cookie is the only cookie of a request. It is then removed from the request,
+/// which so has no credentials: a response cannot depend on a cookie that its target has not received.
+#[inline]
+pub(crate) fn has_only_sticky_cookie(visit: Visit, received: &HeaderMap) -> bool {
+    visit.has_cookie && cookie_pairs(received).filter(|pair| !pair.is_empty()).count() == 1
 }
 
 /// Appends a value behind its length, in which each byte but the last has its highest bit set.

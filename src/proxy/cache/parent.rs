@@ -88,6 +88,7 @@ impl ChildRequest {
             credentials: Credentials::of(&exchange.parts.headers, query.is_authenticated),
             settings: Arc::new(CacheSettings { ttl, stale_if_error, ..CacheSettings::default() }),
             set: route.payload.upstreams[target].set,
+            named_target: Some(target),
             revalidates: query.revalidates,
             // The other node would not know that a soft purge has made the response stale.
             allows_stale_while_revalidate: false,

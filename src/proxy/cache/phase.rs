@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use http::header::COOKIE;
 use http::{HeaderMap, Response};
 
 use super::bypass::Bypass;
@@ -16,7 +17,6 @@ use super::status::{CacheStatus, Forward};
 use super::store::{CacheKey, Found, Lookup};
 use super::{compression, deliver, invalidation};
 use crate::model::cache_traffic::CacheResult;
-use crate::model::rule::TargetAddress;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::forward::{attempts, response, selection};
@@ -67,7 +67,10 @@ pub(crate) async fn serve(
         return result;
     }
     exchange.body = None;
-    let Served { mut result, target, status, mut entry } = {
+    if key::has_only_sticky_cookie(exchange.sticky, &exchange.parts.headers) {
+        exchange.parts.headers.remove(COOKIE);
+    }
+    let Served { mut result, target, former_target, status, mut entry } = {
         let set = selection::choose_set(exchange);
         let keyed = Keyed::of(exchange, &route, settings, set);
         match keyed.hit(cache, exchange) {
@@ -77,8 +80,9 @@ pub(crate) async fn serve(
     };
     let may_have_tags = entry.as_ref().is_none_or(|entry| !entry.terms.tags.is_empty());
     let upstream = target.and_then(|target| route.payload.upstreams.get(target));
-    if let (Ok(response), Some(upstream)) = (&mut result, upstream)
-        && response::adapt(exchange, &upstream.known.endpoint.address, response)
+    let address = upstream.map(|it| &*it.known.endpoint.address).or(former_target.as_deref());
+    if let (Ok(response), Some(address)) = (&mut result, address)
+        && response::adapt(exchange, address, response)
     {
         entry = None;
     }
@@ -147,15 +151,16 @@ impl<'r> Keyed<'r> {
         let headers = self.edited_fields.as_ref().unwrap_or(&exchange.parts.headers);
         let request =
             terms::CacheRequest { headers, credentials: self.credentials, ttl: self.settings.ttl };
-        let member = |target: &TargetAddress| request::member(self.route, self.set, target);
-        let lookup = cache.store.lookup(&self.key, &request, now, |it| member(it).is_some());
+        let lookup = cache.store.lookup(&self.key, &request, now, |target| {
+            request::member_in_use(self.route, self.set, target, now).is_some()
+        });
         let Lookup::Found(Found { entry, freshness }) = lookup else { return None };
         let is_compared_exactly = self.edited_fields.is_some()
             || entry.terms.variant.names().iter().all(headers::is_passed_unchanged);
         if !freshness.is_fresh(now) || !is_compared_exactly {
             return None;
         }
-        let target = member(&entry.target);
+        let target = request::member(self.route, self.set, &entry.target);
         let status = CacheStatus::hit(CacheResult::Hit, freshness.ttl_seconds(now));
         Some(Served::of(deliver::from_entry(exchange, entry, freshness.age(now)), target, status))
     }
@@ -171,6 +176,7 @@ impl<'r> Keyed<'r> {
             credentials: self.credentials,
             settings: self.settings.clone(),
             set: self.set,
+            named_target: None,
             revalidates: false,
             allows_stale_while_revalidate: true,
         }

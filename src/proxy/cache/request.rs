@@ -5,10 +5,11 @@ use std::sync::Arc;
 use http::HeaderMap;
 
 use super::store::CacheKey;
+use crate::model::moment::Moment;
 use crate::model::rule::TargetAddress;
 use crate::proxy::exchange::Exchange;
-use crate::proxy::forward::outgoing_head;
-use crate::proxy::routes::active::ActiveRoute;
+use crate::proxy::forward::{outgoing_head, selection};
+use crate::proxy::routes::active::{ActiveRoute, Upstream};
 use crate::routing::cache::credentials::Credentials;
 use crate::routing::cache::resource::Resource;
 use crate::routing::cache::settings::CacheSettings;
@@ -25,6 +26,8 @@ pub(crate) struct CacheRequest {
     pub(crate) settings: Arc<CacheSettings>,
     /// The targets whose entries it may use; `None` stands for all that have a weight.
     pub(crate) set: Option<SetNumber>,
+    /// At a parent, the target that the other node has chosen, as a place among those of the rule.
+    pub(crate) named_target: Option<usize>,
     /// Whether a target has to confirm even a fresh entry. Such a request joins no other fetch.
     pub(crate) revalidates: bool,
     pub(crate) allows_stale_while_revalidate: bool,
@@ -38,6 +41,15 @@ impl CacheRequest {
             credentials: self.credentials,
             ttl: self.settings.ttl,
         }
+    }
+
+    /// Whether the entries of a target count. A parent follows the other node's choice of a priority.
+    pub(super) fn uses(&self, route: &ActiveRoute, target: &TargetAddress, now: Moment) -> bool {
+        let Some(named) = self.named_target else {
+            return member_in_use(route, self.set, target, now).is_some();
+        };
+        let priority = |index: usize| route.rule.targets().get(index).map(|it| it.priority);
+        member(route, self.set, target).is_some_and(|index| priority(index) <= priority(named))
     }
 }
 
@@ -59,6 +71,31 @@ pub(crate) fn member(
     let upstreams = &route.payload.upstreams;
     let has_address = |index: usize| *upstreams[index].known.endpoint.address == *target;
     (0..upstreams.len()).find(|index| has_address(*index) && is_member(route, set, *index))
+}
+
+/// The same, unless the target is a standby that gets no requests at present.
+#[inline]
+pub(crate) fn member_in_use(
+    route: &ActiveRoute,
+    set: Option<SetNumber>,
+    target: &TargetAddress,
+    now: Moment,
+) -> Option<usize> {
+    member(route, set, target)
+        .filter(|index| !selection::is_idle_standby(&route.payload, *index, now))
+}
+
+/// Whether the entries of a target may take the place of a failure, although they do not count
+/// otherwise: it is a standby, or it has left pools that now have no target for this node.
+pub(crate) fn is_last_resort(
+    route: &ActiveRoute,
+    set: Option<SetNumber>,
+    target: &TargetAddress,
+) -> bool {
+    let upstreams = &route.payload.upstreams;
+    let is_unrelated = |it: &Upstream| it.weight == 0 && *it.known.endpoint.address != *target;
+    member(route, set, target).is_some()
+        || route.rule.pools.is_some() && upstreams.iter().all(is_unrelated)
 }
 
 /// A number for a set that does not depend on the order of the sets in the rule.

@@ -4,9 +4,11 @@
 //! passes it on to another node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::header::{HeaderMap, RANGE};
 use http::{Method, Response, StatusCode};
+use tokio::time::{Instant, timeout_at};
 
 use super::deliver::{self, Content, Delivery};
 use super::fetch::{Fetch, FetchResult};
@@ -18,10 +20,12 @@ use super::status::{CacheStatus, Forward};
 use super::store::{Entry, Found, Lookup};
 use crate::model::cache_traffic::CacheResult;
 use crate::model::moment::Moment;
+use crate::model::rule::TargetAddress;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::transport::failure::Failure;
+use crate::routing::cache::credentials::Audience;
 use crate::routing::cache::freshness;
 use crate::routing::cache::tags::Tags;
 use crate::routing::cache::vary::Variant;
@@ -29,12 +33,17 @@ use crate::routing::cache::vary::Variant;
 /// How many fetches of others a request waits for. The first may turn out to be for another variant,
 /// and the second may be purged.
 const MAX_WAITS: usize = 3;
+/// How long after its beginning requests with credentials wait for a fetch that may be another user's
+/// long poll. A short `timeouts.request` reduces this to a quarter of it.
+const MAX_PATIENCE: Duration = Duration::from_secs(3);
 
 /// What the cache has for a request.
 pub(crate) struct Served {
     pub(crate) result: Result<Response<ProxyBody>, Failure>,
     /// Whose response it is, as a place among the targets of the rule.
     pub(crate) target: Option<usize>,
+    /// Whose response it is, if the rule no longer has that target.
+    pub(super) former_target: Option<Box<TargetAddress>>,
     pub(crate) status: CacheStatus,
     /// The entry whose whole body the response has.
     pub(super) entry: Option<Arc<Entry>>,
@@ -105,9 +114,9 @@ impl Serving<'_> {
                     }
                     let Serving { cache, exchange, request, fields, .. } = &self;
                     let fetch = Fetch::for_all(cache, exchange, request, fields, announcer);
-                    return match fetch.revalidating(self.stale.clone()).spawn().await {
-                        Ok(result) => self.of_own_fetch(result),
-                        Err(_) => Served::failed(Failure::Internal, self.forward),
+                    return match fetch.revalidating(self.stale.clone()).spawn_for_client().await {
+                        Some(result) => self.of_own_fetch(result),
+                        None => Served::failed(Failure::Internal, self.forward),
                     };
                 }
             };
@@ -145,7 +154,7 @@ impl Serving<'_> {
     fn find(&mut self, now: Moment) -> Option<Found> {
         let (store, request) = (&self.cache.store, &self.request);
         let lookup = store.lookup(&request.key, &request.terms(&self.fields), now, |target| {
-            request::member(self.route, request.set, target).is_some()
+            request.uses(self.route, target, now)
         });
         let known = match &lookup {
             Lookup::Found(found) => Some(found.entry.clone()),
@@ -230,7 +239,15 @@ impl Serving<'_> {
         let store = &self.cache.store;
         // Only a purge from before this request matters to it.
         let may_be_purged = store.stamp() != running.ticket.stamp();
-        let served = match running.announcement().await {
+        let (joined, patience) = (Instant::now(), self.patience());
+        let announcement = match patience.map(|patience| running.begun + patience) {
+            None => running.announcement().await,
+            Some(until) => match timeout_at(until, running.announcement()).await {
+                Ok(announcement) => announcement,
+                Err(_) => return Waited::Alone,
+            },
+        };
+        let served = match announcement {
             None => return Waited::Again,
             Some(Announcement::Response(head, body)) => {
                 let parent = head.parent.as_ref();
@@ -244,14 +261,32 @@ impl Serving<'_> {
                 self.stale_on_error(Some(status))
             }
             Some(Announcement::Unstorable(_)) => None,
-            // A second timeout would double the time that the rule allows.
-            Some(Announcement::Failed(
-                late @ (Failure::ResponseTimeout | Failure::ConnectTimeout),
-            )) => self.stale_on_error(None).or_else(|| Some(Served::failed(late, self.forward))),
-            // The other request may have caused the failure.
-            Some(Announcement::Failed(_)) => self.stale_on_error(None),
+            Some(Announcement::Failed(failure)) => match (self.stale_on_error(None), failure) {
+                (Some(stale), _) => Some(stale),
+                // The slow response was another user's.
+                (None, Failure::ResponseTimeout) if patience.is_some() => None,
+                // This request has had less than half of its time.
+                (None, Failure::ResponseTimeout) if joined.elapsed() < joined - running.begun => {
+                    return Waited::Again;
+                }
+                // A second timeout would double the time that the rule allows.
+                (None, Failure::ResponseTimeout | Failure::ConnectTimeout) => {
+                    Some(Served::failed(failure, self.forward))
+                }
+                // The other request may have caused the failure.
+                (None, _) => None,
+            },
         };
         served.map_or(Waited::Alone, |served| Waited::Served(Box::new(served)))
+    }
+
+    /// For how long after its beginning another request's fetch is waited for. `None` if the response
+    /// is expected to be the same for both.
+    fn patience(&self) -> Option<Duration> {
+        let is_shared =
+            self.stale.as_ref().is_some_and(|it| it.entry.terms.audience == Audience::Everyone);
+        let may_be_personal = self.request.credentials.is_some() && !is_shared;
+        may_be_personal.then(|| MAX_PATIENCE.min(self.exchange.head_timeout / 4))
     }
 
     /// Uses the response to another request's fetch, if this request could use it as an entry.
@@ -320,7 +355,8 @@ impl Serving<'_> {
 
     /// The stale entry in place of a failure, or of an error with this status, if it may be used so.
     fn stale_on_error(&self, forward_status: Option<StatusCode>) -> Option<Served> {
-        let (now, stale) = (self.now(), self.stale.as_ref()?);
+        let now = self.now();
+        let stale = self.stale.clone().or_else(|| self.last_resort(now))?;
         if !stale.freshness.may_serve_on_error(now, self.request.settings.stale_if_error) {
             return None;
         }
@@ -330,13 +366,25 @@ impl Serving<'_> {
             hides_failure: true,
             ..CacheStatus::forwarded(CacheResult::Stale, Forward::Stale)
         };
-        Some(self.of_entry(stale.clone(), status))
+        Some(self.of_entry(stale, status))
+    }
+
+    /// An entry that counts only in place of a failure.
+    fn last_resort(&self, now: Moment) -> Option<Found> {
+        let (store, request) = (&self.cache.store, &self.request);
+        let lookup = store.lookup(&request.key, &request.terms(&self.fields), now, |target| {
+            request::is_last_resort(self.route, request.set, target)
+        });
+        let Lookup::Found(found) = lookup else { return None };
+        Some(found)
     }
 
     fn of_entry(&self, found: Found, status: CacheStatus) -> Served {
         let target = request::member(self.route, self.request.set, &found.entry.target);
         let age = found.freshness.age(self.now());
-        Served::of(deliver::from_entry(self.exchange, found.entry, age), target, status)
+        let former_target = target.is_none().then(|| Box::new(found.entry.target.clone()));
+        let delivery = deliver::from_entry(self.exchange, found.entry, age);
+        Served { former_target, ..Served::of(delivery, target, status) }
     }
 
     fn now(&self) -> Moment {
@@ -346,11 +394,12 @@ impl Serving<'_> {
 
 impl Served {
     pub(super) fn of(delivery: Delivery, target: Option<usize>, status: CacheStatus) -> Served {
-        Served { result: Ok(delivery.response), target, status, entry: delivery.entry }
+        let Delivery { response, entry } = delivery;
+        Served { result: Ok(response), target, former_target: None, status, entry }
     }
 
     fn failed(failure: Failure, forward: Forward) -> Served {
         let status = CacheStatus::forwarded(CacheResult::Miss, forward);
-        Served { result: Err(failure), target: None, status, entry: None }
+        Served { result: Err(failure), target: None, former_target: None, status, entry: None }
     }
 }

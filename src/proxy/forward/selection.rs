@@ -99,6 +99,18 @@ pub(super) fn pick_target(
     }
 }
 
+/// Whether a target is a standby that a request would not go to now.
+#[inline]
+pub(crate) fn is_idle_standby(rule: &ActiveRule, index: usize, now: Moment) -> bool {
+    let levels = rule.upstreams.steering().and_then(|steering| steering.levels.as_ref());
+    let Some(levels) = levels.filter(|levels| levels.is_standby(index)) else { return false };
+    let policy = &rule.policy;
+    let criteria = Criteria { balance: &policy.balance, outlier: &policy.outlier, key: None };
+    with_candidates(&rule.upstreams, |candidates| {
+        pick::stops_before_priority(criteria, levels, candidates, index, now)
+    })
+}
+
 /// The failure of a request for which no target is available.
 pub(crate) fn no_target(route: &ActiveRoute) -> Failure {
     if route.payload.upstreams.steering().is_some_and(RuleSteering::has_left_out) {

@@ -237,6 +237,24 @@ fn an_unsafe_request_makes_the_parent_revalidate() {
 }
 
 #[test]
+fn the_parent_uses_no_entry_of_a_standby_for_a_request_to_the_primary() {
+    fn failing(head: &str, stream: &mut TcpStream) -> bool {
+        let told = head.replace("x-primary-status", "x-status");
+        obeying(&told, stream)
+    }
+    let (primary, standby) = (Origin::start(failing), Origin::start(obeying));
+    let target = |origin: &Origin, priority: u8| json!({ "url": format!("http://{}", origin.address), "region": "fra", "priority": priority });
+    let more = json!({ "targets": [target(&primary, 0), target(&standby, 1)],
+                       "retry": { "on": ["503"] }, "health": { "outlier": { "maxEjected": "0%" } } });
+    let data = cached(primary.address, &more);
+    let parent = Node::parent(&data);
+    let [first, second] = [0, 1].map(|_| Node::child(&data, &[parent.address()]));
+    let from_standby = first.get("/", "x-primary-status: 503\r\n");
+    assert_eq!((body(&from_standby), statuses(&from_standby).len()), ("1", 2), "{from_standby}");
+    assert_eq!(body(&second.get("/", "x-version: 2\r\n")), "2");
+}
+
+#[test]
 fn the_parent_shares_nothing_private() {
     let (_origin, _parent, [first, second]) = fleet(&json!({}));
     for (path, private) in [

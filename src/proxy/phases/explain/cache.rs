@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
-use http::header::{HeaderMap, HeaderName, HeaderValue};
+use http::header::{COOKIE, HeaderMap, HeaderName, HeaderValue};
 
 use super::explanation::{Flow, StepResult, Trace};
 use super::parents;
@@ -17,7 +17,7 @@ use crate::model::plural::plural;
 use crate::model::rule::TargetAddress;
 use crate::proxy::cache::bypass::Bypass;
 use crate::proxy::cache::key::{self, KeyPart, KeySource};
-use crate::proxy::cache::request::member;
+use crate::proxy::cache::request::{is_last_resort, member_in_use};
 use crate::proxy::cache::store::{CacheKey, Entry, Found, Lookup};
 use crate::proxy::exchange::OutgoingUrl;
 use crate::proxy::phases::rewrite;
@@ -66,6 +66,9 @@ pub(super) fn look_up(
         template_headers: &template_headers,
     };
     let mut fields: HeaderMap = request.parts.headers.clone();
+    if key::has_only_sticky_cookie(request.route.payload.visit(&fields, Moment::START), &fields) {
+        fields.remove(COOKIE);
+    }
     filters.request.applying(&request.input).for_each(|it| it.edit(&mut fields, &received));
     let methods: Vec<&AuthMethod> = filters.auth.applying(&request.input).collect();
     let added = methods.iter().flat_map(|method| method.headers());
@@ -95,7 +98,8 @@ pub(super) fn look_up(
     for text in parents::describe(request.route, &settings.parent, key, node) {
         trace.steps.push(request.step(source, text));
     }
-    stored_under(key, &asked, request, source, node, trace)
+    stored_under(key, &asked, request, source, node, trace)?;
+    without_targets(key, &asked, request, source, node, settings.stale_if_error)
 }
 
 fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {
@@ -113,6 +117,7 @@ fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {
             KeyPart::Ignored => format!("no parameter {value}"),
             KeyPart::Prefix => format!("removed prefix {value}"),
             KeyPart::Field(name) => format!("header {name}"),
+            KeyPart::HashedField(name) => format!("hashed header {name}"),
         };
         if !parts.contains(&text) {
             parts.push(text);
@@ -151,7 +156,8 @@ fn stored_under(
     if !entries.is_empty() {
         trace.steps.push(request.step(source, describe_variants(&entries)));
     }
-    let is_member = |target: &TargetAddress| member(request.route, None, target).is_some();
+    let is_member =
+        |target: &TargetAddress| member_in_use(request.route, None, target, now).is_some();
     let Lookup::Found(Found { entry, freshness }) = node.cache.peek(&key, asked, now, is_member)
     else {
         let text = if entries.is_empty() {
@@ -171,6 +177,30 @@ fn stored_under(
     }
     trace.steps.push(step.with_result(StepResult::Depends));
     Ok(())
+}
+
+/// Ends the request if the pools of its rule are empty, and an entry answers in place of the failure.
+fn without_targets(
+    key: CacheKey,
+    asked: &CacheRequest<'_>,
+    request: &Routed<'_>,
+    source: FilterSource,
+    node: NodeState<'_>,
+    stale_if_error: Option<Duration>,
+) -> Flow {
+    if request.route.payload.upstreams.iter().any(|upstream| upstream.weight > 0) {
+        return Ok(());
+    }
+    let now = node.clock.now();
+    match node.cache.peek(&key, asked, now, |it| is_last_resort(request.route, None, it)) {
+        Lookup::Found(Found { entry, freshness })
+            if freshness.may_serve_on_error(now, stale_if_error) =>
+        {
+            let text = format!("no target is available, so an entry from {} answers", entry.target);
+            Err(request.step(source, text).responds("cache", entry.status))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn describe_variants(entries: &[Arc<Entry>]) -> String {

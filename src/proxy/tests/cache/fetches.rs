@@ -1,10 +1,13 @@
 //! Simultaneous misses: who shares a fetch, and who must not.
 
+use std::io::Read;
+use std::time::Duration;
+
 use serde_json::json;
 
-use super::scripted::{Asked, CacheBed, Client, FRESH, Reply};
+use super::scripted::{Asked, CacheBed, Client, FRESH, Reply, STALE};
 use crate::model::purge::{Purge, PurgeScope};
-use crate::proxy::tests::bed::Setup;
+use crate::proxy::tests::bed::{PATIENCE, Setup};
 
 /// Begins a fetch, and then lets requests with these headers wait for it.
 fn wait_for_fetch(bed: &CacheBed, first: &str, others: &[&str]) -> (Client, Asked, Vec<Client>) {
@@ -30,6 +33,7 @@ fn misses_on_all_threads_are_one_request_which_outlives_its_client() {
     let bed = CacheBed::set_up(&json!({}), Setup { threads: 4, ..Setup::default() });
     let (first, mut asked, mut waiters) = wait_for_fetch(&bed, "", &[""; 40]);
     drop(first);
+    bed.await_in_flight(41);
     asked.begin_chunks(FRESH);
     asked.chunk(b"early,");
     waiters.push(bed.send("GET /", ""));
@@ -47,14 +51,63 @@ fn misses_on_all_threads_are_one_request_which_outlives_its_client() {
 }
 
 #[test]
-fn a_fetch_is_stored_although_nobody_waits_for_it_any_more() {
+fn a_fetch_is_cancelled_when_its_last_client_leaves() {
+    let bed = CacheBed::with(&json!({ "limits": { "maxInFlight": 1 } }));
+    for others in [&[][..], &["", ""][..]] {
+        let (first, mut asked, waiters) = wait_for_fetch(&bed, "", others);
+        drop((first, waiters));
+        bed.await_in_flight(0);
+        asked.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        assert_eq!(asked.stream.read(&mut [0]).unwrap(), 0, "the target sees the end");
+    }
+    assert_eq!(bed.miss("GET /", "", FRESH, "page").text(), "page");
+}
+
+#[test]
+fn a_revalidation_is_stored_although_nobody_waits_for_it_any_more() {
     let bed = CacheBed::start();
+    bed.miss("GET /", "", STALE, "old");
+    bed.await_in_flight(0);
     let (first, asked, _) = wait_for_fetch(&bed, "", &[]);
     drop(first);
     bed.await_in_flight(1);
     asked.respond(200, FRESH, "page");
     bed.await_in_flight(0);
     assert_eq!(bed.hit("GET /", "").text(), "page");
+}
+
+#[test]
+fn a_user_waits_only_briefly_for_the_fetch_of_another_unless_the_response_is_known_as_shared() {
+    let [anna, bob] = ["cookie: session=anna\r\n", "cookie: session=bob\r\n"];
+    let bed = CacheBed::with(&json!({ "timeouts": { "request": "4s" } }));
+    bed.miss("GET /", "", &format!("{STALE}cache-control: public\r\n"), "shared");
+    bed.await_in_flight(0);
+    let (_first, revalidation, mut waiters) = wait_for_fetch(&bed, anna, &[bob]);
+
+    let polling = bed.send("GET /poll", anna);
+    let poll = bed.target.next();
+    let other = bed.send("GET /poll", bob);
+    let asked = bed.target.next();
+    assert!(asked.head.starts_with("GET /poll "), "{}", asked.head);
+    asked.respond(200, "", "bob");
+    assert_eq!(other.reply().text(), "bob");
+    poll.respond(200, "", "anna");
+    assert_eq!(polling.reply().text(), "anna");
+
+    revalidation.respond(304, "cache-control: public, max-age=60\r\n", "");
+    assert_eq!(waiters.remove(0).reply().cache_status(), "fwd=stale; collapsed");
+}
+
+#[test]
+fn only_a_request_that_has_waited_for_most_of_a_fetch_shares_its_timeout() {
+    let bed = CacheBed::with(&json!({ "timeouts": { "request": "2s" } }));
+    let (first, _unanswered, mut early) = wait_for_fetch(&bed, "", &[""]);
+    // A longer pause gives the same result: the request then begins a fetch without waiting.
+    std::thread::sleep(Duration::from_millis(1_400));
+    let late = bed.send("GET /", "");
+    assert_eq!((first.reply().status(), early.remove(0).reply().status()), (504, 504));
+    bed.target.next().respond(200, FRESH, "page");
+    assert_eq!(late.reply().text(), "page");
 }
 
 #[test]

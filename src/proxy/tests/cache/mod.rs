@@ -7,4 +7,5 @@ mod hits;
 mod keys;
 mod scripted;
 mod stale;
+mod targets;
 mod users;
