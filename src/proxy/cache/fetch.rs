@@ -7,9 +7,8 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
-use http::header::{HeaderMap, IF_RANGE, RANGE};
+use http::header::{COOKIE, HeaderMap, IF_RANGE, RANGE};
 use http::{Method, StatusCode};
 use http_body::Body;
 use tokio::sync::OwnedSemaphorePermit;
@@ -29,6 +28,7 @@ use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::recorder::RequestRecorder;
 use crate::proxy::transport::failure::Failure;
+use crate::routing::cache::credentials::Credentials;
 use crate::routing::cache::freshness::{self, Timing};
 use crate::routing::cache::terms::Terms;
 use crate::routing::cache::unstored::Unstored;
@@ -136,6 +136,14 @@ impl Fetch {
             is_conditional: false,
             is_shared: false,
         }
+    }
+
+    /// Asks as a visitor without a cookie would.
+    pub(super) fn without_cookie(mut self) -> Fetch {
+        self.exchange.parts.headers.remove(COOKIE);
+        self.fields.remove(COOKIE);
+        self.request.credentials = Credentials::None;
+        self
     }
 
     /// Asks with the validators of a stale entry, in place of those of the client.
@@ -305,7 +313,6 @@ impl Fetch {
             source,
             body: body.clone(),
             unstored: None,
-            stalled: Duration::ZERO,
         };
         let mut receiving = Box::pin(receiver.run());
         let unstored = match poll_fn(|cx| Poll::Ready(receiving.as_mut().poll(cx))).await {
@@ -390,8 +397,12 @@ impl Fetch {
         let CacheRequest { key, credentials, .. } = self.request;
         // A parent has stored such a response, so only this copy is too old.
         let is_stored_by_parent = origin.parent.as_ref().is_some_and(|it| it.is_hit || it.is_stale);
-        if !(reason == Unstored::Expired && is_stored_by_parent) {
-            self.cache.store.mark_unstorable(key, credentials, reason, origin.timing.received);
+        let (store, now) = (&self.cache.store, origin.timing.received);
+        if origin.status.is_server_error() || origin.status == StatusCode::TOO_MANY_REQUESTS {
+            // An overloaded target needs shared fetches most, and its next response may be storable.
+            store.note_unstored(key, credentials, reason, now);
+        } else if !(reason == Unstored::Expired && is_stored_by_parent) {
+            store.mark_unstorable(key, credentials, reason, now);
         }
         // What one user gets, or an error that one request causes, says nothing about the entry.
         let is_replacement = origin.status.as_u16() < 400

@@ -1,9 +1,9 @@
 //! Receives the body of a response that may be stored, and stores it.
 //!
 //! While the body fits into an entry, it is received as fast as the target sends it, whatever its
-//! readers do. A body that outgrows the limit or the memory goes on unstored, at the pace of its fastest
-//! reader. A reader that falls too far behind then loses its response, because it would otherwise stall
-//! the others or need memory without bound.
+//! readers do. A body that outgrows the limit or the memory goes on unstored, within a window
+//! whose end the slowest reader holds back. A reader that stops there loses its response, because it would
+//! otherwise stall the others for good.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -31,8 +31,8 @@ use crate::telemetry::clock::Clock;
 const MIN_WINDOW_BYTES: usize = 4 * PART_BYTES;
 /// How many times the size of the largest entry may lie between the fastest and the slowest reader.
 const MAX_WINDOW_FACTOR: usize = 2;
-/// How long the slow readers of one body may hold up the others in total.
-const MAX_STALL: Duration = Duration::from_secs(2);
+/// How long a reader may hold up the others without making room for a part.
+const MAX_STALL: Duration = Duration::from_secs(5);
 /// After this time, a body that nobody reads is abandoned: it may be a stream without an end.
 const MAX_TIME_WITHOUT_READERS: Duration = Duration::from_secs(60);
 
@@ -50,8 +50,6 @@ pub(super) struct Receiver {
     pub(super) body: Arc<SharedBody>,
     /// Why the body is not stored, once that is known.
     pub(super) unstored: Option<Unstored>,
-    /// How long slow readers have held up the others.
-    pub(super) stalled: Duration,
     /// Keeps a draining thread running, since the readers may be on other threads.
     pub(super) _permit: Option<OwnedSemaphorePermit>,
 }
@@ -120,7 +118,7 @@ impl Receiver {
 
     /// Waits until the fastest reader of an unstored body wants more, and until so many bytes fit.
     /// Returns false if no reader is left.
-    async fn make_room(&mut self, more: usize) -> bool {
+    async fn make_room(&self, more: usize) -> bool {
         let (store, body) = (&*self.store, &*self.body);
         let demand = poll_fn(|cx| {
             let mut buffer = body.lock();
@@ -143,11 +141,9 @@ impl Receiver {
             buffer.wake_on_read(cx);
             Poll::Pending
         });
-        let begun = Instant::now();
-        if timeout(MAX_STALL.saturating_sub(self.stalled), room).await.is_err() {
+        if timeout(MAX_STALL, room).await.is_err() {
             body.lock().drop_oldest(more);
         }
-        self.stalled += begun.elapsed();
         true
     }
 

@@ -339,7 +339,18 @@ impl CacheStore {
         reason: Unstored,
         now: Moment,
     ) {
-        self.marks.mark(key, credentials, reason, now);
+        self.marks.mark(key, credentials, reason, reason.marks_key(), now);
+    }
+
+    /// The same for a response that says nothing about the next one.
+    pub(crate) fn note_unstored(
+        &self,
+        key: CacheKey,
+        credentials: Credentials,
+        reason: Unstored,
+        now: Moment,
+    ) {
+        self.marks.mark(key, credentials, reason, false, now);
     }
 
     /// Why the next response will probably not be stored, so that nobody should wait for it.

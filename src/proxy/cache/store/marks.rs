@@ -48,15 +48,17 @@ impl Marks {
         key: CacheKey,
         credentials: Credentials,
         reason: Unstored,
+        is_lasting: bool,
         now: Moment,
     ) {
         let mut marks = self.unstored.get(&key).unwrap_or_default();
         let mark = &mut marks[usize::from(credentials.is_some())];
-        if mark.last.is_some_and(|(last, at)| last == reason && now.since(at) < RENEWAL_INTERVAL) {
+        let noted = mark.last.filter(|_| !is_lasting || mark.lasting == mark.last);
+        if noted.is_some_and(|(last, at)| last == reason && now.since(at) < RENEWAL_INTERVAL) {
             return;
         }
         mark.last = Some((reason, now));
-        if reason.marks_key() {
+        if is_lasting {
             mark.lasting = mark.last;
         }
         self.unstored.insert(key, marks);

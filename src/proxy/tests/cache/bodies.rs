@@ -1,7 +1,8 @@
 //! Bodies that are too large, that break off, or that some client does not read.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -84,7 +85,26 @@ fn a_client_that_does_not_read_does_not_delay_an_entry() {
 }
 
 #[test]
-fn a_client_far_behind_in_an_unstored_body_is_cut_off_and_the_memory_stays_bounded() {
+#[ignore = "slow; run in release"]
+fn a_slow_client_gets_all_of_an_unstored_body_beside_a_fast_one() {
+    let bed = small_cache();
+    let body = numbered(32 << 20);
+    let (mut asked, [mut slow, fast]) = two_readers(&bed);
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert!(fast.rest() == body));
+        scope.spawn(|| send_all(&mut asked, &body));
+        // The pauses add up to more than one of them may last.
+        let mut part = vec![0; 8 << 20];
+        for expected in body.chunks(part.len()) {
+            std::thread::sleep(Duration::from_millis(1_700));
+            slow.0.read_exact(&mut part).unwrap();
+            assert!(part == expected);
+        }
+    });
+}
+
+#[test]
+fn a_client_that_stops_in_an_unstored_body_is_cut_off_and_the_memory_stays_bounded() {
     let bed = small_cache();
     // More than the sockets of the paused client can hold.
     let body = numbered(32 << 20);

@@ -133,6 +133,22 @@ fn after_a_private_response_all_go_to_the_target_at_once_and_nobody_waits_again(
 }
 
 #[test]
+fn an_overloaded_target_still_gets_one_fetch_for_simultaneous_misses() {
+    for status in [503, 429] {
+        let bed = CacheBed::start();
+        let client = bed.send("GET /", "");
+        bed.target.next().respond(status, "", "busy");
+        assert_eq!(client.reply().status(), status);
+        bed.await_in_flight(0);
+        let (_first, asked, waiters) = wait_for_fetch(&bed, "", &["", ""]);
+        asked.respond(200, FRESH, "page");
+        for waiter in waiters {
+            assert_eq!(waiter.reply().cache_status(), "fwd=uri-miss; collapsed");
+        }
+    }
+}
+
+#[test]
 fn private_pages_of_users_do_not_stop_anonymous_misses_from_sharing() {
     let bed = CacheBed::start();
     bed.miss("GET /", "cookie: session=1\r\n", FRESH, "for one user");

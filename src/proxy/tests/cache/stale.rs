@@ -88,6 +88,41 @@ fn a_stale_entry_answers_while_one_revalidation_runs() {
 }
 
 #[test]
+fn a_visitor_with_a_cookie_renews_an_entry_without_it_unless_the_entry_is_shared() {
+    const COOKIE: &str = "cookie: seen=1\r\n";
+    for (more, sent) in [("", None), (", public", Some("seen=1"))] {
+        let bed = CacheBed::start();
+        let lenient = format!("cache-control: stale-while-revalidate=600{more}\r\n");
+        bed.miss("GET /", "", &format!("{STALE}{lenient}"), "old");
+        bed.await_in_flight(0);
+        assert_eq!(bed.hit("GET /", COOKIE).text(), "old");
+        let asked = bed.target.next();
+        assert_eq!(asked.field("cookie"), sent);
+        asked.respond(200, &format!("{FRESH}{lenient}"), "new");
+        bed.await_in_flight(0);
+        assert_eq!(bed.hit("GET /", COOKIE).text(), "new");
+    }
+}
+
+#[test]
+fn a_stale_entry_stops_answering_at_once_after_a_refusal_but_not_after_a_failure() {
+    let lenient = format!("{STALE}cache-control: public, stale-while-revalidate=600\r\n");
+    for (headers, status) in [("", 403), ("cookie: seen=1\r\n", 404), ("", 503)] {
+        let bed = CacheBed::start();
+        bed.miss("GET /", "", &lenient, "old");
+        bed.await_in_flight(0);
+        bed.hit("GET /", headers);
+        bed.target.next().respond(status, "cache-control: no-store\r\n", "");
+        bed.await_in_flight(0);
+        if status == 503 {
+            assert_eq!(bed.hit("GET /", headers).text(), "old");
+        } else {
+            assert_eq!(bed.miss("GET /", headers, "", "new").text(), "new");
+        }
+    }
+}
+
+#[test]
 fn a_stale_entry_hides_failures_which_still_count() {
     let bed = CacheBed::start();
     bed.miss("GET /", "", STALE, "page");
