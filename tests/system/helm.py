@@ -40,11 +40,20 @@ REQUIRED = "image.repository=tradewind,nodes.tokenSecret=node-token,sync.tokenSe
 VARIANTS = [
     "sync.secrets=true,sync.gatewayClass.create=true,sync.ingressClass.default=true,nodes.http3=true",
     "nodes.kind=DaemonSet,nodes.service.type=ClusterIP,orchestrator.enabled=false,orchestrators={http://a:7400}",
-    "nodes.enabled=false,sync.publish.addresses={192.0.2.1,lb.example},orchestrator.service.enabled=true",
+    "nodes.enabled=false,sync.publish.addresses={192.0.2.1,lb.example},sync.ingressClass.create=false",
+    "orchestrator.service.enabled=true,orchestrator.advertise=o.example",
     "sync.enabled=false,orchestrator.replicas=3,orchestrator.store=etcd://etcd:2379,orchestrator.keysSecret=keys",
     "nodes.replicas=null,nodes.relay.enabled=true,nodes.relay.advertise=192.0.2.1:7600,image.pullSecrets={pull}",
 ]
+ARGUMENTS = {
+    "orchestrator.service.enabled=true,orchestrator.service.port=443,orchestrator.advertise=o": '"--advertise=o:443"',
+    "orchestrator.service.enabled=true,orchestrator.advertise=o:30400": '"--advertise=o:30400"',
+    "sync.ingressClass.create=false,sync.ingressClass.name=edge": '"--ingress-class=edge"',
+}
 MISTAKES = {
+    "orchestrator.service.enabled=true": "needs orchestrator.advertise",
+    "sync.ingressClass.name=": "sync.ingressClass.name is missing",
+    "sync.pools=Prod": "pools",
     "image.repository=": "image.repository is missing",
     "nodes.tokenSecret=": "nodes.tokenSecret is missing",
     "nodes.replica=3": "replica",
@@ -83,6 +92,9 @@ def check_rendering():
         run(*dry_run, stdin=rendered)
     unrestricted = attempt(*dry_run, stdin=rendered.replace("runAsNonRoot: true", "runAsNonRoot: false"))
     require(unrestricted.returncode != 0 and "PodSecurity" in unrestricted.stderr, "Pod Security is not checked")
+    for values, argument in ARGUMENTS.items():
+        rendered = run("helm", "template", "edge", CHART, "--set", f"{REQUIRED},{values}")
+        require(argument in rendered, f"{values}: {argument} is missing")
     for values, message in MISTAKES.items():
         refused = attempt("helm", "template", "edge", CHART, "--set", f"{REQUIRED},{values}")
         require(refused.returncode != 0 and message in refused.stderr, f"{values}: {refused.stderr}")

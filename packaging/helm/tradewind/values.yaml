@@ -75,6 +75,7 @@ sync:
   controller: tradewind.dev/controller
   ingressClass:
     create: true
+    # The class that sync serves; it must exist. If empty, sync serves the one with its controller, if any.
     name: tradewind
     # Also serve the Ingresses that name no class.
     default: false
@@ -124,7 +125,7 @@ orchestrator:
   # More than one needs `store`.
   replicas: 1
   # HOST[:PORT] at which nodes reach it; $(POD_NAME) stands for the name of the pod. The default is the
-  # pod's DNS name, which only this Kubernetes cluster resolves.
+  # pod's DNS name, which only this Kubernetes cluster resolves. With `service`, PORT defaults to its port.
   advertise: ""
   # A Secret with cluster.key and authority.key. Without it, the first start creates both in the volume.
   keysSecret: ""
@@ -133,7 +134,7 @@ orchestrator:
   volume:
     size: 2Gi
     storageClassName: ""
-  # A Service through which other clusters reach the gRPC port.
+  # A Service through which other clusters reach the gRPC port. Needs `advertise`.
   service:
     enabled: false
     type: LoadBalancer

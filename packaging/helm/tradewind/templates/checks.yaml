@@ -29,6 +29,9 @@
 {{- if and $sync.publish.enabled (not (or $nodes.enabled $sync.publish.service $sync.publish.addresses)) }}
 {{- $wrong = append $wrong "without nodes there is no address to publish: set sync.publish.service or sync.publish.addresses, or sync.publish.enabled=false" }}
 {{- end }}
+{{- if and $sync.ingressClass.create (not $sync.ingressClass.name) }}
+{{- $wrong = append $wrong "sync.ingressClass.name is missing: name the class, or set sync.ingressClass.create=false" }}
+{{- end }}
 {{- if and $sync.via (not $sync.region) }}
 {{- $wrong = append $wrong "sync.via needs sync.region, the region in the token of this cluster's nodes" }}
 {{- end }}
@@ -45,6 +48,9 @@
 
 {{- if $orchestrator.enabled }}
 {{- $several := gt (int $orchestrator.replicas) 1 }}
+{{- if and $orchestrator.service.enabled (not $orchestrator.advertise) }}
+{{- $wrong = append $wrong "orchestrator.service.enabled needs orchestrator.advertise, because tokens contain that address: give a DNS name that you will point to the Service, or its fixed IP address" }}
+{{- end }}
 {{- if and $several (not $orchestrator.store) }}
 {{- $wrong = append $wrong "several orchestrators need orchestrator.store, an etcd that they share" }}
 {{- end }}

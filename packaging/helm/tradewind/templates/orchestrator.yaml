@@ -2,6 +2,10 @@
 {{- $values := .Values.orchestrator }}
 {{- $part := dict "root" . "part" "orchestrator" }}
 {{- $name := printf "%s-orchestrator" (include "tradewind.name" .) }}
+{{- $advertise := $values.advertise | default (printf "$(POD_NAME).%s.%s.svc" $name .Release.Namespace) }}
+{{- if and $values.service.enabled (not (regexMatch ":[0-9]+$" $advertise)) }}
+{{- $advertise = printf "%s:%d" $advertise (int $values.service.port) }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -25,7 +29,7 @@ spec:
           args:
             - orchestrator
             - --data=/data
-            - {{ printf "--advertise=%s" ($values.advertise | default (printf "$(POD_NAME).%s.%s.svc" $name .Release.Namespace)) | quote }}
+            - {{ printf "--advertise=%s" $advertise | quote }}
             - --grpc-listen=:7400
             - --http-listen=:7401
             {{- if $values.keysSecret }}

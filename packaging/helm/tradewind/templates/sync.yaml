@@ -30,8 +30,8 @@ spec:
             {{- with .Values.orchestrators }}
             - {{ printf "--orchestrator=%s" (join "," .) | quote }}
             {{- end }}
-            {{- if $values.ingressClass.create }}
-            - {{ printf "--ingress-class=%s" $values.ingressClass.name | quote }}
+            {{- with $values.ingressClass.name }}
+            - {{ printf "--ingress-class=%s" . | quote }}
             {{- end }}
             {{- range $values.gateways }}
             - {{ printf "--gateway=%s" . | quote }}
