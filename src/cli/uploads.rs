@@ -138,6 +138,7 @@ pub(super) fn row_json(row: &UploadRow) -> Value {
         "begins": output::time(row.begins),
         "expires": output::time(row.expires),
         "exposed": row.is_exposed,
+        "selfSigned": row.is_self_signed,
     })
 }
 
@@ -154,35 +155,47 @@ pub(super) fn exposure_warning(uploads: &[String]) -> Vec<String> {
 /// Describes uploads in comparison with the other certificates of their names.
 struct States<'a> {
     now: u64,
-    /// For each name, the latest expiry of a certificate that is valid now, and its source.
-    longest: BTreeMap<&'a str, (u64, &'a str)>,
+    /// For each name, the preferred certificate of those that are valid now: whether it has an issuer,
+    /// its expiry and its source.
+    best: BTreeMap<&'a str, (bool, u64, &'a str)>,
 }
 
 impl<'a> States<'a> {
     fn of(listed: &'a CertificateList) -> States<'a> {
         let now = Clock::new().wall().0;
-        let ordered = listed.ordered.iter().map(|it| (&it.name, it.begins, it.expires, "ACME"));
-        let uploads =
-            listed.uploads.iter().map(|it| (&it.name, it.begins, it.expires, &*it.source));
-        let mut longest: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
-        for (name, begins, expires, source) in ordered.chain(uploads) {
+        let ordered =
+            listed.ordered.iter().map(|it| (&it.name, it.begins, it.expires, true, "ACME"));
+        let uploads = listed
+            .uploads
+            .iter()
+            .map(|it| (&it.name, it.begins, it.expires, !it.is_self_signed, &*it.source));
+        let mut best: BTreeMap<&str, (bool, u64, &str)> = BTreeMap::new();
+        for (name, begins, expires, has_issuer, source) in ordered.chain(uploads) {
             if (begins..expires).contains(&now) {
-                let known = longest.entry(name).or_default();
-                *known = (expires, source).max(*known);
+                let known = best.entry(name).or_default();
+                *known = (has_issuer, expires, source).max(*known);
             }
         }
-        States { now, longest }
+        States { now, best }
     }
 
     /// Empty if nothing is special.
     fn of_row(&self, row: &UploadRow) -> String {
-        let longer = self.longest.get(row.name.as_str()).filter(|(ends, _)| *ends > row.expires);
+        let best = self.best.get(row.name.as_str());
+        let longer = best.filter(|it| (it.0, it.1) > (!row.is_self_signed, row.expires));
+        let parent = row.name.split_once('.').map(|(_, parent)| parent);
+        let wildcard = parent.and_then(|parent| self.best.get(format!("*.{parent}").as_str()));
+        let issued = best.into_iter().chain(wildcard).find(|it| it.0 && row.is_self_signed);
         let mut parts = Vec::new();
         if row.expires <= self.now {
             parts.push("expired".to_owned());
         } else if row.begins > self.now {
             parts.push(format!("not valid before {}", output::time(row.begins)));
-        } else if let Some((_, source)) = longer {
+        } else if let Some((.., source)) = issued {
+            parts.push(format!(
+                "not in use, because it is self-signed and the one from {source} is not"
+            ));
+        } else if let Some((.., source)) = longer {
             parts.push(format!("not in use, because the one from {source} lasts longer"));
         }
         if row.digest.is_empty() {

@@ -46,6 +46,8 @@ pub struct CertificateStatus {
     pub node: Option<NodeId>,
     /// For an uploaded certificate: where it comes from.
     pub source: Option<String>,
+    /// Whether it is a self-signed upload.
+    pub is_self_signed: bool,
 }
 
 /// The certificates of a fleet.
@@ -75,7 +77,15 @@ impl CertificateStatus {
         };
         let expires = certificate.map(|certificate| certificate.ends);
         let name = name.name.clone();
-        CertificateStatus { name, state, expires, failure, node: None, source: None }
+        CertificateStatus {
+            name,
+            state,
+            expires,
+            failure,
+            node: None,
+            source: None,
+            is_self_signed: false,
+        }
     }
 
     /// The status of an uploaded certificate.
@@ -89,7 +99,15 @@ impl CertificateStatus {
             CertificateState::Valid
         };
         let (name, source) = (name.clone(), Some(upload.source.clone()));
-        CertificateStatus { name, state, expires: Some(*ends), failure: None, node: None, source }
+        CertificateStatus {
+            name,
+            state,
+            expires: Some(*ends),
+            failure: None,
+            node: None,
+            source,
+            is_self_signed: upload.is_self_signed,
+        }
     }
 
     fn of_file(file: &FileCertificate, node: &NodeId, now: WallTime) -> CertificateStatus {
@@ -108,6 +126,7 @@ impl CertificateStatus {
             failure: None,
             node,
             source: None,
+            is_self_signed: false,
         }
     }
 
@@ -163,7 +182,7 @@ impl CertificateStates {
     }
 
     /// The certificate that clients get. As in `tls::store`, files take precedence, one that has
-    /// expired is the last choice, and a wildcard covers one label.
+    /// expired is the last choice after self-signed uploads, and a wildcard covers one label.
     fn of_host(&self, host: &HostPattern) -> Option<&CertificateStatus> {
         let (exact, parent) = match host {
             HostPattern::Exact(name) => (Some(name), name.split_once('.').map(|(_, rest)| rest)),
@@ -174,7 +193,9 @@ impl CertificateStates {
         let files = names().filter_map(|name| self.files.get(name));
         let of_fleet = names().filter_map(|name| self.of_fleet.get(name)).flatten();
         let mut candidates: Vec<&CertificateStatus> = files.chain(of_fleet).collect();
-        candidates.sort_by_key(|status| (status.node.is_none(), std::cmp::Reverse(status.expires)));
+        candidates.sort_by_key(|status| {
+            (status.node.is_none(), status.is_self_signed, std::cmp::Reverse(status.expires))
+        });
         candidates.iter().find(|status| status.is_usable()).or(candidates.first()).copied()
     }
 }

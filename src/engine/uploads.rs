@@ -13,23 +13,72 @@ use crate::model::moment::WallTime;
 /// Nodes that know this format of rules also serve uploaded certificates.
 const FIRST_FORMAT: u32 = 6;
 
+/// Of the valid certificates for a name, nodes serve the one with the highest rank: whether it has an
+/// issuer, and when it expires.
+type Rank = (bool, WallTime);
+
+fn rank(upload: &Upload) -> Rank {
+    (!upload.is_self_signed, upload.certificate.ends)
+}
+
+/// The highest rank of each name, among the certificates that `counts` accepts.
+fn best_ranks<'a>(
+    uploads: &[&'a Upload],
+    ordered: &[&'a FleetCertificate],
+    counts: impl Fn(&FleetCertificate) -> bool,
+) -> BTreeMap<&'a str, Rank> {
+    let uploads = uploads.iter().copied().map(|upload| (&upload.certificate, rank(upload)));
+    let ordered = ordered.iter().copied().map(|issued| (issued, (true, issued.ends)));
+    let mut best: BTreeMap<&str, Rank> = BTreeMap::new();
+    for (certificate, rank) in uploads.chain(ordered).filter(|(it, _)| counts(it)) {
+        let known = best.entry(&certificate.name).or_insert(rank);
+        *known = rank.max(*known);
+    }
+    best
+}
+
+/// The names for which a Secret is served in place of a valid certificate of the operator. Its issuer
+/// may be one that clients do not trust.
+pub fn displaced_problem(
+    uploads: &[&Upload],
+    ordered: &[&FleetCertificate],
+    now: WallTime,
+) -> Option<Problem> {
+    let is_valid = |it: &FleetCertificate| (it.begins..it.ends).contains(&now);
+    let (manual, secrets): (Vec<&Upload>, Vec<&Upload>) =
+        uploads.iter().copied().partition(|upload| upload.is_manual());
+    let of_operator = best_ranks(&manual, ordered, is_valid);
+    let displaces = |secret: &&Upload| {
+        is_valid(&secret.certificate)
+            && of_operator.get(secret.name()).is_some_and(|own| *own < rank(secret))
+    };
+    let line = |secret: &Upload| format!("{} from {}", secret.name(), secret.source);
+    let lines: Vec<String> = secrets.into_iter().filter(displaces).map(line).collect();
+    if lines.is_empty() {
+        return None;
+    }
+    let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
+    let text = format!(
+        "clients get the certificate of a Secret in place of an uploaded or ordered one for {}",
+        named(&lines, "names")
+    );
+    let next = "take the host out of the object that names the Secret; or, if the Secret is \
+                meant, remove the other certificate: tradewind certificate remove NAME --from SOURCE";
+    Some(Problem::new(Severity::Warning, "certificate_displaced", text, next.to_owned()))
+}
+
 /// One problem for each uploaded certificate that expires soon or has expired. A name is left out if
-/// another certificate, which may be among the `ordered` ones, is valid and lasts longer.
+/// another certificate, which may be among the `ordered` ones, is valid and takes precedence.
 pub fn expiry_problems(
     uploads: &[&Upload],
     ordered: &[&FleetCertificate],
     now: WallTime,
 ) -> Vec<Problem> {
-    let mut latest: BTreeMap<&str, WallTime> = BTreeMap::new();
-    let all = uploads.iter().map(|upload| &upload.certificate).chain(ordered.iter().copied());
-    for valid in all.filter(|certificate| certificate.begins <= now) {
-        let ends = latest.entry(&valid.name).or_insert(valid.ends);
-        *ends = valid.ends.max(*ends);
-    }
+    let best = best_ranks(uploads, ordered, |certificate| certificate.begins <= now);
     let mut ending: BTreeMap<(WallTime, &str), Vec<&str>> = BTreeMap::new();
     for upload in uploads {
         let FleetCertificate { name, begins, ends, .. } = &upload.certificate;
-        let is_superseded = latest.get(name.as_str()).is_some_and(|latest| latest > ends);
+        let is_superseded = best.get(name.as_str()).is_some_and(|best| *best > rank(upload));
         if !is_superseded && is_ending(*begins, *ends, now) {
             ending.entry((*ends, upload.source.as_str())).or_default().push(name);
         }
@@ -97,7 +146,7 @@ mod tests {
             begins: WallTime(begins * DAY),
             ends: WallTime(ends * DAY),
         };
-        Upload { certificate, source: source.to_owned(), generation: 0 }
+        Upload { certificate, source: source.to_owned(), generation: 0, is_self_signed: false }
     }
 
     #[test]
@@ -108,6 +157,21 @@ mod tests {
         let [soon] = &at(80)[..] else { panic!() };
         assert!(soon.text.contains("(a.example, b.example), from certificate put, expires in 10"));
         assert_eq!((soon.severity, at(91)[0].severity), (Severity::Warning, Severity::Error));
+    }
+
+    #[test]
+    fn a_self_signed_secret_hides_no_expiry_and_one_with_an_issuer_is_reported() {
+        let own = upload("a.example", "upload", 0, 90);
+        let issued = upload("a.example", "k-secret/team/tls", 0, 3_650);
+        let self_signed = Upload { is_self_signed: true, ..issued.clone() };
+        let now = WallTime(80 * DAY);
+        assert_eq!(expiry_problems(&[&own, &self_signed], &[], now).len(), 1);
+        assert!(displaced_problem(&[&own, &self_signed], &[], now).is_none());
+        let problem = displaced_problem(&[&own, &issued], &[], now).unwrap();
+        assert!(problem.text.contains("a.example from k-secret/team/tls"), "{}", problem.text);
+        assert!(displaced_problem(&[&issued], &[&own.certificate], now).is_some());
+        assert!(displaced_problem(&[&issued], &[], now).is_none());
+        assert!(displaced_problem(&[&own, &issued], &[], WallTime(91 * DAY)).is_none());
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub struct Upload {
     pub source: String,
     /// The generation of the key that seals its private key.
     pub generation: u64,
+    /// Whether its issuer is its subject. Every other valid certificate then takes precedence.
+    pub is_self_signed: bool,
 }
 
 /// An account at a certificate authority (RFC 8555).

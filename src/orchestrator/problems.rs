@@ -168,6 +168,7 @@ fn uploaded_certificates(shared: &Shared) -> Vec<Problem> {
     let ordered = names.values().filter_map(|held| held.certificate.as_ref());
     let ordered: Vec<_> = ordered.map(|held| &held.value).collect();
     let mut problems = uploads::expiry_problems(&all, &ordered, shared.clock.wall());
+    problems.extend(uploads::displaced_problem(&all, &ordered, shared.clock.wall()));
     let keys = UploadKeys::of(&held, &shared.cluster.keys);
     let exposed = all.iter().filter(|upload| keys.is_exposed(upload));
     let exposed: Vec<&str> = exposed.map(|upload| upload.name()).collect();

@@ -1,7 +1,7 @@
 //! The server certificates of a node, selected by the server name that a client requests (SNI).
 //!
 //! Of several certificates for a name the valid one that lasts longest is used. An expired one is
-//! used only where no other covers the name.
+//! used only where no other covers the name, and a self-signed upload only where no other valid one does.
 //!
 //! They are read from PEM files, and again when these change. Where a file is not valid its last
 //! valid certificate stays in use, and other files are not affected. The fleet may have further
@@ -68,6 +68,8 @@ pub(crate) struct Certificate {
     only_for: Option<String>,
     /// Whether clients that request no name, or an unknown one, may get it.
     may_be_default: bool,
+    /// Whether it is a self-signed upload. Such placeholders often last for ten years.
+    is_placeholder: bool,
     /// From when on it is valid, in seconds since 1970.
     begins: u64,
     /// When it expires, in seconds since 1970.
@@ -284,14 +286,25 @@ impl CertificateSet {
 
     /// The certificate for a name: the first that is valid, or else the first.
     fn find(&self, name: &str, now: u64) -> Option<usize> {
-        let valid = self.with_name(name).find(|index| self.all[*index].is_valid(now));
-        valid.or_else(|| self.with_name(name).next())
+        self.first_valid(self.with_name(name), now).or_else(|| self.with_name(name).next())
+    }
+
+    /// The first of these that is valid. A placeholder counts only if no other one is.
+    fn first_valid(&self, indexes: impl Iterator<Item = usize>, now: u64) -> Option<usize> {
+        let mut placeholder = None;
+        for index in indexes.filter(|index| self.all[*index].is_valid(now)) {
+            if !self.all[index].is_placeholder {
+                return Some(index);
+            }
+            placeholder = placeholder.or(Some(index));
+        }
+        placeholder
     }
 
     /// The certificate for clients that request no name, or an unknown one.
     fn default(&self, now: u64) -> Option<usize> {
         let mut allowed = (0..self.all.len()).filter(|index| self.all[*index].may_be_default);
-        let valid = allowed.clone().find(|index| self.all[*index].is_valid(now));
+        let valid = self.first_valid(allowed.clone(), now);
         let first = valid.or_else(|| allowed.next())?;
         let name = self.all[first].selected_for().first();
         let preferred = name.and_then(|name| self.find(name, now));
@@ -371,7 +384,8 @@ impl Certificate {
     /// default, because a team would then have its certificate served for the hosts of others.
     pub(crate) fn limited_to(self, upload: &Upload) -> Certificate {
         let only_for = Some(upload.name().to_owned());
-        Certificate { only_for, may_be_default: upload.is_manual(), ..self }
+        let (may_be_default, is_placeholder) = (upload.is_manual(), upload.is_self_signed);
+        Certificate { only_for, may_be_default, is_placeholder, ..self }
     }
 }
 
@@ -393,6 +407,7 @@ fn parse(
         names,
         only_for: None,
         may_be_default: true,
+        is_placeholder: false,
         begins,
         expires,
         config,

@@ -22,6 +22,7 @@ pub(crate) struct CertificatePair {
     pub(crate) names: Vec<String>,
     pub(crate) begins: WallTime,
     pub(crate) ends: WallTime,
+    pub(crate) is_self_signed: bool,
 }
 
 impl CertificatePair {
@@ -49,11 +50,19 @@ impl CertificatePair {
             return Err(CertificateError::NoNames);
         }
         let (begins, ends) = certificate.validity();
+        let is_self_signed = certificate.is_self_issued();
         let private = PrivateKeyDer::try_from(key.to_vec()).map_err(|_| CertificateError::NoKey)?;
         let copy = chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
         certified_key::from_der(copy, private).map_err(CertificateError::Tls)?;
         let time = |seconds: u64| WallTime(seconds.saturating_mul(1_000));
-        Ok(CertificatePair { chain, key, names, begins: time(begins), ends: time(ends) })
+        Ok(CertificatePair {
+            chain,
+            key,
+            names,
+            begins: time(begins),
+            ends: time(ends),
+            is_self_signed,
+        })
     }
 
     /// Whether clients accept it for this host, or for all hosts of this wildcard.
@@ -70,7 +79,6 @@ impl CertificatePair {
 
     /// Whether the certificate has an issuer, but the chain does not contain it.
     pub(crate) fn lacks_issuer(&self) -> bool {
-        let [only] = &self.chain[..] else { return false };
-        X509::parse(only).is_ok_and(|certificate| !certificate.is_self_issued())
+        self.chain.len() == 1 && !self.is_self_signed
     }
 }

@@ -29,6 +29,7 @@ pub(crate) fn encode(record: &CertificateRecord) -> Bytes {
             certificate: Some(certificate_message(&upload.certificate)),
             source: upload.source.clone(),
             generation: upload.generation,
+            self_signed: upload.is_self_signed,
         }),
         CertificateRecord::UploadKey(generation) => {
             Kind::UploadKey(proto::UploadKey { generation: *generation })
@@ -165,6 +166,7 @@ fn read_upload(message: proto::UploadedCertificate) -> Result<Upload, WireError>
         certificate: read_certificate(required(message.certificate, "certificate")?)?,
         source: message.source,
         generation: message.generation,
+        is_self_signed: message.self_signed,
     })
 }
 
@@ -232,6 +234,7 @@ mod tests {
                 certificate,
                 source: "upload".into(),
                 generation: 4,
+                is_self_signed: true,
             }),
             CertificateRecord::UploadKey(0),
         ]

@@ -42,6 +42,7 @@ pub(crate) struct UploadRow {
     pub(crate) digest: Bytes,
     /// Whether somebody else may know the private key.
     pub(crate) is_exposed: bool,
+    pub(crate) is_self_signed: bool,
 }
 
 /// The certificates in the ledger.
@@ -105,6 +106,7 @@ impl Client {
             expires: one.expires_ms,
             digest: one.digest,
             is_exposed: one.exposed,
+            is_self_signed: one.self_signed,
         };
         Ok(CertificateList {
             ordered: listed.certificates.into_iter().map(row).collect(),

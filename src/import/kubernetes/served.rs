@@ -31,6 +31,10 @@ pub(crate) struct TlsReference {
     pub(crate) secret: SecretName,
     /// The namespace of the object, which may differ from that of the Secret.
     pub(crate) namespace: String,
+    /// The kind and the name of the object, for people.
+    pub(crate) object: String,
+    /// The entries of `tls.hosts` that the Ingress has no rule for.
+    pub(crate) ignored: Vec<String>,
     hosts: Hosts,
 }
 
@@ -72,6 +76,8 @@ impl<'a> Served<'a> {
                 references.extend(secrets.into_iter().flatten().map(|secret| TlsReference {
                     secret,
                     namespace: object.namespace().to_owned(),
+                    object: format!("Gateway {}", object.full_name()),
+                    ignored: Vec::new(),
                     hosts: Hosts::OfListener(hostname.clone()),
                 }));
             }
@@ -107,6 +113,14 @@ impl<'a> Served<'a> {
 }
 
 impl TlsReference {
+    /// The hosts and wildcards for which the object expects a certificate.
+    pub(crate) fn hosts(&self) -> Vec<&str> {
+        match &self.hosts {
+            Hosts::OfIngress(hosts) => hosts.iter().map(String::as_str).collect(),
+            Hosts::OfListener(hostname) => hostname.as_deref().into_iter().collect(),
+        }
+    }
+
     /// The names for which a certificate with these names is served.
     pub(crate) fn names(&self, certified: &[String]) -> Vec<String> {
         let mut names = Vec::new();
@@ -129,18 +143,48 @@ impl TlsReference {
     }
 }
 
-/// An entry of `spec.tls` is for the hosts that it lists, or else for all hosts of the rules. A wildcard
-/// there is narrowed to the hosts of the rules, unless a rule is for all hosts.
+/// An entry of `spec.tls` is for the hosts that it lists, or else for all hosts of the rules. Of the
+/// listed hosts only those count that the Ingress has rules for.
 fn of_ingress(ingress: &Object, entry: &Value) -> Option<TlsReference> {
     let name = entry["secretName"].as_str().filter(|name| !name.is_empty())?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_ascii_lowercase();
     let listed: Vec<String> = list(&entry["hosts"]).iter().map(text).collect();
     let rules = list(&ingress.spec()["rules"]);
     let mut hosts: BTreeSet<String> = rules.iter().map(|rule| text(&rule["host"])).collect();
-    let takes_all_hosts = hosts.remove("") || rules.is_empty();
+    let takes_all_hosts =
+        hosts.remove("") || rules.is_empty() && ingress.spec()["defaultBackend"].is_object();
+    let routed = with_aliases(ingress, &hosts);
     hosts.retain(|host| listed.is_empty() || listed.iter().any(|listed| covers(listed, host)));
-    hosts.extend(listed.into_iter().filter(|host| takes_all_hosts || !host.starts_with('*')));
+    let mut ignored = Vec::new();
+    for host in listed {
+        if takes_all_hosts || routed.iter().any(|routed| covers(routed, &host)) {
+            hosts.insert(host);
+        } else if !routed.iter().any(|routed| covers(&host, routed)) {
+            ignored.push(host);
+        }
+    }
     let namespace = ingress.namespace().to_owned();
     let secret = (namespace.clone(), name.to_owned());
-    Some(TlsReference { secret, namespace, hosts: Hosts::OfIngress(hosts) })
+    let (object, hosts) = (format!("Ingress {}", ingress.full_name()), Hosts::OfIngress(hosts));
+    Some(TlsReference { secret, namespace, object, ignored, hosts })
+}
+
+/// The hosts of the rules, and those for which annotations of ingress-nginx add rules.
+fn with_aliases(ingress: &Object, hosts: &BTreeSet<String>) -> Vec<String> {
+    let annotation = |name: &str| {
+        let key = format!("nginx.ingress.kubernetes.io/{name}");
+        ingress.body["metadata"]["annotations"][key]
+            .as_str()
+            .unwrap_or_default()
+            .to_ascii_lowercase()
+    };
+    let mut all: Vec<String> = hosts.iter().cloned().collect();
+    let aliases = annotation("server-alias");
+    all.extend(aliases.split([',', ' ']).filter(|alias| !alias.is_empty()).map(str::to_owned));
+    if annotation("from-to-www-redirect") == "true" {
+        all.extend(hosts.iter().map(|host| {
+            host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned)
+        }));
+    }
+    all
 }

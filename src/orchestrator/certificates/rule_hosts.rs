@@ -46,12 +46,13 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
     }
 }
 
-/// Leaves out the hosts that have a valid uploaded certificate. An order would make the nodes answer
-/// the HTTP challenges with which another ACME client renews that certificate.
+/// Leaves out the hosts that have a valid uploaded certificate with an issuer. An order would make the
+/// nodes answer the HTTP challenges with which another ACME client renews that certificate.
 fn remove_uploaded(keeper: &Keeper, hosts: &mut BTreeSet<String>) {
     let now = keeper.records.clock.wall();
-    let uploads = keeper.records.uploads().all.into_iter().map(|held| held.value.certificate);
-    let valid = uploads.filter(|certificate| (certificate.begins..certificate.ends).contains(&now));
+    let uploads = keeper.records.uploads().all.into_iter().map(|held| held.value);
+    let issued = uploads.filter(|upload| !upload.is_self_signed).map(|upload| upload.certificate);
+    let valid = issued.filter(|certificate| (certificate.begins..certificate.ends).contains(&now));
     let names: BTreeSet<String> = valid.map(|certificate| certificate.name).collect();
     hosts.retain(|host| {
         let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));

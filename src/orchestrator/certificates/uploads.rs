@@ -184,7 +184,8 @@ fn plan(
             begins: pair.begins,
             ends: pair.ends,
         };
-        let upload = Upload { certificate, source: source.clone(), generation };
+        let is_self_signed = pair.is_self_signed;
+        let upload = Upload { certificate, source: source.clone(), generation, is_self_signed };
         let version = known.map_or(0, |known| known.version);
         planned.push((name.clone(), put(&CertificateRecord::Upload(upload), version)));
     }

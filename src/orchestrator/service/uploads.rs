@@ -37,6 +37,7 @@ pub(super) fn rows(records: &Records, cluster: &ClusterIdentity) -> Vec<UploadSt
             expires_ms: upload.certificate.ends.0,
             digest: digest.map_or_else(Bytes::new, |digest| Bytes::copy_from_slice(&digest)),
             exposed: keys.is_exposed(upload),
+            self_signed: upload.is_self_signed,
         }
     });
     rows.collect()

@@ -29,8 +29,8 @@ pub(super) struct Plan<'a> {
     /// Names by their sources.
     pub(super) removals: BTreeMap<&'a str, Vec<String>>,
     pub(super) faults: SecretFaults,
-    /// Names that another namespace has, for the log.
-    pub(super) conflicts: Vec<String>,
+    /// The hosts for which a usable Secret is not served, for the log.
+    pub(super) warnings: Vec<String>,
 }
 
 /// Reads the certificate of a Secret.
@@ -85,12 +85,17 @@ pub(super) fn plan<'a>(
             if owner == reference.namespace {
                 kept.insert(name);
             } else {
-                plan.conflicts.push(format!(
+                plan.warnings.push(format!(
                     "the Secret {}/{} is not served for {name}, because an older object in the \
                      namespace {owner} has a certificate for that host",
                     secret.0, secret.1
                 ));
             }
+        }
+    }
+    for reference in references {
+        if let Ok(pair) = usable(secrets.get(&reference.secret), now) {
+            plan.warnings.extend(unserved_hosts(reference, pair, &owners));
         }
     }
     for (secret, names) in wanted {
@@ -138,6 +143,35 @@ impl<'a> Plan<'a> {
             self.removals.entry(&row.source).or_default().push(row.name.clone());
         }
     }
+}
+
+/// A warning for each host of a reference that is ignored, or that no Secret covers. An object may
+/// name several Secrets that each cover some of its hosts, so all `served` names count.
+fn unserved_hosts(
+    reference: &TlsReference,
+    pair: &CertificatePair,
+    served: &BTreeMap<String, &str>,
+) -> Vec<String> {
+    let TlsReference { secret: (namespace, name), object, ignored, .. } = reference;
+    let is_covered = |host: &&str| {
+        let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        served.contains_key(*host)
+            || wildcard.is_some_and(|wildcard| served.contains_key(&wildcard))
+            || host.strip_prefix('*').is_some_and(|end| served.keys().any(|it| it.ends_with(end)))
+    };
+    let uncovered = reference.hosts().into_iter().filter(|host| !is_covered(host)).map(|host| {
+        format!(
+            "{object} names the Secret {namespace}/{name} for {host}, but its certificate is for {}",
+            pair.names.join(", ")
+        )
+    });
+    let ignored = ignored.iter().map(|host| {
+        format!(
+            "the Secret {namespace}/{name} is not served for {host}, because {object} has no rule \
+             for that host"
+        )
+    });
+    uncovered.chain(ignored).collect()
 }
 
 fn usable(content: Option<&Content>, now: WallTime) -> Result<&CertificatePair, &str> {

@@ -211,7 +211,7 @@ impl SecretSync {
             }
             result = result.and(removed);
         }
-        warnings.extend(plan.conflicts);
+        warnings.extend(plan.warnings);
         self.faults = plan.faults;
         result
     }

@@ -63,7 +63,15 @@ fn synced(cluster: &Cluster, secrets: &Secrets, held: &mut Vec<UploadRow>) -> Ve
             let source = source("k-", secret);
             held.retain(|row| row.source != source || row.name != name);
             let digest = Bytes::copy_from_slice(&chain_digest(&pair.chain));
-            held.push(UploadRow { name, source, begins: 0, expires: 0, digest, is_exposed: false });
+            held.push(UploadRow {
+                name,
+                source,
+                begins: 0,
+                expires: 0,
+                digest,
+                is_exposed: false,
+                is_self_signed: true,
+            });
         }
     }
     for (source, names) in plan.removals {
@@ -83,11 +91,51 @@ fn a_certificate_is_served_only_for_the_hosts_of_its_ingress() {
         (&["*.example.com"], &["*.example.com"], &["+*.example.com shop"]),
         (&["a.b.example.com"], &[], &[]),
         (&[""], &[], &[]),
+        (&["a.example.com"], &["www.example.com"], &[]),
+        (&["a.example.com"], &["a.example.com", "bank.example"], &["+a.example.com shop"]),
+        (&[], &["www.example.com"], &[]),
+        (&["*.example.com"], &["www.example.com"], &["+www.example.com shop"]),
+        (&[""], &["www.example.com"], &["+www.example.com shop"]),
     ] {
         let mut cluster = cluster();
         put(&mut cluster, "Ingress", "shop/web", ingress("1", rules, tls));
         assert_eq!(synced(&cluster, &secrets, &mut Vec::new()), expected, "{rules:?} {tls:?}");
     }
+}
+
+#[test]
+fn annotations_that_add_rules_for_a_host_allow_its_certificate() {
+    let secrets = Secrets::from([secret("shop", &["www.example.com"])]);
+    for (name, value, uploads) in [
+        ("server-alias", "x.example, www.example.com", 1),
+        ("server-alias", "x.example", 0),
+        ("from-to-www-redirect", "true", 1),
+        ("from-to-www-redirect", "false", 0),
+    ] {
+        let mut object = ingress("1", &["example.com"], &["www.example.com"]);
+        let key = format!("nginx.ingress.kubernetes.io/{name}");
+        object["metadata"]["annotations"][key] = json!(value);
+        let mut cluster = cluster();
+        put(&mut cluster, "Ingress", "shop/web", object);
+        assert_eq!(synced(&cluster, &secrets, &mut Vec::new()).len(), uploads, "{name} {value}");
+    }
+}
+
+#[test]
+fn a_host_that_does_not_get_the_secret_of_its_ingress_is_named() {
+    let secrets = Secrets::from([secret("shop", &["a.example", "c.example"])]);
+    let warnings = |cluster: &Cluster| {
+        let references = Served::of(cluster, &Choices::default()).tls_references();
+        plan(&references, &secrets, &[], "k-", NOW).warnings
+    };
+    let mut cluster = cluster();
+    put(&mut cluster, "Ingress", "shop/web", ingress("1", &["a.example"], &["*.example"]));
+    assert_eq!(warnings(&cluster), [""; 0]);
+    let wrong = ingress("2", &["b.example"], &["b.example", "c.example"]);
+    put(&mut cluster, "Ingress", "shop/wrong", wrong);
+    let [uncovered, ignored] = &warnings(&cluster)[..] else { panic!() };
+    assert!(uncovered.starts_with("Ingress shop/wrong names the Secret shop/tls for b.example"));
+    assert!(ignored.contains("c.example, because Ingress shop/wrong has no rule"), "{ignored}");
 }
 
 #[test]
@@ -101,6 +149,7 @@ fn uploads_follow_the_life_of_a_secret_and_leave_other_sources_alone() {
         expires: 0,
         digest: Bytes::new(),
         is_exposed: false,
+        is_self_signed: false,
     };
     let held = &mut vec![foreign("upload"), foreign("k-2-secret/shop/tls")];
     let valid = || Secrets::from([secret("shop", &["a.example"])]);

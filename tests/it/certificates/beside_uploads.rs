@@ -1,6 +1,6 @@
 //! Ordered certificates for names that also have an uploaded one.
 
-use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 
 use super::{WAIT, connect, with_authority};
 use crate::harness::eventually;
@@ -13,10 +13,20 @@ fn rules_order_nothing_for_an_uploaded_name_and_the_longest_valid_certificate_is
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec![NAME.to_owned()]).unwrap();
     params.not_after = date_time_ymd(2100, 1, 1);
-    let uploaded = fleet.home.path().join("shop.pem");
-    std::fs::write(&uploaded, params.self_signed(&key).unwrap().pem() + &key.serialize_pem())
+    let (mut ca, ca_key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    ca.distinguished_name.push(DnType::CommonName, "company");
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let uploaded = fleet.home.path().join("company.pem");
+    std::fs::write(&uploaded, ca.self_signed(&ca_key).unwrap().pem()).unwrap();
+    let issued = params.signed_by(&key, &Issuer::from_params(&ca, &ca_key)).unwrap();
+    std::fs::write(fleet.home.path().join("shop.pem"), issued.pem() + &key.serialize_pem())
         .unwrap();
     fleet.ok(&["certificate", "put", "shop.pem"]);
+    // It lasts for centuries, but neither prevents an order nor displaces its certificate.
+    let placeholder = rcgen::generate_simple_self_signed(["b.example.com".to_owned()]).unwrap();
+    let pem = placeholder.cert.pem() + &placeholder.signing_key.serialize_pem();
+    std::fs::write(fleet.home.path().join("placeholder.pem"), pem).unwrap();
+    fleet.ok(&["certificate", "put", "placeholder.pem"]);
     let rule = format!(
         "{{id: a, data: {{match: {{hosts: [{NAME}, b.example.com]}}, respond: {{status: 200}}}}}}"
     );
@@ -30,7 +40,9 @@ fn rules_order_nothing_for_an_uploaded_name_and_the_longest_valid_certificate_is
         eventually(WAIT, name, || connect(https, name, root).ok());
     };
     serves("b.example.com", &authority.root);
-    assert_eq!(fleet.ok(&["certificate", "list"]).matches(NAME).count(), 1);
+    let listed = fleet.ok(&["certificate", "list"]);
+    assert_eq!(listed.matches(NAME).count(), 1);
+    assert!(listed.contains("not in use, because it is self-signed"), "{listed}");
 
     fleet.ok(&["certificate", "add", NAME]);
     serves(NAME, &uploaded);
