@@ -48,7 +48,9 @@ impl NodeLimits {
         let body = self.body.unwrap_or(u64::MAX);
         // HTTP/2 clients may use several target connections each, up to this number of descriptors.
         let descriptors = RawFd::try_from(limit - reserved / 2).unwrap_or(RawFd::MAX);
-        Bounds { connections, descriptors, body, head, ..Bounds::default() }
+        let share = self.memory_limit().unwrap_or(u64::MAX) / WINDOWED / threads as u64;
+        let windows = u32::try_from(share).unwrap_or(u32::MAX);
+        Bounds { connections, descriptors, body, head, windows, ..Bounds::default() }
     }
 
     /// Load shedding, shared by all traffic threads.
@@ -200,6 +202,8 @@ fn kib(text: &str, name: &str) -> Option<u64> {
 const RESERVED: usize = 512;
 /// The part of the memory that buffered bodies may use.
 const BUFFERED: u64 = 8;
+/// The part of the memory by which the flow control windows of HTTP/2 streams may grow.
+const WINDOWED: u64 = 8;
 /// The part of the memory that the cache may use by default.
 const CACHED: u64 = 8;
 /// The memory of the cache where the system does not report its own.
@@ -233,6 +237,13 @@ mod tests {
         );
         assert_eq!(limit_files("4:memory:/\n3:pids:/\n", &TASKS), ["/sys/fs/cgroup/pids/pids.max"]);
         assert!(limit_files("odd", &MEMORY).is_empty());
+    }
+
+    #[test]
+    fn the_threads_share_an_eighth_of_the_memory_for_windows() {
+        let with = |memory| NodeLimits { memory: Some(memory), ..NodeLimits::default() };
+        assert_eq!(with(256 << 20).bounds(2).windows, 16 << 20);
+        assert_eq!(with(u64::MAX).bounds(2).windows, u32::MAX);
     }
 
     #[test]

@@ -12,6 +12,8 @@ pub(crate) struct Bounds {
     pub(crate) descriptors: RawFd,
     /// Bytes of a request body, where its rule does not allow less.
     pub(crate) body: u64,
+    /// Bytes by which the flow control windows of HTTP/2 streams may grow together.
+    pub(crate) windows: u32,
     /// From the first moment of a connection, or the end of a request, to the next head's first
     /// byte.
     pub(crate) head: Duration,
@@ -43,6 +45,7 @@ impl Default for Bounds {
             connections: 50_000,
             descriptors: RawFd::MAX,
             body: u64::MAX,
+            windows: u32::MAX,
             head: KEEP_ALIVE,
             head_transfer: Duration::from_secs(15),
             rest: Duration::from_millis(250),

@@ -42,6 +42,7 @@ use crate::proxy::phases::auth::state::AuthState;
 use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::proxy::pipeline::Pipeline;
 use crate::proxy::routes::sites::Routes;
+use crate::proxy::transport::flow_control::window;
 use crate::proxy::upstream::dial::{Dialer, Distance};
 use crate::proxy::upstream::pool::Pool;
 use crate::proxy::upstream::relays::Relaying;
@@ -245,6 +246,7 @@ fn run(
     let listeners = std::mem::take(&mut reactor.listeners);
     let http3 = reactor.http3.take();
     let bounds = config.bounds;
+    window::limit_budget(bounds.windows);
     let local = LocalSet::new();
     let connections = Arc::new(Semaphore::new(bounds.connections));
     let pipeline = pipeline(config, cache, connections.clone());

@@ -8,12 +8,14 @@ use tokio::time::Instant;
 use super::io::FlowControlled;
 use super::output::Output;
 use super::streams::{FlowControl, StreamWindow};
-use super::window::{ADVANCE_BUDGET, BASE_WINDOW, BUDGET, COMMON_BUDGET, Window};
+use super::window::{ADVANCE_DIVISOR, BASE_WINDOW, BUDGET, COMMON_DIVISOR, Window, limit_budget};
 use crate::proxy::transport::http2_frames::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, RESET, SETTINGS, WINDOW_UPDATE,
 };
 
 const MIB: u32 = 1 << 20;
+const COMMON_BUDGET: u32 = BUDGET / COMMON_DIVISOR;
+const ADVANCE_BUDGET: u32 = BUDGET / ADVANCE_DIVISOR;
 const FRAME: u32 = 16 << 10;
 const GROWTH: u32 = 4 * MIB;
 const ROUND_TRIP: Duration = Duration::from_millis(100);
@@ -104,6 +106,18 @@ fn an_exhausted_budget_leaves_the_base_window_and_is_returned_by_streams_that_en
     assert_eq!(Download::begin().read(100 * BASE_WINDOW), 100);
     drop(clients);
     assert_eq!(Download::begin().read(4 * MIB), 1);
+}
+
+#[test]
+fn paused_downloads_stay_within_the_lower_budget_of_a_small_node() {
+    limit_budget(16 * MIB);
+    assert_eq!(Download::begin().read(4 * MIB), 1, "a single download is as fast as before");
+    for (after, most) in [(0, 4 * MIB), (4 * MIB, 12 * MIB), (20 * MIB, 16 * MIB)] {
+        let held = reserved(&paused(220, after));
+        assert!((most / 2..=most).contains(&held), "{held} after {after}");
+    }
+    limit_budget(u32::MAX);
+    assert_eq!(reserved(&paused(220, 0)), ADVANCE_BUDGET);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! reserved from the budget, and follows what the reader consumes within a round trip.
 //!
 //! Invariant: the bytes of a stream that are buffered or may still arrive are at most `BASE_WINDOW`
-//! plus its reservation, and the reservations of a thread are at most `BUDGET`.
+//! plus its reservation, and the reservations of a thread are at most its budget.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,16 +13,15 @@ use tokio::time::Instant;
 
 /// The window of every stream, in bytes: 20 Mbit/s at a round trip of 100 ms.
 pub(crate) const BASE_WINDOW: u32 = 256 << 10;
-/// Bytes that all streams of a thread may reserve in addition.
+/// Bytes that all streams of a thread may reserve in addition, unless `limit_budget` lowers that.
 pub(super) const BUDGET: u32 = 128 << 20;
-/// The part of the budget that is available to every stream. A stream may use one more byte of it
+/// Half of the budget is available to every stream. A stream may use one more byte of the budget
 /// for each byte that it has passed on. A client that reads nothing looks fast until its socket
 /// buffers are full, so such clients can exhaust this part, but they leave the rest to transfers
 /// that continue.
-pub(super) const COMMON_BUDGET: u32 = 64 << 20;
-/// The part of the budget that streams may reserve before their first byte. Long polls never use
-/// it.
-pub(super) const ADVANCE_BUDGET: u32 = 32 << 20;
+pub(super) const COMMON_DIVISOR: u32 = 2;
+/// Streams may reserve a quarter of the budget before their first byte. Long polls never use it.
+pub(super) const ADVANCE_DIVISOR: u32 = 4;
 /// The smallest increment that is worth a frame, in bytes.
 const MIN_INCREMENT: u32 = 64 << 10;
 /// How many times the bytes of one round trip fit into the window.
@@ -33,6 +32,13 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 thread_local! {
     /// The sum of the reservations of this thread, in bytes.
     static RESERVED: Cell<u32> = const { Cell::new(0) };
+    /// The most that `RESERVED` may be.
+    static THREAD_BUDGET: Cell<u32> = const { Cell::new(BUDGET) };
+}
+
+/// Lowers the budget of this thread to its share of the node's memory.
+pub(crate) fn limit_budget(bytes: u32) {
+    THREAD_BUDGET.set(bytes.min(BUDGET));
 }
 
 /// The receive window of one stream. Dropping it returns its reservation to the budget.
@@ -75,7 +81,8 @@ impl Window {
     /// large body the round trips of growing. Returns the increment for the peer, which may be
     /// zero.
     pub(super) fn open_in_advance(&mut self) -> u32 {
-        let increment = self.reserve(u32::MAX, ADVANCE_BUDGET) - self.granted;
+        let budget = THREAD_BUDGET.get() / ADVANCE_DIVISOR;
+        let increment = self.reserve(u32::MAX, budget) - self.granted;
         self.granted += increment;
         increment
     }
@@ -91,7 +98,8 @@ impl Window {
         let wanted = self.rate.record(bytes, round_trip, now).saturating_mul(GROWTH);
         // A window that shrinks still returns half of the bytes, so that the peer sees progress.
         let smallest = self.granted + self.unreturned / 2;
-        let budget = COMMON_BUDGET.saturating_add(self.consumed).min(BUDGET);
+        let whole = THREAD_BUDGET.get();
+        let budget = (whole / COMMON_DIVISOR).saturating_add(self.consumed).min(whole);
         let size = self.reserve(wanted.max(smallest), budget);
         let increment = size - self.granted;
         let is_due = now - *self.updated.get_or_insert(now) >= UPDATE_INTERVAL;
