@@ -307,7 +307,7 @@ impl CacheStore {
     /// Counts memory that a fetch holds, for which entries may be evicted. None if there is no room.
     pub(crate) fn charge(&self, bytes: usize) -> Option<Charge> {
         let mut charge = Charge::empty(self.contents.clone());
-        charge.grow(bytes).then_some(charge)
+        charge.add(bytes as u64).then_some(charge)
     }
 
     /// Keeps the cache below `allowed` bytes too, and evicts what exceeds them.

@@ -15,6 +15,8 @@ const BODY_OVERHEAD: u64 = 64;
 #[derive(Debug)]
 pub(super) struct Memory {
     used: AtomicU64,
+    /// The part of `used` by which bodies of unknown length have grown, while they are not stored.
+    grown: AtomicU64,
     limit: AtomicU64,
 }
 
@@ -30,6 +32,8 @@ pub(super) trait Evict: Send + Sync {
 /// Memory that counts against the limit of the cache until this is dropped.
 pub(crate) struct Charge {
     bytes: u64,
+    /// The part of `bytes` that counts in `Memory::grown`.
+    grown: u64,
     owner: Arc<dyn Evict>,
 }
 
@@ -40,7 +44,7 @@ struct ChargedBody {
 
 impl Memory {
     pub(super) fn new(limit: u64) -> Memory {
-        Memory { used: AtomicU64::new(0), limit: AtomicU64::new(limit) }
+        Memory { used: AtomicU64::new(0), grown: AtomicU64::new(0), limit: AtomicU64::new(limit) }
     }
 
     pub(super) fn used(&self) -> u64 {
@@ -66,12 +70,24 @@ impl Memory {
 impl Charge {
     /// A charge of no bytes yet.
     pub(super) fn empty(owner: Arc<dyn Evict>) -> Charge {
-        Charge { bytes: 0, owner }
+        Charge { bytes: 0, grown: 0, owner }
     }
 
-    /// Adds bytes, for which entries may be evicted; returns false if there is no room.
+    /// Adds bytes for a body of unknown length; returns false if there is no room. Such bodies share
+    /// half of the memory, because one that turns out too large keeps its bytes until they are read.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
-        self.add(bytes as u64)
+        let (bytes, memory) = (bytes as u64, self.owner.memory());
+        let half = memory.limit() / 2;
+        let add = |grown: u64| grown.checked_add(bytes).filter(|sum| *sum <= half);
+        if memory.grown.fetch_update(Relaxed, Relaxed, add).is_err() {
+            return false;
+        }
+        if !self.add(bytes) {
+            self.owner.memory().grown.fetch_sub(bytes, Relaxed);
+            return false;
+        }
+        self.grown += bytes;
+        true
     }
 
     /// Makes a body that counts until its last clone or slice is dropped. The charge becomes that of
@@ -80,6 +96,7 @@ impl Charge {
         if bytes.is_empty() {
             return Bytes::new();
         }
+        self.end_growth();
         bytes.shrink_to_fit();
         let size = body_size(bytes.len());
         let missing = size.saturating_sub(self.bytes);
@@ -92,7 +109,14 @@ impl Charge {
         Bytes::from_owner(ChargedBody { bytes, _charge: self })
     }
 
-    fn add(&mut self, bytes: u64) -> bool {
+    fn end_growth(&mut self) {
+        if self.grown > 0 {
+            self.owner.memory().grown.fetch_sub(std::mem::take(&mut self.grown), Relaxed);
+        }
+    }
+
+    /// Adds bytes, for which entries may be evicted; returns false if there is no room.
+    pub(super) fn add(&mut self, bytes: u64) -> bool {
         // An eviction frees nothing if a client still reads the body, and another thread may take
         // what it has freed.
         const ATTEMPTS: usize = 4;
@@ -112,6 +136,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
+        self.end_growth();
         self.owner.memory().used.fetch_sub(self.bytes, Relaxed);
     }
 }

@@ -152,3 +152,24 @@ fn many_variants_and_tags_of_one_target_displace_nothing_that_is_in_use() {
     assert!(store.statistics().evictions > 1_000);
     assert!(popular.iter().all(|page| page.is_stored(&store)));
 }
+
+#[test]
+fn bodies_of_unknown_length_leave_half_of_the_memory_to_others() {
+    let store = CacheStore::new(16 * MIB);
+    let kept = sized(0, 1 << 20);
+    kept.fetch(&store).unwrap();
+    let begin = || {
+        let mut charge = store.charge(16)?;
+        charge.grow(1 << 20).then_some(charge)
+    };
+    let mut paused: Vec<_> = (0..40).filter_map(|_| begin()).collect();
+    assert_eq!(paused.len(), 7);
+    assert!(kept.is_stored(&store));
+    assert!(sized(1, 1 << 20).fetch(&store).is_ok());
+
+    // A body that is complete, or abandoned, makes room for the next one.
+    let _complete = paused.pop().unwrap().into_body(vec![0; 1 << 20]);
+    paused.pop();
+    paused.extend((0..3).filter_map(|_| begin()));
+    assert_eq!(paused.len(), 7);
+}
