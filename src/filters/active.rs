@@ -62,7 +62,7 @@ pub(crate) struct ActiveFilters {
 #[derive(Debug)]
 pub(super) enum When {
     Plain(Conditions),
-    /// The filter protects, so it applies if any reading of the request meets them.
+    /// They are compared with every reading of the request, and doubt counts against the request.
     Protecting(ProtectingConditions),
 }
 
@@ -90,11 +90,12 @@ pub(crate) trait EditHead: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// Visits the fields that it writes for this request and that belong in a cache key: all but those
-    /// with the client's address.
+    /// Visits what belongs in a cache key: the values that it writes for this request, without the
+    /// client's address. If it `is_conditional`, every edit is visited, because other requests lack it.
     fn keyed_fields(
         &self,
         _request: &ReceivedRequest<'_>,
+        _is_conditional: bool,
         _visit: &mut dyn FnMut(&HeaderName, &[u8]),
     ) {
     }
@@ -220,10 +221,13 @@ impl EditHead for VaryBy {
 
 impl When {
     fn of(filter: &Filter, when: &[Alternative]) -> When {
-        if filter.protects() {
-            let conditions =
-                ProtectingConditions::new(when, Sense::Possibly, Expressions::Compiled);
-            return When::Protecting(conditions);
+        let sense = match filter.settings::<CacheSettings>() {
+            // If targets differ in how they read a path, its response is not stored.
+            Some(cache) => Some(if cache.off { Sense::Possibly } else { Sense::Certainly }),
+            None => filter.protects().then_some(Sense::Possibly),
+        };
+        if let Some(sense) = sense {
+            return When::Protecting(ProtectingConditions::new(when, sense, Expressions::Compiled));
         }
         // `Route::compile` has looked at the size of every expression of the rule.
         When::Plain(Conditions::compile(when).expect("an expression that has a size compiles"))
@@ -335,6 +339,19 @@ impl<T: ?Sized> Stage<T> {
     /// Those that apply to the request.
     pub(crate) fn applying<'s>(&'s self, input: &'s FilterInput) -> impl Iterator<Item = &'s T> {
         self.0.iter().filter(|step| input.includes(step.when)).map(|step| &*step.does)
+    }
+}
+
+impl Stage<dyn EditHead> {
+    /// Visits what the edits that apply to this request add to its cache key.
+    pub(crate) fn keyed_fields(
+        &self,
+        request: &ReceivedRequest<'_>,
+        visit: &mut dyn FnMut(&HeaderName, &[u8]),
+    ) {
+        for step in self.0.iter().filter(|step| request.input.includes(step.when)) {
+            step.does.keyed_fields(request, step.when.is_some(), visit);
+        }
     }
 }
 

@@ -224,15 +224,22 @@ impl EditHead for ActiveEdits {
     fn keyed_fields(
         &self,
         request: &ReceivedRequest<'_>,
+        is_conditional: bool,
         visit: &mut dyn FnMut(&HeaderName, &[u8]),
     ) {
-        let client_address = TemplatePart::Value(RequestValue::ClientAddress);
+        if is_conditional {
+            for name in self.remove.iter().chain(&self.remove_spellings) {
+                visit(name, REMOVED);
+            }
+        }
+        let only_address = [TemplatePart::Value(RequestValue::ClientAddress)];
         for (name, text) in self.set.iter().chain(&self.add) {
             match text {
                 ActiveText::Fixed(value) => visit(name, value.as_bytes()),
-                ActiveText::Template(parts) if parts.contains(&client_address) => {}
+                ActiveText::Template(parts) if !is_conditional && *parts == only_address => {}
                 ActiveText::Template(parts) => {
-                    visit(name, template::filled(parts, request).as_ref())
+                    let client = &HeaderValue::from_static("{clientAddress}");
+                    visit(name, &template::filled(parts, &ReceivedRequest { client, ..*request }));
                 }
             }
         }
@@ -269,6 +276,9 @@ impl ActiveText {
         }
     }
 }
+
+/// Stands for a removed header in a cache key. No header can have this value.
+const REMOVED: &[u8] = b"\0";
 
 /// The usual headers for safety; the first one only over TLS.
 const SECURITY: [(HeaderName, &str); 4] = [

@@ -127,9 +127,7 @@ impl<'r> KeySource<'r> {
         for (name, value) in self.identity {
             field(name, value.as_bytes());
         }
-        for filter in filters.request.applying(input) {
-            filter.keyed_fields(&self.received, &mut field);
-        }
+        filters.request.keyed_fields(&self.received, &mut field);
         if self.is_from_trusted_proxy {
             self.visit_forwarding(&mut field);
         }

@@ -34,13 +34,17 @@ pub(super) struct Directives {
 
 impl Directives {
     /// The directives of `CDN-Cache-Control` if that is valid, and otherwise of `Cache-Control`.
+    /// `private` counts in either field.
     pub(super) fn of(response: &HeaderMap) -> Directives {
         let (targeted, is_valid) = Directives::parse(response, &CDN_CACHE_CONTROL);
+        let (mut general, _) = Directives::parse(response, &CACHE_CONTROL);
         if is_valid {
-            return Directives { is_targeted: true, ..targeted };
+            // Stricter than RFC 9213: middleware often adds `CDN-Cache-Control` to every page, also
+            // to one that its handler has marked as personal.
+            let private = targeted.private || general.private;
+            return Directives { is_targeted: true, private, ..targeted };
         }
         // A malformed `CDN-Cache-Control` allows nothing, but what it forbids stays forbidden.
-        let (mut general, _) = Directives::parse(response, &CACHE_CONTROL);
         general.private |= targeted.private;
         general.no_store |= targeted.no_store;
         general.no_cache |= targeted.no_cache;

@@ -2,7 +2,9 @@
 //!
 //! A variant keeps only a digest of the values, so it has a fixed size and holds no credentials.
 
-use http::header::{ACCEPT_ENCODING, ACCEPT_LANGUAGE, AUTHORIZATION, COOKIE, VARY};
+use http::header::{
+    ACCEPT_ENCODING, ACCEPT_LANGUAGE, AUTHORIZATION, CONTENT_ENCODING, COOKIE, VARY,
+};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::fields::{members, split_list};
@@ -56,11 +58,15 @@ impl Variant {
         if names.contains(&COOKIE) && has_field(request, &COOKIE) {
             return Err(Unstored::VaryCookie);
         }
+        // Some targets compress without saying `Vary`, as nginx does by default.
+        if response.contains_key(CONTENT_ENCODING) && !names.contains(&ACCEPT_ENCODING) {
+            names.push(ACCEPT_ENCODING);
+        }
         names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
         Ok(Variant { digest: digest(&names, request), names: names.into() })
     }
 
-    /// The fields that `Vary` names.
+    /// The fields that `Vary` names, and `Accept-Encoding` if the response is compressed.
     pub fn names(&self) -> &[HeaderName] {
         &self.names
     }

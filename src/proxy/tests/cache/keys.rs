@@ -92,6 +92,56 @@ fn fields_that_the_rule_sets_count_except_for_the_address_of_the_client() {
 }
 
 #[test]
+fn only_the_address_is_left_out_of_a_template() {
+    let set = json!([{ "name": "x-tenant", "template": "{header.x-from}@{clientAddress}" }]);
+    let filters = json!([{ "cache": {} }, { "requestHeaders": { "set": set } }]);
+    let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
+    let setup = Setup { trusted_proxies, ..Setup::default() };
+    let bed = CacheBed::set_up(&json!({ "filters": filters }), setup);
+    assert_apart(&bed, FRESH, &[("GET /", "x-from: a\r\n"), ("GET /", "x-from: b\r\n")]);
+    assert_eq!(bed.hit("GET /", "x-from: a\r\nx-forwarded-for: 192.0.2.2\r\n").text(), "0");
+}
+
+#[test]
+fn requests_share_no_entry_if_a_conditional_edit_applies_to_only_one() {
+    let address = json!([{ "name": "x-debug", "template": "{clientAddress}" }]);
+    for edit in [json!({ "remove": ["x-debug"] }), json!({ "set": address })] {
+        let when = json!([{ "headers": { "x-outside": "1" } }]);
+        let bed = with_filter(&json!({ "requestHeaders": edit, "when": when }));
+        let requests = [("GET /", "x-debug: 1\r\n"), ("GET /", "x-outside: 1\r\n")];
+        assert_apart(&bed, FRESH, &requests);
+        assert_eq!(bed.hit("GET /", "x-outside: 1\r\nx-debug: 1\r\n").text(), "1");
+    }
+}
+
+#[test]
+fn a_path_that_a_target_may_read_as_an_uncached_one_is_not_stored() {
+    let below = |prefix: &str| json!([{ "path": { "prefix": prefix } }]);
+    let except = json!([{ "cache": { "off": true }, "when": below("/admin") }, { "cache": {} }]);
+    let only = json!([{ "cache": {}, "when": below("/static") }]);
+    for filters in [except, only] {
+        let bed = CacheBed::with(&json!({ "filters": filters }));
+        for path in ["/admin", "//admin", "/admin;x", "/Admin/a", "/static/..;/admin"] {
+            for body in ["first", "second"] {
+                assert_eq!(bed.miss(&format!("GET {path}"), "", FRESH, body).text(), body);
+            }
+        }
+        let cached = ["GET /static/a", "GET /static//a;v=1", "GET /static/a%20b"];
+        assert_apart(&bed, FRESH, &cached.map(|request| (request, "")));
+    }
+}
+
+#[test]
+fn a_compressed_body_without_vary_reaches_only_clients_that_accept_it() {
+    let bed = CacheBed::start();
+    let gzip = "accept-encoding: gzip\r\n";
+    bed.miss("GET /", gzip, &format!("{FRESH}content-encoding: gzip\r\n"), "coded");
+    assert_eq!(bed.hit("GET /", gzip).text(), "coded");
+    assert_eq!(bed.miss("GET /", "", FRESH, "plain").text(), "plain");
+    assert_eq!(bed.hit("GET /", "").text(), "plain");
+}
+
+#[test]
 fn urls_that_are_rewritten_to_the_same_one_stay_apart_for_their_purges() {
     let bed = with_filter(&json!({ "rewrite": { "pathTemplate": "/{header.x-page}" } }));
     let requests =

@@ -17,6 +17,7 @@ fn each_response_that_must_not_be_stored_has_its_reason() {
         ("cc: public, max-age=60, private=\"x-user\"", Unstored::Private),
         ("cc: max-age=60, x=\"unclosed, private", Unstored::Private),
         ("cc: s-maxage=60, public; no-store", Unstored::NoStore),
+        ("cc: private | cdn: public, max-age=60", Unstored::Private),
         ("cc: max-age=60 | cdn: private", Unstored::Private),
         ("cc: max-age=60 | cdn: no-store, &", Unstored::NoStore),
         ("cc: no-store | cdn: max-age=60, &", Unstored::NoStore),
@@ -41,7 +42,8 @@ fn each_response_that_must_not_be_stored_has_its_reason() {
         "cc: max-age=0, stale-while-revalidate=5",
         "cc: max-age=0, stale-if-error=5",
         "cc: no-cache | last-modified: Sat, 01 Jan 2000 00:00:00 GMT",
-        "cc: private, no-store | cdn: max-age=60",
+        "cc: no-store | cdn: max-age=60",
+        "cc: no-cache | cdn: max-age=60",
         "cc: max-age=60, no-store, must-understand",
     ] {
         assert_eq!(terms_of(response).err(), None, "{response}");

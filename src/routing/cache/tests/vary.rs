@@ -28,6 +28,20 @@ fn a_variant_answers_only_requests_with_the_same_values() {
 }
 
 #[test]
+fn a_compressed_response_varies_by_accept_encoding_without_saying_so() {
+    let variant = |more: &str| {
+        let response = format!("cc: max-age=9 | {more}");
+        decide("accept-encoding: gzip", None, 200, &response).unwrap().variant
+    };
+    let compressed = variant("content-encoding: gzip");
+    assert!(compressed.matches(&fields("accept-encoding: gzip, deflate")));
+    assert!(!compressed.matches(&fields("")));
+    assert!(!compressed.matches(&fields("accept-encoding: br")));
+    assert_eq!(compressed, variant("content-encoding: gzip | vary: Accept-Encoding"));
+    assert!(variant("").names().is_empty());
+}
+
+#[test]
 fn cookies_and_long_lists_of_names_make_no_variants() {
     let response = "cc: s-maxage=9 | vary: Cookie";
     assert_eq!(decide("cookie: a=b", None, 200, response), Err(Unstored::VaryCookie));
