@@ -3,14 +3,17 @@
 //! A set of targets has the share that its weights add up to. A pool must have the share of its entry
 //! however many targets it has, so that weight is divided among them, after all weights of the rule
 //! were multiplied by the same factor. The cost is O(n log n) in the number of targets.
+//!
+//! An address is one target of the joined rule. If it is in several pools, it has its part of each.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::members::Pools;
 use crate::model::ids::RuleId;
 use crate::model::limits::TARGETS_PER_RULE;
 use crate::model::pool::{PoolEntry, TargetOrigin, UsedPools};
-use crate::model::rule::{Action, Rule, Target};
+use crate::model::rule::{Action, Rule, Target, TargetAddress};
 use crate::routing::hash;
 use crate::routing::sets::SetName;
 
@@ -40,18 +43,23 @@ impl Pools {
     pub fn join(&self, rule: &Rule, region: &str) -> Option<Rule> {
         let entries = &rule.pools.as_ref()?.entries;
         let own = rule.targets();
-        let mut members = self.distinct_members(entries, own);
+        let (mut members, mut repeated) = self.members(entries, own, region);
         let room = TARGETS_PER_RULE.saturating_sub(own.len());
         let omitted = members.len().saturating_sub(room);
         if omitted > 0 {
             // Ordered by index, every rule that adds targets keeps about as many as the others.
-            let is_remote = |it: &Member<'_>| !it.target.region.eq_ignore_ascii_case(region);
-            members.sort_by_key(|it| (!it.is_used, is_remote(it), it.index));
+            members.sort_by_key(|it| (!it.is_used, it.is_remote(region), it.index));
             members.truncate(room);
         }
         members.sort_by_key(|it| (it.entry, it.added_by, it.index));
-        let totals = totals(&members);
+        keep_those_with_a_share(&mut repeated, &members, own);
+        let totals = totals(members.iter().chain(&repeated));
         let factor = scale_factor(entries, own, &totals);
+        let mut further_weights: BTreeMap<&TargetAddress, u32> = BTreeMap::new();
+        for member in &repeated {
+            let sum = further_weights.entry(&member.target.address).or_default();
+            *sum = sum.saturating_add(member.weight(&entries[member.entry], &totals, factor));
+        }
 
         // A pool's targets stand where its entry does, because the policy `first` goes by order.
         let mut joined = Vec::with_capacity(own.len() + members.len());
@@ -70,7 +78,9 @@ impl Pools {
         joined.sort_by_key(|(position, ..)| *position);
 
         let (mut targets, mut origins) = (Vec::new(), Vec::new());
-        for (_, target, added_by) in joined {
+        for (_, mut target, added_by) in joined {
+            let further = further_weights.get(&target.address).copied().unwrap_or(0);
+            target.weight = target.weight.saturating_add(further);
             let place = hash::identity(target.address.to_string().as_bytes()) as u32 | JOINED_PLACE;
             origins.push(TargetOrigin { added_by, place });
             targets.push(target);
@@ -84,9 +94,15 @@ impl Pools {
         Some(Rule { action: Action::Forward(targets), pools, ..rule.clone() })
     }
 
-    /// The targets of the pools, each address once. The rule's own targets take precedence, and then
-    /// the occurrence that gets requests soonest.
-    fn distinct_members(&self, entries: &[PoolEntry], own: &[Target]) -> Vec<Member<'_>> {
+    /// The targets of the pools, each address once, and the occurrences of addresses in further pools.
+    /// The rule's own targets take precedence, then the occurrence in the node's region, then the one
+    /// that gets requests soonest, and then the one in the pool with the largest share.
+    fn members(
+        &self,
+        entries: &[PoolEntry],
+        own: &[Target],
+        region: &str,
+    ) -> (Vec<Member<'_>>, Vec<Member<'_>>) {
         let mut members = Vec::new();
         for (at, entry) in entries.iter().enumerate() {
             for (added_by, targets) in self.sources(&entry.name) {
@@ -100,14 +116,34 @@ impl Pools {
                 }));
             }
         }
-        members.sort_by_key(|it| (!it.is_used, it.target.leaving, it.priority));
+        members.sort_by_key(|it| {
+            let share = Reverse(entries[it.entry].weight);
+            (!it.is_used, it.is_remote(region), it.target.leaving, it.priority, share)
+        });
+        let mut in_pool = BTreeSet::new();
+        members.retain(|it| in_pool.insert((it.entry, &it.target.address)));
         let mut seen: BTreeSet<_> = own.iter().map(|target| &target.address).collect();
-        members.retain(|it| seen.insert(&it.target.address));
-        members
+        members.into_iter().partition(|it| seen.insert(&it.target.address))
     }
 }
 
+/// Keeps the further occurrences of those addresses that get requests at the same priority.
+fn keep_those_with_a_share(repeated: &mut Vec<Member<'_>>, members: &[Member<'_>], own: &[Target]) {
+    if repeated.is_empty() {
+        return;
+    }
+    let own = own.iter().filter(|it| it.weight > 0).map(|it| (&it.address, it.priority));
+    let members = members.iter().filter(|it| it.is_used);
+    let used: BTreeSet<_> =
+        members.map(|it| (&it.target.address, it.priority)).chain(own).collect();
+    repeated.retain(|it| it.is_used && used.contains(&(&it.target.address, it.priority)));
+}
+
 impl Member<'_> {
+    fn is_remote(&self, region: &str) -> bool {
+        !self.target.region.eq_ignore_ascii_case(region)
+    }
+
     fn weight(&self, entry: &PoolEntry, totals: &Totals, factor: Option<u64>) -> u32 {
         let total = totals.get(&(self.entry, self.priority)).filter(|_| self.is_used);
         let Some(total) = total else { return 0 };
@@ -117,9 +153,9 @@ impl Member<'_> {
     }
 }
 
-fn totals(members: &[Member<'_>]) -> Totals {
+fn totals<'m>(members: impl Iterator<Item = &'m Member<'m>>) -> Totals {
     let mut totals = Totals::new();
-    for member in members.iter().filter(|member| member.is_used) {
+    for member in members.filter(|member| member.is_used) {
         *totals.entry((member.entry, member.priority)).or_default() +=
             u64::from(member.target.weight);
     }
@@ -134,8 +170,9 @@ fn scale_factor(entries: &[PoolEntry], own: &[Target], totals: &Totals) -> Optio
     if used.is_empty() || used.len() == 1 && heaviest_own == 0 {
         return None;
     }
-    let heaviest = used.iter().map(|entry| entries[*entry].weight).fold(heaviest_own, u32::max);
-    let largest = MAX_WEIGHT / u64::from(heaviest);
+    // One address may have the weight of every pool.
+    let of_pools: u64 = used.iter().map(|entry| u64::from(entries[*entry].weight)).sum();
+    let largest = (MAX_WEIGHT / (of_pools + u64::from(heaviest_own))).max(1);
     let exact = totals.values().try_fold(1, |factor, total| {
         (factor / gcd(factor, *total)).checked_mul(*total).filter(|factor| *factor <= largest)
     });
