@@ -52,9 +52,11 @@ fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Problem> 
         0 => String::new(),
         more => format!(" and to {more} more"),
     };
+    let is_leaving = rule.targets().iter().any(|it| it.leaving && it.priority < *priority);
+    let leaving = if is_leaving { "; one that is `leaving` takes no new visitors" } else { "" };
     let text = format!(
         "{id}: requests go to the standby {address} (priority {priority}){others}, because too few \
-         targets with a lower priority number are available"
+         targets with a lower priority number are available{leaving}"
     );
     let next = "check those targets; `tradewind explain URL` shows their state".to_owned();
     let problem = Problem::new(Severity::Warning, "standby_in_use", text, next);

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::engine::followers::Followers;
 use crate::engine::node_state::Severity;
 use crate::engine::problems::{Problem, named};
+use crate::engine::protection::warnings::Warning;
 use crate::engine::write::Intent;
 use crate::model::head::Position;
 use crate::model::ids::RuleId;
@@ -20,7 +21,7 @@ use crate::model::pool::{POOLS_FORMAT, PoolName};
 use crate::model::record::Record;
 use crate::model::record_kind::RecordKind;
 use crate::routing::pools::Pools;
-use crate::wire::rules::pools::{HomeRule, PoolUse, home_rule, pool, pool_field, pool_use};
+use crate::wire::rules::pools::{HomeRule, PoolUse, home_rule, pool, pool_field, pool_uses};
 
 /// How long the rules of different regions may differ without a warning: a change that goes from
 /// cluster to cluster takes a while.
@@ -48,7 +49,8 @@ pub(crate) struct PoolsUnknown {
 struct State {
     seen: Option<Position>,
     pools: Pools,
-    users: BTreeMap<RuleId, PoolUse>,
+    /// One entry for each version of the rule.
+    users: BTreeMap<RuleId, Vec<PoolUse>>,
     /// The rules with `home`, and when each was last changed.
     homes: BTreeMap<RuleId, (HomeRule, WallTime)>,
 }
@@ -74,8 +76,9 @@ impl PoolIndex {
     pub(crate) fn problems(&self, ledger: &Ledger, now: WallTime) -> Vec<Problem> {
         let state = self.follow(ledger);
         let mut faults: BTreeMap<Fault<'_>, Vec<&RuleId>> = BTreeMap::new();
-        for (id, used) in &state.users {
-            for fault in Fault::of(used, &state.pools) {
+        for (id, uses) in &state.users {
+            let own: BTreeSet<_> = uses.iter().flat_map(|it| Fault::of(it, &state.pools)).collect();
+            for fault in own {
                 faults.entry(fault).or_default().push(id);
             }
         }
@@ -89,6 +92,31 @@ impl PoolIndex {
         }
         problems.extend(state.differing_homes(now));
         problems
+    }
+
+    /// Warnings about changed rules that use a pool to which no rule adds, even after this write.
+    pub(crate) fn warnings(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
+        let mut used = BTreeSet::new();
+        for intent in intents.iter().filter(|intent| changes_rule(ledger, intent)) {
+            let names = intent.body.data().into_iter().flat_map(pool_uses).flat_map(|it| it.pools);
+            used.extend(names.filter(|(_, has_weight)| *has_weight).map(|it| (&intent.id, it.0)));
+        }
+        if used.is_empty() {
+            return Vec::new();
+        }
+        let mut pools = self.of(ledger);
+        for intent in intents.iter().filter(|intent| changes_rule(ledger, intent)) {
+            pools.set(&intent.id, intent.body.data().and_then(|data| pool(data)).as_ref());
+        }
+        used.retain(|(_, name)| pools.sources(name).next().is_none());
+        let warning = |(id, name): (&RuleId, PoolName)| {
+            let text = format!(
+                "no rule adds to pool {name}, so it has no targets; compare the name with the pools in \
+                 `tradewind rule list`"
+            );
+            (id.clone(), text)
+        };
+        used.into_iter().map(warning).collect()
     }
 
     fn follow(&self, ledger: &Ledger) -> MutexGuard<'_, State> {
@@ -117,10 +145,7 @@ pub(crate) fn check_formats(
     intents: &[Intent],
     followers: &Followers,
 ) -> Result<(), PoolsUnknown> {
-    let changed = intents.iter().filter(|intent| {
-        let held = ledger.record(&intent.id).map(|record| &record.body);
-        intent.id.kind() == RecordKind::Rule && held != Some(&intent.body)
-    });
+    let changed = intents.iter().filter(|intent| changes_rule(ledger, intent));
     let mut fields = changed.filter_map(|it| Some((&it.id, pool_field(it.body.data()?)?)));
     let Some((rule, field)) = fields.next() else { return Ok(()) };
     // `nodes` does not help: a node rejects a rule before it reads whether the rule is for it.
@@ -132,11 +157,16 @@ pub(crate) fn check_formats(
     Err(PoolsUnknown { rule: rule.clone(), field, nodes: named(&older, "nodes") })
 }
 
+fn changes_rule(ledger: &Ledger, intent: &Intent) -> bool {
+    let held = ledger.record(&intent.id).map(|record| &record.body);
+    intent.id.kind() == RecordKind::Rule && held != Some(&intent.body)
+}
+
 impl State {
     fn take(&mut self, record: &Record) {
         let (id, data) = (&record.id, record.body.data().filter(|_| record.is_live_rule()));
         self.pools.set(id, data.and_then(|data| pool(data)).as_ref());
-        match data.and_then(pool_use) {
+        match data.map(pool_uses).filter(|uses| !uses.is_empty()) {
             Some(used) => self.users.insert(id.clone(), used),
             None => self.users.remove(id),
         };

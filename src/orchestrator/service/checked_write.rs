@@ -48,6 +48,7 @@ fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning
     let mut warnings = records.protection.warnings(&view.ledger, intents, &changes, has_rollouts);
     warnings.extend(changes.unused(&fleet.followers()));
     warnings.extend(shared_cookies(&view.ledger, intents));
+    warnings.extend(records.pools.warnings(&view.ledger, intents));
     warnings.extend(warnings_about_relays(fleet, intents));
     warnings
 }

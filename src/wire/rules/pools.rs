@@ -70,15 +70,18 @@ pub(crate) fn pool_field(data: &Bytes) -> Option<&'static str> {
     })
 }
 
-/// The targets of a rule, if it uses pools or has the placeholder for a service without endpoints. In a
-/// rollout they are those of the old version, if there is one.
-pub(crate) fn pool_use(data: &Bytes) -> Option<PoolUse> {
-    let data = shown(data);
+/// The targets of each version of a rule that uses pools or has the placeholder for a service without
+/// endpoints. A rule has two versions during a rollout.
+pub(crate) fn pool_uses(data: &Bytes) -> Vec<PoolUse> {
+    versions(data).iter().filter_map(|version| pool_use(version)).collect()
+}
+
+fn pool_use(data: &[u8]) -> Option<PoolUse> {
     let is_placeholder = |url: &str| url.contains(NO_ENDPOINTS_HOST);
-    if !uses_pools(&data) && !has_target_with(&data, "url", is_placeholder) {
+    if !uses_pools(data) && !has_target_with(data, "url", is_placeholder) {
         return None;
     }
-    let data = proto::RuleData::decode(&*data).ok().filter(|data| data.pool.is_none())?;
+    let data = proto::RuleData::decode(data).ok().filter(|data| data.pool.is_none())?;
     let has_weight = |target: &proto::Target| target.weight != Some(0);
     let (own, entries): (Vec<_>, Vec<_>) = data.targets.iter().partition(|it| it.pool.is_empty());
     let entry = |target: &proto::Target| Some((PoolName::parse(&target.pool)?, has_weight(target)));

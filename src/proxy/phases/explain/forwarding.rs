@@ -136,8 +136,14 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
     let rule = &request.route.rule;
     if rule.targets().is_empty() {
         let pools: Vec<&str> = rule.pool_names().map(PoolName::as_str).collect();
-        let text =
-            format!("no target is available: no rule adds one to pool {}", pools.join(" or "));
+        let pools = pools.join(" or ");
+        let text = match request.node {
+            Some(_) => format!(
+                "no target is available: no rule adds one to pool {pools}, or this node rejects the \
+                 rule that does"
+            ),
+            None => format!("no target is available: no rule adds one to pool {pools}"),
+        };
         return step(text).refuses(TARGETS, Failure::NoTarget).with_next("tradewind check");
     }
     let is_available = match request.node {
