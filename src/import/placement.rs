@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::alternative::Path;
 use super::draft::Draft;
 use super::missing::Note;
 use super::weights::Set;
@@ -44,7 +45,7 @@ impl Placement {
 
     /// Writes what depends on the region into a draft: its targets, `balance.regions` and `home`.
     pub(super) fn apply(&self, draft: &mut Draft) {
-        if let (true, Some(region)) = (self.has_pools(), &self.region) {
+        if let (true, Some(region)) = (self.has_pools() && !is_acme_solver(draft), &self.region) {
             draft.set("home", json!(region));
         }
         if !draft.has_targets() {
@@ -86,4 +87,18 @@ fn note_missing_region(draft: &mut Draft) {
     if let Some(note) = draft.regions.note("the region of the targets is not known", instead) {
         draft.note(note);
     }
+}
+
+/// Whether a route takes only HTTP challenges, as those of cert-manager do. Only one cluster has such a
+/// route, but the certificate authority may ask any node, so it gets no `home`.
+fn is_acme_solver(draft: &Draft) -> bool {
+    draft.all_alternatives().iter().all(|alternative| match Path::of(alternative) {
+        Path::Any => false,
+        Path::Prefix(path) | Path::Exact(path) => path.starts_with("/.well-known/acme-challenge/"),
+        // On a host with `use-regex`, the solver's path is an expression, too.
+        Path::Regex(regex) => {
+            let path = regex.trim_start_matches("(?i)").replace(['^', '(', '?', ':', '\\'], "");
+            path.starts_with("/.well-known/acme-challenge/") && !path.contains('|')
+        }
+    })
 }

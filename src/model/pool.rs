@@ -75,7 +75,7 @@ pub struct TargetOrigin {
     pub place: u32,
 }
 
-/// The region whose nodes prefer a rule to others that match equally.
+/// The region whose nodes prefer a rule to those with another `home`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Home {
     /// The name of the region. Invariant: lower case.
@@ -157,6 +157,11 @@ impl Rule {
     /// Whether the node that has activated it is in its `home`.
     pub fn is_at_home(&self) -> bool {
         self.home.as_ref().is_some_and(|home| home.is_here)
+    }
+
+    /// Whether it has a `home`, and the node that has activated it is somewhere else.
+    pub fn is_away(&self) -> bool {
+        self.home.as_ref().is_some_and(|home| !home.is_here)
     }
 }
 

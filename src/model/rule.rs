@@ -50,7 +50,7 @@ pub struct Rule {
     pub buffering: Buffering,
     /// Where the rule is in force.
     pub nodes: NodeSelector,
-    /// The region whose nodes prefer it to rules that match equally.
+    /// The region whose nodes prefer it to rules with another `home`.
     pub home: Option<Home>,
     /// The pools that it uses. Invariant: only with `Action::Forward`.
     pub pools: Option<Box<UsedPools>>,

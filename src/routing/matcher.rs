@@ -11,7 +11,7 @@ use http::HeaderMap;
 
 use crate::model::ids::RuleId;
 use crate::model::moment::WallTime;
-use crate::model::rule::{Alternative, Rule};
+use crate::model::rule::Alternative;
 pub use crate::routing::expression::{RegexRefused, compile};
 
 /// What matching looks at. Host in lower case, without port and trailing dot.
@@ -42,8 +42,6 @@ pub struct Rank {
     /// Whether there are methods and a scheme, and how many headers, parameters of the query and
     /// further conditions.
     conditions: Reverse<(bool, bool, usize, usize, usize)>,
-    /// False for a rule whose `home` is the region of this node.
-    is_away: bool,
     created: WallTime,
     id: RuleId,
     alternative: usize,
@@ -57,12 +55,7 @@ impl Rank {
         let conditions =
             (!methods.is_empty(), scheme.is_some(), headers.len(), query.len(), further);
         let conditions = Reverse(conditions);
-        Rank { conditions, is_away: true, created, id: id.clone(), alternative: index }
-    }
-
-    /// The same with the rule's `home`, which decides before its age.
-    pub fn with_home_of(self, rule: &Rule) -> Rank {
-        Rank { is_away: !rule.is_at_home(), ..self }
+        Rank { conditions, created, id: id.clone(), alternative: index }
     }
 
     /// Which alternative of the rule it is.
@@ -70,7 +63,7 @@ impl Rank {
         self.alternative
     }
 
-    /// Whether only `home`, age and id tell two alternatives apart.
+    /// Whether only age and id tell two alternatives apart.
     pub fn ties_with(&self, other: &Rank) -> bool {
         self.conditions == other.conditions
     }

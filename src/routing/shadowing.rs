@@ -35,7 +35,7 @@ struct Holder {
     partial: bool,
     created: WallTime,
     id: RuleId,
-    /// In this region it takes precedence over older rules of other regions.
+    /// In this region it takes precedence over the rules of other regions.
     home: Option<Arc<str>>,
 }
 
@@ -106,9 +106,9 @@ impl Shadowing {
         let is_older = |by: &&Holder| (by.created, &by.id) < (holder.created, id);
         let mut first = None;
         for condition in conditions {
-            let older = self.first(condition.hash, id, holder.home.as_ref()).filter(is_older);
-            let by =
-                older.or_else(|| condition.before.iter().find_map(|it| self.first(*it, id, None)));
+            let rival = |hash: &ConditionHash| self.first(*hash, id, holder.home.as_ref());
+            let older = rival(&condition.hash).filter(is_older);
+            let by = older.or_else(|| condition.before.iter().find_map(rival));
             first = first.or(Some(&by?.id));
         }
         first
@@ -126,10 +126,11 @@ impl Shadowing {
     }
 
     /// The first rule that has this condition at all nodes, apart from `id`. With `home`, the first
-    /// one that has this home.
+    /// one that has this home or none.
     fn first(&self, hash: ConditionHash, id: &RuleId, home: Option<&Arc<str>>) -> Option<&Holder> {
-        let is_wanted =
-            |other: &&Holder| other.id != *id && (home.is_none() || other.home.as_ref() == home);
+        let is_wanted = |other: &&Holder| {
+            other.id != *id && home.zip(other.home.as_ref()).is_none_or(|(own, other)| own == other)
+        };
         self.same.get(&hash)?.iter().find(is_wanted).filter(|other| !other.partial)
     }
 }

@@ -40,7 +40,6 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use regex_automata::meta::Regex;
 
-use self::branch::Branch;
 use self::hosts::Hosts;
 use self::readiness::ReadinessRules;
 use self::trie::Seed;
@@ -240,7 +239,7 @@ impl<T> Table<T> {
     pub fn insert(&mut self, route: Arc<Route<T>>) {
         self.remove(&route.id);
         self.regex_sizes.set(&route.id, route.regex_bytes());
-        self.each_branch(&route, Branch::insert);
+        self.change_hosts(&route, Hosts::insert);
         self.readiness.insert(&route);
         self.maintained += usize::from(route.is_maintenance());
         self.sited += usize::from(route.is_site());
@@ -251,7 +250,7 @@ impl<T> Table<T> {
     pub fn remove(&mut self, id: &RuleId) -> Option<Arc<Route<T>>> {
         let route = self.routes.remove(id)?;
         self.regex_sizes.set(id, 0);
-        self.each_branch(&route, Branch::remove);
+        self.change_hosts(&route, Hosts::remove);
         self.readiness.remove(id);
         self.maintained -= usize::from(route.is_maintenance());
         self.sited -= usize::from(route.is_site());
@@ -289,7 +288,8 @@ impl<T> Table<T> {
     }
 
     /// The rule that takes a request: a `ready` rule, one for maintenance, then the first in the order of
-    /// host, path, method, scheme, headers, query, home, age and id (Gateway API, HTTPRoute precedence).
+    /// host, path, method, scheme, headers, query, age and id (Gateway API, HTTPRoute precedence).
+    /// Rules with another region's `home` give way if one with this node's matches for the same host pattern.
     pub fn find<'t, 'h>(
         &'t self,
         request: &MatchInput<'_>,
@@ -360,10 +360,10 @@ impl<T> Table<T> {
         pairs
     }
 
-    fn each_branch(
+    fn change_hosts(
         &mut self,
         route: &Arc<Route<T>>,
-        change: impl Fn(&mut Branch<T>, Seed, &Arc<Route<T>>),
+        change: impl Fn(&mut Hosts<T>, Seed, &Arc<Route<T>>),
     ) {
         let hosts = match route.rule.action {
             Action::Maintenance(_) => &mut self.maintenance,
@@ -372,7 +372,7 @@ impl<T> Table<T> {
             Action::Drain(_) | Action::Pool(_) => return,
             _ => &mut self.hosts,
         };
-        hosts.change(self.seed, route, change);
+        change(hosts, self.seed, route);
     }
 }
 

@@ -105,6 +105,48 @@ fn a_service_in_two_regions_works_until_both_have_no_targets() {
 }
 
 #[test]
+fn a_rule_of_another_region_neither_lifts_protection_nor_loses_its_own() {
+    let cluster = Cluster::start();
+    let [fra, iad] = ["fra", "iad"].map(|region| Node::join(&cluster, region));
+    let (address, _) = target();
+    let mut rules = vec![pool("pool", &json!([{ "url": format!("http://{address}") }]))];
+    for (id, home, host, path, is_protected) in [
+        ("a-operator", "", "older.test", "/", true),
+        ("b-fra", "fra", "older.test", "/", false),
+        ("c-iad", "iad", "path.test", "/", false),
+        ("d-iad", "iad", "path.test", "/api", false),
+        ("e-fra", "fra", "path.test", "/", true),
+        ("f-iad", "iad", "admin.test", "/", true),
+        ("g-iad", "iad", "admin.test", "/admin", true),
+        ("h-fra", "fra", "admin.test", "/", false),
+        ("i-fra", "fra", "*.wild.test", "/", true),
+        ("j-iad", "iad", "a.wild.test", "/", false),
+    ] {
+        let mut rule = route(id);
+        rule["data"]["match"] = json!({ "hosts": [host], "any": [{ "path": { "prefix": path } }] });
+        if !home.is_empty() {
+            rule["data"]["home"] = home.into();
+        }
+        if is_protected {
+            let allow = json!([{ "clientAddress": ["192.0.2.0/24"] }]);
+            rule["data"]["filters"] = json!([{ "access": { "allow": allow } }]);
+        }
+        rules.push(rule);
+    }
+    cluster.ok(&["apply", "--wait", "-f", &cluster.file("all.json", &json!(rules).to_string())]);
+    for (host, path, expected) in [
+        ("older.test", "/", [403, 403]),
+        ("path.test", "/api", [403, 200]),
+        ("admin.test", "/", [200, 403]),
+        ("admin.test", "/admin", [403, 403]),
+        ("a.wild.test", "/", [403, 200]),
+    ] {
+        let ask = |node: &Node| http_with(node.traffic, "GET", path, &[("host", host)], None);
+        assert_eq!([&fra, &iad].map(|node| ask(node).unwrap().status), expected, "{host}{path}");
+    }
+}
+
+#[test]
 fn a_limited_token_has_only_the_pools_that_it_names() {
     let cluster = Cluster::start();
     let node = Node::join(&cluster, "fra");

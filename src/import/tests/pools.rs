@@ -94,6 +94,18 @@ fn a_route_stays_the_same_while_its_pods_change() {
 }
 
 #[test]
+fn the_route_of_an_acme_solver_is_for_all_regions() {
+    let home = |path: &str, annotations: &[(&str, &str)]| {
+        let ingresses = [ingress("shop", path, annotations)];
+        rules(&synced(pooled(), &ingresses, &[service("shop", &[1], &[])]))[ROUTE]["home"].clone()
+    };
+    for annotations in [&[][..], &[("use-regex", "true")]] {
+        assert!(home("/.well-known/acme-challenge/token", annotations).is_null());
+        assert_eq!(home("/.well-known/security.txt", annotations), "fra");
+    }
+}
+
+#[test]
 fn each_service_has_a_pool_and_another_scheme_has_its_own() {
     let ingresses = [ingress("shop", "/", &[("backend-protocol", "GRPC")])];
     let services = [service("shop", &[1], &[]), service("next", &[2], &[3])];

@@ -125,21 +125,21 @@ fn differences_between_nodes(ledger: &Ledger, routes: &Routes, id: &RuleId) -> O
     } else if routes.route(id)?.rule.nodes != NodeSelector::default() {
         "applies only at the nodes that its `nodes` selects"
     } else if has_rivals_at_home(routes, id) {
-        "is not used in the regions that are the `home` of another rule with the same match"
+        "is not used in a region that is the `home` of another matching rule for this host"
     } else {
         return None;
     };
     Some(format!("`{id}` {why}. Ask one node with `tradewind explain URL --node NAME`"))
 }
 
-/// Whether another rule has the same match, and takes precedence in its own region.
+/// Whether another rule has one of its hosts, and may take precedence in its own region.
 fn has_rivals_at_home(routes: &Routes, id: &RuleId) -> bool {
     let Some(own) = routes.route(id).map(|route| &route.rule) else { return false };
     routes.routes().map(|route| &route.rule).any(|other| {
-        other.home.is_some()
+        own.home.is_some()
+            && other.home.is_some()
             && other.home != own.home
-            && other.hosts == own.hosts
-            && other.alternatives == own.alternatives
+            && (other.hosts == own.hosts || other.hosts.iter().any(|it| own.hosts.contains(it)))
             && discriminant(&other.action) == discriminant(&own.action)
     })
 }

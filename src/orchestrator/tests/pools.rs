@@ -115,3 +115,39 @@ async fn rules_of_different_regions_are_a_problem_only_if_they_differ_for_an_hou
     apply(&orchestrator, hidden).await.unwrap();
     assert_eq!(never_matching().await, ["c", "d"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_warns_of_a_pool_that_no_rule_adds_to() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let together = json!({ "app": route(&["shop"]), "pool": pool("shop", 1, 0) });
+    assert_eq!(apply(&orchestrator, together).await.unwrap(), "");
+    let warned = apply(&orchestrator, json!({ "app": route(&["shop", "shpo"]) })).await.unwrap();
+    assert!(warned.starts_with("no rule adds to pool shpo,"), "{warned}");
+    assert_eq!(warned.lines().count(), 1, "{warned}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_pool_in_the_new_version_of_a_rollout_is_a_problem() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = rolling_out_shop(home.path()).await;
+    let pools = json!({ "old": pool("old", 1, 1), "new": pool("new", 2, 1) });
+    apply(&orchestrator, pools).await.unwrap();
+    apply(&orchestrator, json!({ "shop-app": route(&["old"]) })).await.unwrap();
+    let next = json!({ "shop-app": route(&["new"]) });
+    assert_eq!(stage(&orchestrator, next).await.unwrap(), ["shop-app"]);
+    assert_eq!(kinds(&orchestrator, Duration::ZERO), [""; 0]);
+    apply(&orchestrator, json!({ "new": pool("new", 2, 0) })).await.unwrap();
+    assert_eq!(kinds(&orchestrator, Duration::ZERO), ["no_targets"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_rule_without_home_hides_one_with_it() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let rules = json!({ "a": route(&["shop"]), "b": at_home("fra", route(&["other"])) });
+    apply(&orchestrator, rules).await.unwrap();
+    let records = &orchestrator.shared().records;
+    let found = records.never_matching.clone().refresh(records.published.clone()).await.unwrap();
+    assert_eq!(found.iter().map(|(rule, _)| rule.to_string()).collect::<Vec<_>>(), ["b"]);
+}

@@ -51,7 +51,6 @@ impl<T> Entry<T> {
         let index = self.alternative as usize;
         let conditions = &self.route.rule.alternatives[index];
         Rank::of(conditions, index, self.route.created, &self.route.id)
-            .with_home_of(&self.route.rule)
     }
 
     fn takes(&self, meets: &impl Fn(&Route<T>, usize) -> bool) -> bool {
@@ -126,12 +125,20 @@ impl<T> Bucket<T> {
         }
     }
 
-    /// The rule of the first alternative.
+    /// The rule of the first alternative. Rules of other regions do not count beside one of this region.
     pub(super) fn first(&self) -> Option<&Arc<Route<T>>> {
         match self {
             Bucket::None => None,
             Bucket::One(entry) => Some(&entry.route),
-            Bucket::Many(many) => many.get_min().map(|(_, entry)| &entry.route),
+            Bucket::Many(many) => {
+                let mut routes = many.values().map(|entry| &entry.route);
+                let has_own = || many.values().any(|entry| entry.route.rule.is_at_home());
+                let first = routes.next()?;
+                if first.rule.is_away() && has_own() {
+                    return routes.find(|route| !route.rule.is_away());
+                }
+                Some(first)
+            }
         }
     }
 

@@ -85,9 +85,15 @@ impl<T> Guard<T> {
     }
 
     /// Whether a rule that matches has precedence over this alternative, in the order of `Table::find`.
+    ///
+    /// With `home` this fails closed. No rule of another region lifts the protection of this region's,
+    /// and this region's lifts that of another only if it is at least as specific.
     fn yields_to<R>(&self, alternative: usize, other: &Matched<'_, R>, host: &str) -> bool {
         let Some(created) = self.created else { return false };
         let route = other.route;
+        if self.rule.is_at_home() && route.rule.is_away() {
+            return false;
+        }
         let (own, theirs) =
             (&self.rule.alternatives[alternative], &route.rule.alternatives[other.alternative]);
         let own_order = (host_order(&self.rule, host), path_order(own.path.as_ref()));
@@ -95,13 +101,15 @@ impl<T> Guard<T> {
             Ordering::Greater => true,
             Ordering::Less => false,
             Ordering::Equal => {
-                let own_rank =
-                    Rank::of(own, alternative, created, &self.id).with_home_of(&self.rule);
-                let rank = Rank::of(theirs, other.alternative, route.created, &route.id)
-                    .with_home_of(&route.rule);
+                let own_rank = Rank::of(own, alternative, created, &self.id);
+                let rank = Rank::of(theirs, other.alternative, route.created, &route.id);
                 // Age does not decide between `/admin` and `/Admin`: the table never compares them.
                 let is_other_spelling = literal(own.path.as_ref()) != literal(theirs.path.as_ref());
-                rank < own_rank && !(is_other_spelling && rank.ties_with(&own_rank))
+                if !rank.ties_with(&own_rank) {
+                    return rank < own_rank;
+                }
+                let is_replaced = self.rule.is_away() && route.rule.is_at_home();
+                !is_other_spelling && (is_replaced || rank < own_rank)
             }
         }
     }

@@ -1,4 +1,7 @@
 //! Rules by the hosts that they match, from the most specific pattern to none.
+//!
+//! Among the rules of one host pattern, those with the `home` of another region do not count for a request
+//! that a rule of this node's region matches. Rules without `home` always count.
 
 use std::sync::Arc;
 
@@ -6,7 +9,7 @@ use super::branch::Branch;
 use super::trie::{Seed, Trie};
 use super::{Matched, Route};
 use crate::model::ids::RuleId;
-use crate::model::rule::HostPattern;
+use crate::model::rule::{HostPattern, Rule};
 use crate::routing::matcher::MatchInput;
 
 /// What is in force for each host pattern.
@@ -15,6 +18,8 @@ pub(super) struct Hosts<T> {
     pub(super) exact: Trie<Branch<T>>,
     pub(super) suffix: Trie<Branch<T>>,
     pub(super) any: Branch<T>,
+    /// How many rules have this node's region as their `home`. Without any, `home` costs nothing.
+    at_home: usize,
 }
 
 impl<T> Hosts<T> {
@@ -26,7 +31,13 @@ impl<T> Hosts<T> {
         meets: &impl Fn(&Route<T>, usize) -> bool,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
     ) -> Option<Matched<'t, T>> {
-        let find = |branch: &'t Branch<T>| branch.find(seed, request, meets, wanted);
+        let find = |branch: &'t Branch<T>| {
+            let first = branch.find(seed, request, meets, wanted)?;
+            if self.at_home > 0 && first.route.rule.is_away() {
+                return find_at_home(branch, seed, request, meets, wanted).or(Some(first));
+            }
+            Some(first)
+        };
         if let Some(found) = self.exact.find(seed, request.host).and_then(find) {
             return Some(found);
         }
@@ -65,8 +76,20 @@ impl<T> Hosts<T> {
         by_host.chain([&self.any]).flat_map(Branch::ties)
     }
 
+    /// Adds a rule that is not there yet.
+    pub(super) fn insert(&mut self, seed: Seed, route: &Arc<Route<T>>) {
+        self.change(seed, route, Branch::insert);
+        self.at_home += usize::from(route.rule.is_at_home());
+    }
+
+    /// Removes a rule that was added.
+    pub(super) fn remove(&mut self, seed: Seed, route: &Arc<Route<T>>) {
+        self.change(seed, route, Branch::remove);
+        self.at_home -= usize::from(route.rule.is_at_home());
+    }
+
     /// Changes the branch of each of the rule's hosts.
-    pub(super) fn change(
+    fn change(
         &mut self,
         seed: Seed,
         route: &Arc<Route<T>>,
@@ -85,5 +108,22 @@ impl<T> Hosts<T> {
     }
 }
 
-impl_default!(Hosts { exact, suffix, any });
-impl_clone!(Hosts { exact, suffix, any });
+/// The first matching rule that is not of another region, provided that a rule of this region matches.
+#[inline(never)]
+fn find_at_home<'t, T>(
+    branch: &'t Branch<T>,
+    seed: Seed,
+    request: &MatchInput<'_>,
+    meets: &impl Fn(&Route<T>, usize) -> bool,
+    wanted: &impl Fn(&Matched<'t, T>) -> bool,
+) -> Option<Matched<'t, T>> {
+    let first_that = |counts: fn(&Rule) -> bool| {
+        let wanted = |matched: &Matched<'t, T>| counts(&matched.route.rule) && wanted(matched);
+        branch.find(seed, request, meets, &wanted)
+    };
+    let first = first_that(|rule| !rule.is_away())?;
+    (first.route.rule.is_at_home() || first_that(Rule::is_at_home).is_some()).then_some(first)
+}
+
+impl_default!(Hosts { exact, suffix, any, at_home });
+impl_clone!(Hosts { exact, suffix, any, at_home });

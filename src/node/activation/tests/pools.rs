@@ -58,7 +58,11 @@ impl Node {
     }
 
     fn rule_for(&self, host: &str) -> String {
-        let request = MatchInput { host, path: "/", method: "GET", ..MatchInput::default() };
+        self.rule_for_path(host, "/")
+    }
+
+    fn rule_for_path(&self, host: &str, path: &str) -> String {
+        let request = MatchInput { host, path, method: "GET", ..MatchInput::default() };
         self.routes().find(&request, &|_| None).unwrap().route.id.to_string()
     }
 }
@@ -172,6 +176,42 @@ fn an_address_in_two_pools_belongs_to_the_one_that_gets_requests() {
 }
 
 #[test]
+fn an_address_in_several_pools_has_its_part_of_each() {
+    let mut node = Node::new("fra");
+    node.write("a", &pool("a", &[1, 2]));
+    node.write("b", &pool("b", &[1, 2]));
+    node.write("b-again", &pool("b", &[2]));
+    node.write("c", &pool("c", &[3]));
+    let entries = "{ pool: a, weight: 1 }, { pool: b, weight: 89 }, { pool: c, weight: 10 }";
+    node.write("shop", &format!("targets: [{entries}]"));
+    assert_eq!(node.targets("shop"), [(1, 90), (2, 90), (3, 20)]);
+
+    node.write("a", &pool("a", &[2, 4]));
+    assert_eq!(node.targets("shop"), [(4, 1), (1, 89), (2, 90), (3, 20)]);
+    assert_eq!(node.route("shop").rule.added_by(2).unwrap().1, id("b"), "the larger share");
+
+    node.write("shop", &format!("targets: [{entries}, {{ url: 'http://10.0.0.3', weight: 5 }}]"));
+    assert_eq!(node.targets("shop"), [(4, 1), (1, 89), (2, 90), (3, 30)]);
+    node.write("shop", &format!("targets: [{entries}, {{ url: 'http://10.0.0.3', weight: 0 }}]"));
+    assert_eq!(node.targets("shop"), [(4, 1), (1, 89), (2, 90), (3, 0)]);
+
+    node.write("shop", "targets: [{ pool: a, priority: 1, weight: 50 }, { pool: b }]");
+    assert_eq!(node.targets("shop"), [(4, 100), (1, 1), (2, 1)], "a standby adds no weight");
+}
+
+#[test]
+fn of_an_address_that_several_regions_add_a_node_takes_its_own_copy() {
+    for (region, expected) in [("fra", "fra"), ("iad", "iad"), ("sin", "fra")] {
+        let mut node = Node::new(region);
+        node.write("fra", &pool_with("shop", &[1], "region: fra"));
+        node.write("iad", &pool_with("shop", &[1], "region: iad"));
+        node.write("shop", "targets: [{ pool: shop }]");
+        assert_eq!(node.targets("shop"), [(1, 1)]);
+        assert_eq!(node.route("shop").rule.targets()[0].region, expected);
+    }
+}
+
+#[test]
 fn beyond_the_limit_a_node_keeps_the_targets_of_its_region_and_some_of_every_other() {
     let large = |region: &str, net: usize, count: usize| {
         let target =
@@ -252,4 +292,47 @@ fn a_node_takes_the_rule_of_its_own_region_or_else_the_oldest() {
         );
         assert_eq!(node.rule_for("shop.test"), "c-get", "a more specific rule takes precedence");
     }
+}
+
+#[test]
+fn home_does_not_decide_against_an_older_rule_without_one() {
+    let matching = "match: { hosts: [shop.test] }, respond: {}";
+    let mut node = Node::new("fra");
+    node.write("b-plain", matching);
+    node.write("c-fra", &format!("{matching}, home: fra"));
+    assert_eq!(node.rule_for("shop.test"), "b-plain");
+    node.write("a-iad", &format!("{matching}, home: iad"));
+    assert_eq!(node.rule_for("shop.test"), "b-plain");
+    node.write("c-fra", "");
+    assert_eq!(node.rule_for("shop.test"), "a-iad", "without a rule of this region, age decides");
+    node.write("a-older-fra", &format!("{matching}, home: fra"));
+    assert_eq!(node.rule_for("shop.test"), "a-older-fra");
+}
+
+#[test]
+fn a_path_of_another_region_counts_only_where_this_region_has_no_rule_for_the_host() {
+    let rule = |host: &str, path: &str, home: &str| {
+        let any = format!("[{{ path: {{ prefix: {path} }} }}]");
+        format!("match: {{ hosts: ['{host}'], any: {any} }}, respond: {{}}, home: {home}")
+    };
+    let mut node = Node::new("fra");
+    node.write("iad-api", &rule("shop.test", "/api", "iad"));
+    node.write("fra-wildcard", &rule("*.test", "/", "fra"));
+    node.write("fra-blog", &rule("shop.test", "/blog", "fra"));
+    assert_eq!(node.rule_for_path("shop.test", "/api"), "iad-api");
+    node.write("fra-root", &rule("shop.test", "/", "fra"));
+    assert_eq!(node.rule_for_path("shop.test", "/api"), "fra-root");
+    node.write("fra-root", &rule("shop.test", "/", "sin"));
+    assert_eq!(node.rule_for_path("shop.test", "/api"), "iad-api");
+}
+
+#[test]
+fn a_site_of_this_region_replaces_only_those_of_other_regions() {
+    let site = "match: { hosts: [shop.test] }, site: {}";
+    let mut node = Node::new("fra");
+    node.write("a-iad", &format!("{site}, home: iad"));
+    node.write("c-fra", &format!("{site}, home: fra"));
+    assert_eq!(node.routes().sites("shop.test")[0].id, id("c-fra"));
+    node.write("b-plain", site);
+    assert_eq!(node.routes().sites("shop.test")[0].id, id("b-plain"));
 }
