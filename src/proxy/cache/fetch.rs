@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use http::header::{COOKIE, HeaderMap, IF_RANGE, RANGE};
+use http::header::{HeaderMap, IF_RANGE, RANGE};
 use http::{Method, StatusCode};
 use http_body::Body;
 use tokio::sync::OwnedSemaphorePermit;
@@ -28,7 +28,6 @@ use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::recorder::RequestRecorder;
 use crate::proxy::transport::failure::Failure;
-use crate::routing::cache::credentials::Credentials;
 use crate::routing::cache::freshness::{self, Timing};
 use crate::routing::cache::terms::Terms;
 use crate::routing::cache::unstored::Unstored;
@@ -136,14 +135,6 @@ impl Fetch {
             is_conditional: false,
             is_shared: false,
         }
-    }
-
-    /// Asks as a visitor without a cookie would.
-    pub(super) fn without_cookie(mut self) -> Fetch {
-        self.exchange.parts.headers.remove(COOKIE);
-        self.fields.remove(COOKIE);
-        self.request.credentials = Credentials::None;
-        self
     }
 
     /// Asks with the validators of a stale entry, in place of those of the client.

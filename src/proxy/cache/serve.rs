@@ -25,7 +25,7 @@ use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::routes::active::ActiveRoute;
 use crate::proxy::transport::failure::Failure;
-use crate::routing::cache::credentials::{Audience, Credentials};
+use crate::routing::cache::credentials::Audience;
 use crate::routing::cache::freshness;
 use crate::routing::cache::tags::Tags;
 use crate::routing::cache::vary::Variant;
@@ -140,8 +140,8 @@ impl Serving<'_> {
             CacheResult::Hit
         } else if self.request.allows_stale_while_revalidate
             && found.freshness.may_serve_while_revalidating(now)
-            // Otherwise the last fetch has shown that the target now answers differently.
-            && self.cache.store.is_unstorable(&self.request.key, self.in_background(), now).is_none()
+            // Otherwise the last fetch has shown that such a request cannot renew the entry.
+            && !self.is_unstorable()
         {
             self.fetch_in_background();
             CacheResult::Stale
@@ -216,23 +216,10 @@ impl Serving<'_> {
         if self.exchange.worker.draining.get() {
             return;
         }
-        let key = FetchKey { credentials: self.in_background(), ..self.fetch_key() };
-        if let Turn::Fetch(announcer) = self.join_or_begin(key) {
+        if let Turn::Fetch(announcer) = self.join_or_begin(self.fetch_key()) {
             let Serving { cache, exchange, request, fields, .. } = self;
-            let mut fetch = Fetch::for_all(cache, exchange, request, fields, announcer);
-            if key.credentials != request.credentials {
-                fetch = fetch.without_cookie();
-            }
+            let fetch = Fetch::for_all(cache, exchange, request, fields, announcer);
             fetch.revalidating(self.stale.clone()).spawn_in_background();
-        }
-    }
-
-    /// The credentials of a fetch in the background. A request with a cookie may use an entry that only
-    /// one without it can renew.
-    fn in_background(&self) -> Credentials {
-        match self.stale.as_ref().map(|stale| stale.entry.terms.audience) {
-            Some(Audience::Unauthenticated) => Credentials::None,
-            _ => self.request.credentials,
         }
     }
 

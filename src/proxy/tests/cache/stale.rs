@@ -88,20 +88,16 @@ fn a_stale_entry_answers_while_one_revalidation_runs() {
 }
 
 #[test]
-fn a_visitor_with_a_cookie_renews_an_entry_without_it_unless_the_entry_is_shared() {
+fn visitors_with_a_cookie_stop_getting_a_stale_entry_that_they_cannot_renew() {
     const COOKIE: &str = "cookie: seen=1\r\n";
-    for (more, sent) in [("", None), (", public", Some("seen=1"))] {
-        let bed = CacheBed::start();
-        let lenient = format!("cache-control: stale-while-revalidate=600{more}\r\n");
-        bed.miss("GET /", "", &format!("{STALE}{lenient}"), "old");
-        bed.await_in_flight(0);
-        assert_eq!(bed.hit("GET /", COOKIE).text(), "old");
-        let asked = bed.target.next();
-        assert_eq!(asked.field("cookie"), sent);
-        asked.respond(200, &format!("{FRESH}{lenient}"), "new");
-        bed.await_in_flight(0);
-        assert_eq!(bed.hit("GET /", COOKIE).text(), "new");
-    }
+    let bed = CacheBed::start();
+    bed.miss("GET /", "", &format!("{STALE}cache-control: stale-while-revalidate=600\r\n"), "old");
+    bed.await_in_flight(0);
+    assert_eq!(bed.hit("GET /", COOKIE).text(), "old");
+    bed.target.next().respond(200, FRESH, "for one visitor");
+    bed.await_in_flight(0);
+    assert_eq!(bed.miss("GET /", COOKIE, FRESH, "new").text(), "new");
+    assert_eq!(bed.hit("GET /", "").text(), "old");
 }
 
 #[test]
