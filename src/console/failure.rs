@@ -12,6 +12,7 @@ pub(crate) struct Failure {
     cause: String,
     evidence: Option<String>,
     next: Option<String>,
+    is_denied: bool,
 }
 
 /// The exit codes scripts rely on.
@@ -26,7 +27,13 @@ enum Kind {
 impl Failure {
     /// The command could not do its work: exit code 1.
     pub(crate) fn failed(cause: impl Into<String>) -> Failure {
-        Failure { kind: Kind::Failed, cause: cause.into(), evidence: None, next: None }
+        let cause = cause.into();
+        Failure { kind: Kind::Failed, cause, evidence: None, next: None, is_denied: false }
+    }
+
+    /// The token does not allow the request: exit code 1.
+    pub(crate) fn denied(cause: impl Into<String>) -> Failure {
+        Failure { is_denied: true, ..Failure::failed(cause) }
     }
 
     /// The command line is not valid: exit code 2.
@@ -67,6 +74,11 @@ impl Failure {
     /// Whether settings or rules were refused as not valid.
     pub(crate) fn is_configuration(&self) -> bool {
         self.kind == Kind::Configuration
+    }
+
+    /// Whether the token does not allow the request.
+    pub(crate) fn is_denied(&self) -> bool {
+        self.is_denied
     }
 
     /// The cause in a line, for one of several attempts.

@@ -30,6 +30,8 @@ pub(super) enum Activity {
     Publishing,
     /// Reloading Traefik's files.
     Reloading,
+    /// Writing the rules that the token does not allow, while the others are written.
+    Authorizing,
 }
 
 impl Health {

@@ -13,6 +13,8 @@ pub(crate) mod prefix;
 mod api;
 mod api_tls;
 mod exec_plugin;
+mod fallbacks;
 mod health;
 mod held_rules;
+mod refusals;
 mod releases;

@@ -4,7 +4,7 @@
 //! names a version above the overrides that came before it, also the first one at the orchestrator
 //! after the outage. An override that is adopted late therefore never undoes a newer state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::fallbacks::without_addresses;
 use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::http::Http;
@@ -44,6 +45,8 @@ pub(crate) struct NodeWriter {
     held: Option<Held>,
     /// The highest known version of each pool that an orchestrator may still have to adopt.
     overrides: BTreeMap<RuleId, u64>,
+    /// The rules that the token did not allow before the outage.
+    refused: BTreeSet<RuleId>,
 }
 
 struct Held {
@@ -55,8 +58,6 @@ struct Held {
 }
 
 struct HeldPool {
-    /// The field `pool` of its rule.
-    pool: Value,
     data: Bytes,
     version: u64,
 }
@@ -75,13 +76,15 @@ impl NodeWriter {
             reconnecting: JoinSet::new(),
             held: None,
             overrides: BTreeMap::new(),
+            refused: BTreeSet::new(),
         })
     }
 
     /// Uses the nodes until the client has found an orchestrator again.
-    pub(super) fn begin_outage(&mut self, client: &Client) {
+    pub(super) fn begin_outage(&mut self, client: &Client, refused: BTreeSet<RuleId>) {
         tracing::warn!("no orchestrator answers, so pools are written at a node, and routes wait");
         self.held = None;
+        self.refused = refused;
         let client = client.clone();
         self.reconnecting.spawn(async move {
             while !client.reconnect().await {
@@ -174,7 +177,7 @@ impl NodeWriter {
                 let known = self.overrides.entry(rule.id.clone()).or_default();
                 *known = version.max(*known);
             }
-            held.pools.insert(rule.id, HeldPool { pool: pool.clone(), data: rule.data, version });
+            held.pools.insert(rule.id, HeldPool { data: rule.data, version });
         }
         Ok(held)
     }
@@ -187,7 +190,8 @@ impl NodeWriter {
                 self.prefix
             )));
         };
-        let changed = held.changed_pools(import);
+        let mut changed = held.changed_pools(import);
+        changed.retain(|rule| !self.refused.contains(&rule.id));
         if changed.is_empty() {
             return Ok(());
         }
@@ -208,17 +212,16 @@ impl NodeWriter {
         for ParsedRule { id, data, .. } in changed {
             let version = response["results"][id.as_str()]["version"].as_u64().unwrap_or_default();
             tracing::info!(rule = id.as_str(), version, "a pool was written at a node");
-            let pool = body[id.as_str()]["data"]["pool"].clone();
             self.overrides.insert(id.clone(), version);
-            held.pools.insert(id, HeldPool { pool, data, version });
+            held.pools.insert(id, HeldPool { data, version });
         }
         Ok(())
     }
 }
 
 impl Held {
-    /// The pools that differ at the node. That of a service that is gone becomes empty, because one
-    /// request cannot both write and delete rules.
+    /// The pools that differ at the node. That of a service that is gone only loses its addresses,
+    /// because its routes stay, and one request cannot both write and delete rules.
     fn changed_pools(&self, import: &Import) -> Vec<ParsedRule> {
         let pools = import.rules.iter().filter(|one| one.is_pool());
         let wanted: BTreeMap<&RuleId, &ParsedRule> =
@@ -226,9 +229,7 @@ impl Held {
         let differs =
             |rule: &ParsedRule| self.pools.get(&rule.id).is_none_or(|pool| pool.data != rule.data);
         let gone = self.pools.iter().filter(|(id, _)| !wanted.contains_key(id));
-        let emptied = gone.filter_map(|(id, held)| {
-            rule_data_from_json(id.as_str(), &json!({ "pool": held.pool })).ok()
-        });
+        let emptied = gone.filter_map(|(id, held)| without_addresses(id, &held.data));
         let changed = wanted.values().copied().filter(|rule| differs(rule)).cloned();
         changed.chain(emptied.filter(differs)).collect()
     }

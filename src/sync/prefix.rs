@@ -9,11 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use super::fallbacks::{Plan, Refusal};
 use super::health::Health;
 use super::held_rules::HeldRules;
 use super::node_writer::NodeWriter;
+use super::refusals::Refusals;
 use super::releases::Releases;
-use crate::console::client::{Client, Stored, Write};
+use crate::console::client::{Applied, Client, Stored, Write};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::import::translation::{Import, Imported};
@@ -63,6 +67,7 @@ pub(crate) struct Prefix {
     /// Where pools are written while no orchestrator answers.
     nodes: Option<NodeWriter>,
     releases: Releases,
+    refusals: Refusals,
     /// Only after a write that succeeded, and only with pools.
     held: Option<HeldRules>,
     /// The notes that were logged: each is logged once.
@@ -140,6 +145,7 @@ impl Prefix {
             has_started: false,
             nodes,
             releases: Releases::default(),
+            refusals: Refusals::default(),
             held: None,
             logged_notes: BTreeSet::new(),
             _lock: lock,
@@ -150,7 +156,8 @@ impl Prefix {
         &self.shared
     }
 
-    /// Makes the rules of the prefix equal to these, in one commit; none where they are.
+    /// Makes the rules of the prefix equal to these, in one commit; none where they are. Rules that
+    /// the token does not allow are reported, and are no failure.
     pub(crate) async fn keep(&mut self, import: &Import) -> Result<(), NotWritten> {
         // An entrance that appears later must not stop the updates of all other routes.
         let is_first = !std::mem::replace(&mut self.has_started, true);
@@ -179,6 +186,11 @@ impl Prefix {
         Err(NotWritten::Failed(self.write_at_node(import).await))
     }
 
+    /// The sources whose rules the last commit could not write as they are.
+    pub(super) fn refused_sources(&self, import: &Import) -> BTreeMap<String, Refusal> {
+        self.refusals.by_source(import)
+    }
+
     /// Whether pools are written at a node, because no orchestrator answers.
     pub(crate) fn is_in_outage(&self) -> bool {
         self.nodes.as_ref().is_some_and(NodeWriter::is_in_outage)
@@ -188,7 +200,7 @@ impl Prefix {
     async fn write_at_node(&mut self, import: &Import) -> Failure {
         let Some(nodes) = &mut self.nodes else { return Failure::failed(NO_ORCHESTRATOR) };
         if !nodes.is_in_outage() {
-            nodes.begin_outage(&self.shared.client);
+            nodes.begin_outage(&self.shared.client, self.refusals.ids());
             self.held = None;
         }
         match nodes.write(import, &self.mark).await {
@@ -206,18 +218,21 @@ impl Prefix {
             self.releases.update(&self.shared).await.map_err(NotWritten::Failed)?;
             self.log_notes(import);
         }
+        self.refusals.forget_expired();
         let mut written = self.write(import, Scope::All).await;
-        for _ in 0..MAX_RETRIES {
+        for retry in 0..MAX_DENIED_RETRIES {
             // Mostly a replica was faster: then there is nothing left to write.
-            if matches!(written, Err(NotWritten::Failed(_))) {
-                tokio::time::sleep(RETRY_INTERVAL).await;
-                written = self.write(import, Scope::All).await;
+            let Err(NotWritten::Failed(failure)) = &written else { break };
+            if retry >= MAX_RETRIES && !(failure.is_denied() && self.refusals.has_denials()) {
+                break;
             }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            written = self.write(import, Scope::All).await;
         }
         match written {
             Err(NotWritten::Failed(failure)) if import.rules.iter().any(Imported::is_pool) => {
-                // One route that is refused must not freeze the endpoints of all services. If this
-                // fails too, the first failure has the cause.
+                // Routes that the fleet cannot take must not freeze the endpoints of all services. If
+                // this fails too, the first failure has the cause.
                 drop(self.write(import, Scope::Pools).await);
                 Err(NotWritten::Failed(self.releases.explain(failure, &self.shared).await))
             }
@@ -226,12 +241,12 @@ impl Prefix {
     }
 
     async fn write(&mut self, import: &Import, scope: Scope) -> Result<(), NotWritten> {
-        let (held, mut writes) = if let Some(found) = self.changed_pools(import) {
+        let (held, Plan { mut writes, refused }) = if let Some(found) = self.changed_pools(import) {
             found
         } else {
             let held = self.list().await.map_err(NotWritten::Failed)?;
-            let writes = self.differences(import, &held.rules, scope);
-            (held, writes)
+            let plan = self.plan(import, &held.rules, scope);
+            (held, plan)
         };
         let marked = self.check_mark(&held.rules)?;
         let is_marked = marked.is_some_and(|mark| mark.data.as_ref() == Some(&self.mark.data));
@@ -239,13 +254,16 @@ impl Prefix {
         if scope == Scope::Pools && !is_marked {
             return Ok(());
         }
+        let refused = (scope == Scope::All).then_some(refused);
         if writes.is_empty() && is_marked {
+            self.report(refused, import);
             self.held = has_pools.then_some(held);
             return Ok(());
         }
-        let mark = Write::new(self.mark.id.clone(), Some(self.mark.data.clone()));
-        writes.push(Write { expected: Some(marked.map_or(0, |mark| mark.version)), ..mark });
-        let applied = self.shared.client.apply(&writes, false).await.map_err(NotWritten::Failed)?;
+        let expected = Some(marked.map_or(0, |mark| mark.version));
+        writes.push(Write { expected, ..self.mark_write() });
+        let applied = self.apply(&writes).await.map_err(NotWritten::Failed)?;
+        self.report(refused, import);
         for rule in applied.rules.iter().filter(|rule| rule.outcome != "unchanged") {
             let what = if rule.outcome == "retired" { "deleted" } else { "written" };
             tracing::info!(rule = rule.id, version = rule.version, "a rule was {what}");
@@ -270,6 +288,26 @@ impl Prefix {
         Ok(())
     }
 
+    fn mark_write(&self) -> Write {
+        Write::new(self.mark.id.clone(), Some(self.mark.data.clone()))
+    }
+
+    /// Commits the writes. If the token does not allow them, the next plan avoids the cause.
+    async fn apply(&mut self, writes: &[Write]) -> Result<Applied, Failure> {
+        let applied = self.shared.client.apply(writes, false).await;
+        if applied.as_ref().is_err_and(Failure::is_denied) {
+            let mark = self.mark_write();
+            self.refusals.find(&self.shared, writes, mark).await?;
+        }
+        applied
+    }
+
+    fn report(&mut self, refused: Option<BTreeMap<RuleId, Refusal>>, import: &Import) {
+        if let Some(refused) = refused {
+            self.refusals.report(refused, import, &self.shared);
+        }
+    }
+
     async fn list(&self) -> Result<HeldRules, Failure> {
         let mut held = self.shared.client.list(&self.shared.text).await?;
         // Drains belong to operators, whatever the prefix is.
@@ -282,25 +320,31 @@ impl Prefix {
 
     /// The rules after the last write, and the writes since then, if these only change pools. They
     /// expect no version, because a replica has often written the same already.
-    fn changed_pools(&mut self, import: &Import) -> Option<(HeldRules, Vec<Write>)> {
+    fn changed_pools(&mut self, import: &Import) -> Option<(HeldRules, Plan)> {
         let held = self.held.take().filter(HeldRules::is_recent)?;
-        let mut writes = self.differences(import, &held.rules, Scope::All);
-        for write in &mut writes {
+        let mut plan = self.plan(import, &held.rules, Scope::All);
+        for write in &mut plan.writes {
             if write.expected == Some(0) || !write.data.as_deref().is_some_and(is_pool) {
                 return None;
             }
             write.expected = None;
         }
-        Some((held, writes))
+        Some((held, plan))
+    }
+
+    fn plan(&self, import: &Import, held: &[Stored], scope: Scope) -> Plan {
+        let is_due =
+            |data: Option<&Bytes>| scope == Scope::All || data.is_some_and(|data| is_pool(data));
+        self.refusals.denied.plan(self.differences(import, held), held, is_due)
     }
 
     /// The writes that make the held rules equal to the import.
-    fn differences(&self, import: &Import, held: &[Stored], scope: Scope) -> Vec<Write> {
+    fn differences(&self, import: &Import, held: &[Stored]) -> Vec<Write> {
         let mut held: BTreeMap<&str, &Stored> =
             held.iter().map(|rule| (rule.id.as_str(), rule)).collect();
         held.remove(self.mark.id.as_str());
         let mut writes = Vec::new();
-        for one in import.rules.iter().filter(|one| scope == Scope::All || one.is_pool()) {
+        for one in &import.rules {
             let substitute = one.substitute.as_ref().filter(|_| self.releases.has_older());
             let rule = substitute.map_or(&one.rule, |substitute| &substitute.rule);
             let known = held.remove(rule.id.as_str());
@@ -314,14 +358,8 @@ impl Prefix {
         }
         for rule in held.values() {
             let Some(id) = RuleId::parse(&rule.id) else { continue };
-            if scope == Scope::All || rule.data.as_deref().is_some_and(is_pool) {
-                let version = self.overtaking_version(&id, rule.version);
-                writes.push(Write {
-                    expected: Some(rule.version),
-                    version,
-                    ..Write::new(id, None)
-                });
-            }
+            let version = self.overtaking_version(&id, rule.version);
+            writes.push(Write { expected: Some(rule.version), version, ..Write::new(id, None) });
         }
         writes
     }
@@ -415,6 +453,8 @@ const NO_ORCHESTRATOR: &str = "no orchestrator answers";
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a failed commit is compared and made again at once.
 const MAX_RETRIES: usize = 2;
+/// The same while the token does not allow it: each fallback of a rule can be denied in turn.
+const MAX_DENIED_RETRIES: usize = 6;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Keeps a second process of this machine out, for as long as this one runs.

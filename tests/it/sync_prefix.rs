@@ -15,6 +15,7 @@ use crate::harness::{Fleet, Process, eventually, http, ok};
 
 mod heartbeats;
 mod pools;
+mod tokens;
 mod traefik;
 
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -37,7 +37,20 @@ const LAYERS: [(&str, &[&str]); 21] = [
     ("orchestrator", &BELOW_NODE),
     ("console", &["model", "wire", "node", "identity", "storage", "http_client"]),
     ("import", &["model", "schema", "filters", "wire"]),
-    ("sync", &["model", "wire", "console", "import", "tls", "http_client"]),
+    (
+        "sync",
+        &[
+            "model",
+            "schema",
+            "filters",
+            "wire",
+            "identity",
+            "console",
+            "import",
+            "tls",
+            "http_client",
+        ],
+    ),
     ("lab", &BELOW_LAB),
     ("cli", &BELOW_CLI),
 ];

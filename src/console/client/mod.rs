@@ -222,11 +222,9 @@ impl Client {
             tonic::Code::Unauthenticated => {
                 Failure::failed(cause).next(after_refusal(self.token_text()))
             }
-            tonic::Code::PermissionDenied => {
-                Failure::failed(format!("{what}: {}", status.message())).next(
-                    "ask an operator for a token with another role, prefix or host: tradewind token NAME",
-                )
-            }
+            tonic::Code::PermissionDenied => Failure::denied(cause).next(
+                "ask an operator for a token with another role, prefix or host: tradewind token NAME",
+            ),
             // Not what the orchestrator says, but what happened on the way to it.
             _ if std::error::Error::source(status).is_some() => {
                 Failure::failed(format!("{what}: the orchestrator at {url} did not answer"))

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::import::kubernetes::RouteState;
 use crate::import::missing::Note;
 use crate::import::translation::Import;
+use crate::sync::fallbacks::Refusal;
 
 /// Which rules of an import are closed, by their sources.
 pub(super) struct ClosedRules<'a> {
@@ -13,6 +14,7 @@ pub(super) struct ClosedRules<'a> {
     closed: BTreeMap<&'a str, &'a Note>,
     /// The sources that serve at least one host.
     working: BTreeSet<&'a str>,
+    refused: &'a BTreeMap<String, Refusal>,
 }
 
 /// How much of a route works, with a message about the rest.
@@ -23,13 +25,16 @@ pub(super) enum Acceptance {
 }
 
 impl<'a> ClosedRules<'a> {
-    pub(super) fn of(import: &'a Import) -> ClosedRules<'a> {
+    pub(super) fn of(
+        import: &'a Import,
+        refused: &'a BTreeMap<String, Refusal>,
+    ) -> ClosedRules<'a> {
         let mut closed = BTreeMap::new();
         for (source, note) in import.all_notes().filter(|(_, note)| note.closes) {
             closed.entry(source).or_insert(note);
         }
         let open = import.rules.iter().filter(|rule| !rule.notes.iter().any(|note| note.closes));
-        ClosedRules { closed, working: open.map(|rule| rule.source.as_str()).collect() }
+        ClosedRules { closed, working: open.map(|rule| rule.source.as_str()).collect(), refused }
     }
 
     pub(super) fn acceptance(&self, route: &RouteState) -> Acceptance {
@@ -37,7 +42,12 @@ impl<'a> ClosedRules<'a> {
         let mut has_working_rule = false;
         for (index, source) in route.sources.iter().enumerate() {
             let note = self.closed.get(source.as_str());
-            has_working_rule |= note.is_none() || self.working.contains(source.as_str());
+            let refusal = self.refused.get(source);
+            has_working_rule |= (note.is_none() || self.working.contains(source.as_str()))
+                && refusal.is_none_or(Refusal::is_partial);
+            if let Some(refusal) = refusal {
+                reasons.push(format!("Rule {} was refused: {refusal}", index + 1));
+            }
             if let Some(Note { what, instead, .. }) = note {
                 reasons.push(format!("Rule {} responds 403: {what} ({instead})", index + 1));
             }

@@ -14,7 +14,7 @@ mod status_writer;
 mod translator;
 mod watch;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -161,12 +161,14 @@ fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> Outcome {
         routes,
         import: all.finish(ids),
         secret_faults: None,
+        refused: BTreeMap::new(),
     }
 }
 
 /// Writes the rules, and returns whether the nodes have them in force.
-async fn write_rules(prefix: &mut Prefix, outcome: &Outcome) -> Result<bool, NotWritten> {
+async fn write_rules(prefix: &mut Prefix, outcome: &mut Outcome) -> Result<bool, NotWritten> {
     prefix.keep(&outcome.import).await?;
+    outcome.refused = prefix.refused_sources(&outcome.import);
     prefix.is_in_force().await.map_err(NotWritten::Failed)
 }
 

@@ -15,6 +15,7 @@ use crate::import::kubernetes::{
     Cluster, Condition, Gateways, Object, Parent, RouteState, Served, list,
 };
 use crate::import::translation::Import;
+use crate::sync::fallbacks::Refusal;
 
 /// A change of a status.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,6 +33,8 @@ pub(super) struct Outcome {
     pub(super) import: Import,
     /// The Secrets that cannot be used; none without `--secrets`.
     pub(super) secret_faults: Option<SecretFaults>,
+    /// The sources whose rules the token does not allow.
+    pub(super) refused: BTreeMap<String, Refusal>,
 }
 
 /// The number of routes for each Gateway and name of a listener.
@@ -63,7 +66,7 @@ pub(super) fn patches(
             add(gateway, status, &mut patches);
         }
     }
-    let closed = ClosedRules::of(&outcome.import);
+    let closed = ClosedRules::of(&outcome.import, &outcome.refused);
     for state in &outcome.routes {
         let (kind, namespace, name) = &state.route;
         let Some(route) = cluster.get(kind, namespace, name) else { continue };

@@ -1,0 +1,328 @@
+//! What `sync` writes in place of the rules that its token does not allow.
+//!
+//! Leaving such a rule out is not enough, because its former version or a more general rule would
+//! serve its requests. Invariant: no write opens requests that the source protects, and none deletes
+//! a pool or an auth service that a remaining rule uses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::console::client::{Stored, Write};
+use crate::filters::ForwardAuth;
+use crate::identity::hosts::{covers, overlap};
+use crate::model::ids::RuleId;
+use crate::model::pool::PoolName;
+use crate::model::rule::{Action, Filter, HostPattern, Rule};
+use crate::schema::section::Normal;
+use crate::wire::rules::document::{
+    ParsedRule, decode_rule_data, rule_data_from_json, rule_data_to_json,
+};
+use crate::wire::rules::pools::{is_pool, named_pools};
+
+/// What the token is known not to allow, with the orchestrator's reasons.
+#[derive(Default)]
+pub(super) struct Denied {
+    pub(super) writes: BTreeMap<(RuleId, Option<Bytes>), String>,
+    pub(super) hosts: BTreeMap<HostPattern, String>,
+}
+
+/// Why a rule differs from its source, and how.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    why: String,
+    fallback: Fallback,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fallback {
+    Narrowed,
+    Closed,
+    Absent,
+    Unchanged,
+}
+
+/// The writes of one commit, and the rules that will differ from their source after it.
+pub(super) struct Plan {
+    pub(super) writes: Vec<Write>,
+    pub(super) refused: BTreeMap<RuleId, Refusal>,
+}
+
+/// One write, and what becomes of it.
+struct Change<'a> {
+    write: Write,
+    former: Option<&'a Bytes>,
+    refusal: Option<Refusal>,
+}
+
+/// The hosts for which a rule is missing, each with the id of that rule.
+#[derive(Default)]
+struct Gaps {
+    /// The token has no right to them.
+    denied: Vec<(RuleId, HostPattern)>,
+    /// A site or a protecting route is missing, though other routes can be written. No patterns
+    /// means all hosts.
+    unguarded: Vec<(RuleId, Vec<HostPattern>)>,
+}
+
+impl Refusal {
+    /// Whether the rule works as its source says for some of its hosts.
+    pub(super) fn is_partial(&self) -> bool {
+        self.fallback == Fallback::Narrowed
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let effect = match self.fallback {
+            Fallback::Narrowed => "it is written for its other hosts only",
+            Fallback::Closed => "it responds 403",
+            Fallback::Absent => "it is left out",
+            Fallback::Unchanged => "its former version stays",
+        };
+        write!(f, "{effect}; {}", self.why)
+    }
+}
+
+impl Denied {
+    /// The writes that come closest to the wanted ones. `is_due` selects those that may be made now.
+    pub(super) fn plan(
+        &self,
+        wanted: Vec<Write>,
+        held: &[Stored],
+        is_due: impl Fn(Option<&Bytes>) -> bool,
+    ) -> Plan {
+        let held: BTreeMap<&str, &Bytes> =
+            held.iter().filter_map(|rule| Some((rule.id.as_str(), rule.data.as_ref()?))).collect();
+        let change = |write: Write| {
+            let former = held.get(write.id.as_str()).copied();
+            Change { write, former, refusal: None }
+        };
+        let mut changes: Vec<Change<'_>> = wanted.into_iter().map(change).collect();
+        if !self.writes.is_empty() {
+            let mut gaps = Gaps::default();
+            changes.iter_mut().for_each(|change| self.replace(change, &mut gaps));
+            changes.iter_mut().for_each(|change| gaps.guard(change));
+        }
+        for change in &mut changes {
+            if !is_due(change.write.data.as_ref().or(change.former)) {
+                change.keep(String::new());
+            }
+        }
+        keep_used(&mut changes);
+        let mut plan = Plan { writes: Vec::new(), refused: BTreeMap::new() };
+        for mut change in changes {
+            if change.is_needed()
+                && let Some(why) = self.why(&change.write.id, change.write.data.as_ref())
+            {
+                change.keep(why);
+            }
+            if let Some(refusal) = change.refusal.clone() {
+                plan.refused.insert(change.write.id.clone(), refusal);
+            }
+            if change.is_needed() {
+                plan.writes.push(change.write);
+            }
+        }
+        plan
+    }
+
+    fn why(&self, id: &RuleId, data: Option<&Bytes>) -> Option<String> {
+        self.writes.get(&(id.clone(), data.cloned())).cloned()
+    }
+
+    /// Replaces a write that is denied.
+    fn replace(&self, change: &mut Change<'_>, gaps: &mut Gaps) {
+        let id = change.write.id.clone();
+        let why = self.why(&id, change.write.data.as_ref());
+        let Some((data, rule)) = change.write.data.clone().zip(change.new_rule()) else {
+            if let Some(why) = why {
+                change.keep(why);
+            }
+            return;
+        };
+        let (denied, allowed): (Vec<_>, Vec<_>) =
+            rule.hosts.iter().cloned().partition(|host| self.hosts.contains_key(host));
+        let of_host = |host: &HostPattern| format!("host {}: {}", host.normal(), self.hosts[host]);
+        let Some(why) = denied.first().map(of_host).or(why) else { return };
+        gaps.denied.extend(denied.iter().map(|host| (id.clone(), host.clone())));
+        let is_site = matches!(rule.action, Action::Site);
+        if is_site && (rule.hosts.is_empty() || rule.protects() && !denied.is_empty()) {
+            gaps.unguarded.push((id.clone(), denied));
+        }
+        let can_stay = change.former_rule().is_some_and(|former| protects_alike(&former, &rule));
+        if allowed.is_empty() {
+            return if can_stay {
+                change.keep(why)
+            } else {
+                change.set(None, Fallback::Absent, why)
+            };
+        }
+        let is_allowed = |data: &Bytes| self.why(&id, Some(data)).is_none();
+        let narrowed = with_hosts(&id, &data, &allowed).unwrap_or(data);
+        if allowed.len() < rule.hosts.len() && is_allowed(&narrowed) {
+            return change.set(Some(narrowed), Fallback::Narrowed, why);
+        }
+        let closed =
+            closed(&id, &narrowed).filter(|data| !is_site && !can_stay && is_allowed(data));
+        if closed.is_some() {
+            return change.set(closed, Fallback::Closed, why);
+        }
+        if is_site || rule.protects() && !can_stay {
+            gaps.unguarded.push((id, allowed));
+        }
+        change.keep(why);
+    }
+}
+
+impl Gaps {
+    /// Replaces a write that is safe only together with one of the missing rules.
+    fn guard(&self, change: &mut Change<'_>) {
+        if !change.is_needed() {
+            return;
+        }
+        let (former, new) = (change.former_rule(), change.new_rule());
+        let needs = |id: &RuleId| format!("it depends on rule {id}, which was refused");
+        if let Some(former) = &former
+            && (former.protects() || matches!(former.action, Action::Site))
+            && !new.as_ref().is_some_and(|new| matches_alike(former, new))
+            && let Some(id) = self.denied_within(former).or_else(|| self.unguarded_for(former))
+        {
+            return change.keep(needs(id));
+        }
+        let Some(new) = new.filter(|new| !matches!(new.action, Action::Site)) else { return };
+        let Some(id) = self.unguarded_for(&new) else { return };
+        let can_stay = former.is_some_and(|former| protects_alike(&former, &new));
+        let closed = change.write.data.as_ref().and_then(|data| closed(&change.write.id, data));
+        match closed.filter(|_| !can_stay) {
+            Some(closed) => change.set(Some(closed), Fallback::Closed, needs(id)),
+            None => change.keep(needs(id)),
+        }
+    }
+
+    fn denied_within(&self, rule: &Rule) -> Option<&RuleId> {
+        let is_within = |host: &HostPattern| rule.hosts.iter().any(|own| covers(own, host));
+        self.denied.iter().find(|(_, host)| is_within(host)).map(|(id, _)| id)
+    }
+
+    fn unguarded_for(&self, rule: &Rule) -> Option<&RuleId> {
+        let is_shared = |host: &HostPattern| rule.hosts.iter().any(|own| overlap(own, host));
+        let mut all = self.unguarded.iter();
+        all.find(|(_, hosts)| hosts.is_empty() || hosts.iter().any(is_shared)).map(|(id, _)| id)
+    }
+}
+
+impl Change<'_> {
+    fn is_needed(&self) -> bool {
+        self.write.data.as_ref() != self.former || self.write.version.is_some()
+    }
+
+    fn set(&mut self, data: Option<Bytes>, fallback: Fallback, why: String) {
+        self.write.data = data;
+        self.write.version = None;
+        self.refusal = Some(Refusal { why, fallback });
+    }
+
+    fn keep(&mut self, why: String) {
+        let fallback = if self.former.is_some() { Fallback::Unchanged } else { Fallback::Absent };
+        self.set(self.former.cloned(), fallback, why);
+    }
+
+    fn former_rule(&self) -> Option<Rule> {
+        route_or_site(self.former?)
+    }
+
+    fn new_rule(&self) -> Option<Rule> {
+        route_or_site(self.write.data.as_ref()?)
+    }
+
+    /// The former version of a route that stays although its source has changed.
+    fn outdated_route(&self) -> Option<Rule> {
+        self.refusal.as_ref().filter(|refusal| refusal.fallback == Fallback::Unchanged)?;
+        self.former_rule()
+    }
+}
+
+/// Keeps the auth services and then the pools that outdated routes still use.
+fn keep_used(changes: &mut [Change<'_>]) {
+    let routes: Vec<Rule> = changes.iter().filter_map(Change::outdated_route).collect();
+    let filters = routes.iter().flat_map(|route| &route.filters);
+    let services: BTreeSet<&RuleId> = filters
+        .filter_map(|filter| Some(&filter.parts().0.settings::<ForwardAuth>()?.rule))
+        .collect();
+    for change in changes.iter_mut().filter(|change| change.write.data.is_none()) {
+        if services.contains(&change.write.id) {
+            change.keep("a rule that was refused still uses this auth service".to_owned());
+        }
+    }
+    let routes: Vec<Rule> = changes.iter().filter_map(Change::outdated_route).collect();
+    let used: BTreeSet<&str> =
+        routes.iter().flat_map(Rule::pool_names).map(PoolName::as_str).collect();
+    for change in changes.iter_mut().filter(|change| change.write.data.is_none()) {
+        let Some(pool) = change.former.filter(|data| is_pool(data)) else { continue };
+        if named_pools(pool).iter().any(|name| used.contains(name.as_str())) {
+            let rest = without_addresses(&change.write.id, pool);
+            change.write.data = Some(rest.map_or_else(|| pool.clone(), |rule| rule.data));
+        }
+    }
+}
+
+/// The pool of a service that is gone. Its IP addresses may be given to other pods or containers, so
+/// only targets with a DNS name stay.
+pub(super) fn without_addresses(id: &RuleId, pool: &Bytes) -> Option<ParsedRule> {
+    let has_name = |target: &Value| {
+        let url = target["url"].as_str().and_then(|url| url.parse::<http::Uri>().ok());
+        let host = url.as_ref().and_then(http::Uri::host);
+        host.is_some_and(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_err())
+    };
+    edited(id, pool, |data| {
+        if let Some(Value::Array(targets)) = data.get_mut("targets") {
+            targets.retain(has_name);
+        }
+    })
+}
+
+fn with_hosts(id: &RuleId, data: &Bytes, hosts: &[HostPattern]) -> Option<Bytes> {
+    let hosts: Vec<String> = hosts.iter().map(|host| host.normal().into_owned()).collect();
+    edited(id, data, |data| data["match"]["hosts"] = json!(hosts)).map(|rule| rule.data)
+}
+
+/// A rule that takes the same requests, and refuses them.
+fn closed(id: &RuleId, data: &Bytes) -> Option<Bytes> {
+    let close = |data: &mut Value| {
+        if let Some(fields) = data.as_object_mut() {
+            fields.retain(|key, _| key == "match" || key == "home");
+        }
+        data["filters"] = json!([{ "access": { "deny": [{ "path": { "prefix": "/" } }] } }]);
+        data["respond"] = json!({ "status": 403 });
+    };
+    edited(id, data, close).map(|rule| rule.data)
+}
+
+fn edited(id: &RuleId, data: &Bytes, edit: impl FnOnce(&mut Value)) -> Option<ParsedRule> {
+    let mut data = rule_data_to_json(data).ok()?;
+    edit(&mut data);
+    rule_data_from_json(id.as_str(), &data).ok()
+}
+
+fn route_or_site(data: &Bytes) -> Option<Rule> {
+    if is_pool(data) { None } else { decode_rule_data(data).ok() }
+}
+
+fn matches_alike(one: &Rule, other: &Rule) -> bool {
+    one.hosts == other.hosts && one.alternatives == other.alternatives
+}
+
+/// Whether two rules take the same requests, and let the same clients in.
+fn protects_alike(one: &Rule, other: &Rule) -> bool {
+    let protects = |filter: &&Filter| filter.parts().0.protects();
+    matches_alike(one, other)
+        && one.filters.iter().filter(protects).eq(other.filters.iter().filter(protects))
+}
+
+#[cfg(test)]
+#[path = "tests/fallbacks.rs"]
+mod tests;

@@ -1,0 +1,151 @@
+//! The writes and hosts that the token of `sync` does not allow, and their report.
+//!
+//! An orchestrator refuses a commit as a whole, and names no rule. Dry runs of its halves find the
+//! rules, which works with every release and with every kind of limit that a token has.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::fallbacks::{Denied, Refusal};
+use super::health::Activity;
+use super::prefix::SharedPrefix;
+use crate::console::client::Write;
+use crate::console::escape::one_line;
+use crate::console::failure::Failure;
+use crate::import::translation::Import;
+use crate::model::ids::RuleId;
+use crate::model::rule::HostPattern;
+use crate::model::sync_source::MARKER;
+use crate::schema::section::Normal;
+use crate::wire::rules::document::hosts_of;
+
+/// How long a refusal is believed. A host becomes free when the rules of others stop naming it.
+const LIFETIME: Duration = Duration::from_secs(60);
+/// How many rules a heartbeat names.
+const MAX_NAMED: usize = 3;
+const NEXT_STEP: &str = "correct the routes that the log of `sync` names, or give it a token with \
+                         their --host and --pool";
+
+/// What the orchestrator has refused recently.
+#[derive(Default)]
+pub(super) struct Refusals {
+    pub(super) denied: Denied,
+    first_denied_at: Option<Instant>,
+    /// The rules that the last write left different from their source.
+    reported: BTreeMap<RuleId, Refusal>,
+}
+
+impl Refusals {
+    pub(super) fn has_denials(&self) -> bool {
+        !self.denied.writes.is_empty()
+    }
+
+    pub(super) fn forget_expired(&mut self) {
+        if self.first_denied_at.take_if(|at| at.elapsed() > LIFETIME).is_some() {
+            self.denied = Denied::default();
+        }
+    }
+
+    /// Finds out which writes of a denied commit are the cause. Fails if the `mark` is among them,
+    /// because every commit contains it.
+    pub(super) async fn find(
+        &mut self,
+        prefix: &SharedPrefix,
+        writes: &[Write],
+        mark: Write,
+    ) -> Result<(), Failure> {
+        prefix.client.apply(&[mark], true).await?;
+        let mut parts = vec![writes];
+        while let Some(part) = parts.pop() {
+            let Some(why) = denial(prefix, part).await? else { continue };
+            if let [write] = part {
+                self.first_denied_at.get_or_insert_with(Instant::now);
+                if let Some(data) = &write.data {
+                    self.find_hosts(prefix, data).await?;
+                }
+                self.denied.writes.insert((write.id.clone(), write.data.clone()), why);
+            } else {
+                parts.extend(part.chunks(part.len().div_ceil(2)));
+            }
+        }
+        Ok(())
+    }
+
+    async fn find_hosts(&mut self, prefix: &SharedPrefix, data: &Bytes) -> Result<(), Failure> {
+        for host in hosts_of(data) {
+            if !self.denied.hosts.contains_key(&host)
+                && let Some(why) = denial(prefix, &probe(prefix, &host)?).await?
+            {
+                self.denied.hosts.insert(host, why);
+            }
+        }
+        Ok(())
+    }
+
+    /// Logs the refusals that are new, and puts all of them into the heartbeats.
+    pub(super) fn report(
+        &mut self,
+        refused: BTreeMap<RuleId, Refusal>,
+        import: &Import,
+        prefix: &SharedPrefix,
+    ) {
+        let is_new = |(id, refusal): &(&RuleId, &Refusal)| self.reported.get(*id) != Some(*refusal);
+        for (id, refusal) in refused.iter().filter(is_new) {
+            let rule = import.rules.iter().find(|one| one.rule.id == *id);
+            let text = format!("{}: {refusal}", rule.map_or(id.as_str(), |one| &one.source));
+            tracing::warn!(rule = id.as_str(), "a rule was refused: {}", one_line(&text));
+        }
+        if refused.is_empty() {
+            prefix.health.works(Activity::Authorizing);
+        } else {
+            let ids: Vec<&str> = refused.keys().take(MAX_NAMED).map(RuleId::as_str).collect();
+            let more = if refused.len() > MAX_NAMED { " and more" } else { "" };
+            let cause = format!(
+                "its token does not allow {}{more}; only those are affected",
+                ids.join(", ")
+            );
+            prefix.health.fails(Activity::Authorizing, &Failure::failed(cause).next(NEXT_STEP));
+        }
+        self.reported = refused;
+    }
+
+    /// The refusals of the last write, by the sources of their rules.
+    pub(super) fn by_source(&self, import: &Import) -> BTreeMap<String, Refusal> {
+        let rules = import.rules.iter();
+        rules
+            .filter_map(|one| Some((one.source.clone(), self.reported.get(&one.rule.id)?.clone())))
+            .collect()
+    }
+
+    /// The rules that the last write left different from their source.
+    pub(super) fn ids(&self) -> BTreeSet<RuleId> {
+        self.reported.keys().cloned().collect()
+    }
+}
+
+/// Why the token does not allow these writes, if it does not.
+async fn denial(prefix: &SharedPrefix, writes: &[Write]) -> Result<Option<String>, Failure> {
+    if writes.is_empty() {
+        return Ok(None);
+    }
+    let plain = |write: &Write| Write::new(write.id.clone(), write.data.clone());
+    let writes: Vec<Write> = writes.iter().map(plain).collect();
+    match prefix.client.apply(&writes, true).await {
+        Ok(_) => Ok(None),
+        Err(failure) if failure.is_denied() => Ok(Some(failure.summary())),
+        // Rules are judged only after the rights of their author.
+        Err(failure) if failure.is_usage() || failure.is_configuration() => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// A rule that needs no other right than that for its host.
+fn probe(prefix: &SharedPrefix, host: &HostPattern) -> Result<Vec<Write>, Failure> {
+    let data = json!({ "match": { "hosts": [host.normal()] }, "respond": { "status": 403 } });
+    let rule = json!({ "id": format!("{}{MARKER}probe", prefix.text), "data": data });
+    Write::all_of(&rule.to_string())
+}

@@ -1,0 +1,132 @@
+use super::*;
+use crate::wire::rules::document::rules_from_yaml_or_json;
+
+const OPEN: &str = "targets: [{ pool: prod/web }]";
+const PROTECTED: &str = "targets: [{ pool: prod/web }], \
+                         filters: [{ access: { allow: [{ clientAddress: [192.0.2.0/24] }] } }]";
+const PROTECTING_SITE: &str =
+    "site: {}, filters: [{ access: { allow: [{ clientAddress: [192.0.2.0/24] }] } }]";
+
+type Rules = BTreeMap<RuleId, Bytes>;
+
+fn id(text: &str) -> RuleId {
+    RuleId::parse(text).unwrap()
+}
+
+/// Rules from their ids, hosts and other fields.
+fn rules(all: &[(&str, &str, &str)]) -> Rules {
+    let rule = |(id, hosts, rest): &(&str, &str, &str)| {
+        let matching = if hosts.is_empty() {
+            String::new()
+        } else {
+            format!("match: {{ hosts: [{hosts}] }},")
+        };
+        let text = format!("id: {id}\ndata: {{ {matching} {rest} }}\n");
+        let rule = rules_from_yaml_or_json(&text).unwrap().remove(0);
+        (rule.id, rule.data)
+    };
+    all.iter().map(rule).collect()
+}
+
+/// The rules after a commit for which the wanted versions of `ids` and the host `x.org` are denied.
+fn after(held: &Rules, wanted: &Rules, ids: &[&str], has_routes: bool) -> Rules {
+    let write = |text: &&str| ((id(text), wanted.get(&id(text)).cloned()), "denied".to_owned());
+    let denied = Denied {
+        writes: ids.iter().map(write).collect(),
+        hosts: [(HostPattern::Exact("x.org".to_owned()), "denied".to_owned())].into(),
+    };
+    let stored = |(id, data): (&RuleId, &Bytes)| Stored {
+        id: id.to_string(),
+        data: Some(data.clone()),
+        version: 1,
+        revision: 1,
+        created_ms: 0,
+        changed_ms: 0,
+        retired: false,
+        kind: String::new(),
+        node: String::new(),
+        author: String::new(),
+        message: String::new(),
+        rollout: None,
+    };
+    let all: BTreeSet<&RuleId> = held.keys().chain(wanted.keys()).collect();
+    let changed = all.into_iter().filter(|id| held.get(*id) != wanted.get(*id));
+    let writes = changed.map(|id| Write::new(id.clone(), wanted.get(id).cloned())).collect();
+    let is_due = |data: Option<&Bytes>| has_routes || data.is_some_and(|data| is_pool(data));
+    let plan = denied.plan(writes, &held.iter().map(stored).collect::<Vec<_>>(), is_due);
+    assert!(ids.iter().all(|text| plan.refused.contains_key(&id(text))));
+    let mut result = held.clone();
+    for write in plan.writes {
+        match write.data {
+            Some(data) => result.insert(write.id, data),
+            None => result.remove(&write.id),
+        };
+    }
+    result
+}
+
+fn is_closed(rules: &Rules, text: &str) -> bool {
+    rule_data_to_json(&rules[&id(text)]).unwrap()["respond"]["status"] == 403
+}
+
+#[test]
+fn a_foreign_host_is_left_out_and_all_other_changes_are_made() {
+    let held =
+        rules(&[("a", "a.test", OPEN), ("gone", "g.test", PROTECTED), ("x", "b.test", OPEN)]);
+    let own = [("a", "a.test", PROTECTED), ("new", "n.test", OPEN)];
+    let foreign =
+        [("x", "x.org", OPEN), ("any", "", PROTECTED), ("two", "t.test, x.org", PROTECTED)];
+    let wanted = rules(&[&own[..], &foreign[..]].concat());
+    let expected = rules(&[own[0], own[1], ("two", "t.test", PROTECTED)]);
+    assert_eq!(after(&held, &wanted, &["x", "any", "two"], true), expected);
+}
+
+#[test]
+fn a_denied_route_stays_only_while_its_protection_is_the_same() {
+    let held = rules(&[("a", "a.test", OPEN), ("b", "b.test", OPEN)]);
+    let moved = "targets: [{ pool: other/web }]";
+    let wanted =
+        rules(&[("a", "a.test", moved), ("b", "b.test", PROTECTED), ("c", "c.test", OPEN)]);
+    let result = after(&held, &wanted, &["a", "b", "c"], true);
+    assert_eq!(result[&id("a")], held[&id("a")]);
+    assert!(is_closed(&result, "b") && is_closed(&result, "c"));
+}
+
+#[test]
+fn the_routes_of_a_denied_site_do_not_become_open() {
+    let held = rules(&[("a", "a.test", PROTECTED), ("old", "c.test", PROTECTED)]);
+    let routes = [("a", "a.test", OPEN), ("b", "b.test", OPEN), ("far", "f.example", OPEN)];
+    for (hosts, is_far_closed) in [("'*.test'", false), ("", true)] {
+        let wanted = rules(&[&routes[..], &[("site", hosts, PROTECTING_SITE)][..]].concat());
+        let result = after(&held, &wanted, &["site"], true);
+        assert!(is_closed(&result, "a") && is_closed(&result, "b"));
+        assert_eq!(is_closed(&result, "far"), is_far_closed);
+        assert_eq!(result[&id("old")], held[&id("old")]);
+    }
+}
+
+#[test]
+fn a_protecting_rule_is_not_deleted_while_its_successor_is_denied() {
+    let held = rules(&[("old", "x.org", PROTECTED)]);
+    assert_eq!(after(&held, &rules(&[("new", "x.org", PROTECTED)]), &["new"], true), held);
+}
+
+#[test]
+fn pools_and_auth_services_stay_while_a_rule_uses_them() {
+    let route =
+        "targets: [{ pool: prod/web }], filters: [{ forwardAuth: { rule: login, path: /a } }]";
+    let kept = [
+        ("route", "x.org", route),
+        ("login", "a.login.invalid", "targets: [{ pool: prod/auth }]"),
+        ("auth", "", "pool: { name: prod/auth }, targets: [{ url: 'http://auth.svc' }]"),
+    ];
+    let gone = [
+        ("web", "", "pool: { name: prod/web }, targets: [{ url: 'http://10.0.0.1' }]"),
+        ("unused", "", "pool: { name: prod/unused }"),
+    ];
+    let held = rules(&[&kept[..], &gone[..]].concat());
+    let expected = rules(&[&kept[..], &[("web", "", "pool: { name: prod/web }")][..]].concat());
+    assert_eq!(after(&held, &Rules::new(), &["route"], true), expected);
+    assert_eq!(after(&held, &Rules::new(), &[], false), expected);
+    assert_eq!(after(&held, &Rules::new(), &[], true), Rules::new());
+}

@@ -1,0 +1,46 @@
+//! A rule that the token of `sync` does not allow stops no other rule.
+
+use serde_json::{Value, json};
+
+use super::{MockDocker, SOCKET, TIMEOUT, container};
+use crate::harness::{Process, eventually};
+use crate::identity::Cluster;
+
+#[test]
+fn a_foreign_host_or_pool_stops_no_other_route() {
+    let cluster = Cluster::start();
+    let limits = "token sync --role writer --prefix a- --host *.example --host *.invalid \
+                  --pool prod/web --pool prod/two --pool prod/new --pool prod/foreign";
+    let token = cluster.file("token", &cluster.ok(&limits.split(' ').collect::<Vec<_>>()));
+    let daemon = MockDocker::start(&[]);
+    let foreign = with_rule("foreign", "Host(`x.other.org`)");
+    let two = with_rule("two", "Host(`two.example`) || Host(`y.other.org`)");
+    daemon.set_listing(200, json!([container("web"), container("secret"), foreign, two]));
+    let socket = daemon.directory.path().join(SOCKET).display().to_string();
+    let flags = ["--socket", &socket, "--prefix", "a-", "--pools", "prod", "--token-file", &token];
+    let sync = Process::of(cluster.command(&[&["sync", "docker"][..], &flags[..]].concat()));
+    let rule = |id: &str| {
+        let output = cluster.run(&["rule", "get", id, "-o", "json"]);
+        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    };
+
+    assert!(eventually(TIMEOUT, "a route is written", || rule("a-web")).contains("prod/web"));
+    let narrowed = rule("a-two").unwrap();
+    assert!(narrowed.contains("two.example") && !narrowed.contains("other.org"), "{narrowed}");
+    assert!(rule("a-secret").unwrap().contains("403"));
+    assert!(rule("a-foreign").is_none() && rule("a-pool.secret").is_none());
+    eventually(TIMEOUT, "the log names the host", || {
+        sync.log().contains("it is left out; host x.other.org").then_some(())
+    });
+
+    daemon.set_listing(200, json!([container("new"), foreign]));
+    eventually(TIMEOUT, "a later route is written", || rule("a-new"));
+    let listed = cluster.ok(&["rule", "list"]);
+    assert!(!listed.contains("a-web") && !listed.contains("a-pool.web"), "{listed}");
+}
+
+fn with_rule(name: &str, rule: &str) -> Value {
+    let mut container = container(name);
+    container["Labels"][format!("traefik.http.routers.{name}.rule")] = json!(rule);
+    container
+}
