@@ -167,3 +167,19 @@ fn a_cookie_has_the_same_name_in_every_cluster() {
     };
     assert_eq!(name("fra", &[1]), name("iad", &[]));
 }
+
+#[test]
+fn a_fallback_that_inherits_a_health_check_is_named() {
+    for (is_checked, expected) in [(true, 1), (false, 0)] {
+        let server = |name: &str| json!({ "loadBalancer": { "servers": [{ "url": url(name) }] } });
+        let failover = json!({ "failover": { "service": "a", "fallback": "b" } });
+        let mut services = json!({ "main": failover, "a": server("a"), "b": server("b") });
+        if is_checked {
+            services["a"]["loadBalancer"]["healthCheck"] = json!({ "path": "/healthz" });
+        }
+        let routers = json!({ "web": { "rule": "Host(`shop.example`)", "service": "main" } });
+        let all = import(&json!({ "http": { "routers": routers, "services": services } }));
+        let notes = all.all_notes().filter(|(_, note)| note.what.contains("the fallback gets"));
+        assert_eq!(notes.count(), expected);
+    }
+}

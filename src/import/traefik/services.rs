@@ -215,6 +215,12 @@ fn servers(
     }
     if let Some(check) = balancer.section("healthCheck") {
         health_check(check, name, route);
+    } else if reference.priority > 0
+        && route.draft.data.get("health").is_some_and(|health| !health["active"].is_null())
+    {
+        let what =
+            format!("service {name}: the fallback gets the health check of the main service");
+        route.draft.note(Note::new(what, "let it pass that check, or it is never used"));
     }
     let transport_name = balancer.text("serversTransport");
     match find_transport(transport_name.as_deref(), &part.provider, configuration) {
