@@ -47,10 +47,11 @@ fn metrics_are_documented_and_exist() {
     let fleet = start();
     let dead = free_ports(1)[0];
     let rules = format!(
-        "{}  health: {{ active: {{ tcp: true, interval: 1s, timeout: 1s }} }}\n---\n\
+        "{}  filters: [{{ cache: {{}} }}]\n  \
+         health: {{ active: {{ tcp: true, interval: 1s, timeout: 1s }} }}\n---\n\
          id: ready\ndata: {{ match: {{ any: [{{ path: {{ exact: /ready }} }}] }}, ready: {{}} }}\n---\n\
          id: dead\ndata:\n  match: {{ any: [{{ path: {{ exact: /dead }} }}] }}\n  \
-         filters: [{{ rateLimit: {{ rate: 1/h, dryRun: true }} }}, {{ cache: {{}} }}]\n  \
+         filters: [{{ rateLimit: {{ rate: 1/h, dryRun: true }} }}]\n  \
          targets: [{{ url: \"http://{dead}\" }}]\n",
         fleet.demo_rule()
     );
