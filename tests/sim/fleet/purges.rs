@@ -170,7 +170,8 @@ fn nodes_keep_two_neighbours_that_carry_purges_among_earlier_releases() {
     world.run(SECOND * 60);
     for index in [0, 10, 20, 30] {
         let neighbours = world.nodes[index].engine.as_ref().unwrap().neighbours();
-        let carriers = neighbours.iter().filter(|one| index_of(one.card.address).is_multiple_of(10));
+        let carriers =
+            neighbours.iter().filter(|one| index_of(one.card.address).is_multiple_of(10));
         assert!(carriers.count() >= 2, "node {index}");
     }
     world.set_authority(false);
