@@ -1,3 +1,5 @@
+//! What `sync` writes in place of the rules that its token does not allow.
+
 use super::*;
 use crate::wire::rules::document::rules_from_yaml_or_json;
 
