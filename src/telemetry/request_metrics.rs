@@ -307,11 +307,10 @@ impl RequestMetrics {
 }
 
 fn write_sticky(counts: &[Count; 3], out: &mut String) {
-    let name = "tradewind_sticky_requests_total";
-    declare(name, "counter", "Responses of targets under rules with a sticky cookie.", out);
-    for (result, count) in StickyResult::ALL.iter().zip(counts) {
-        out.push_str(&format!("{name}{{result=\"{}\"}} {}\n", result.as_str(), count.get()));
-    }
+    let labels = StickyResult::ALL.iter().map(|result| format!("result=\"{}\"", result.as_str()));
+    let samples = labels.zip(counts.iter().map(Count::get));
+    let help = "Responses of targets under rules with a sticky cookie.";
+    metric_text::samples("tradewind_sticky_requests_total", "counter", help, samples, out);
 }
 
 /// Writes the latencies and bytes of each target of these rules.

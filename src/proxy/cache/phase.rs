@@ -113,9 +113,10 @@ fn report(
     may_have_tags: bool,
     result: &mut Result<Response<ProxyBody>, Failure>,
 ) {
-    exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
     if status.hides_failure {
         exchange.recorder.cache_hid_failure();
+    } else {
+        exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
     }
     if let Ok(response) = result {
         if may_have_tags {

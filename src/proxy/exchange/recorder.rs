@@ -334,9 +334,7 @@ impl RequestRecorder {
 
     /// What the cache did with the request, and why it did not store the response.
     pub(crate) fn cache(&self, result: CacheResult, unstored: Option<&'static str>) {
-        let cache = &mut self.record.borrow_mut().cache;
-        let hides_failure = cache.is_some_and(|cache| cache.hides_failure);
-        *cache = Some(CacheUse { result, unstored, hides_failure });
+        self.record.borrow_mut().cache = Some(CacheUse { result, unstored, hides_failure: false });
     }
 
     /// The client gets a stale response because the targets have failed.

@@ -2,33 +2,23 @@
 
 use prost::Message;
 
+use super::fitting::{ENTRY_BYTES, fitting};
 use crate::model::cache_traffic::{CacheRequests, CacheSize, CacheSummary, RuleCacheTraffic};
 use crate::wire::error::WireError;
 use crate::wire::{field, proto};
 
 /// The room for rules. The first one is always sent.
 const RULES_BYTES: usize = 320;
-/// The tag and the length of an entry.
-const ENTRY_BYTES: usize = 3;
 
 /// The message, if it fits. Subtracts its size from the bytes that are `left`.
 pub(super) fn message(summary: &CacheSummary, left: &mut usize) -> Option<proto::CacheSummary> {
-    let mut message = proto::CacheSummary {
+    let message = proto::CacheSummary {
         total: Some(requests_message(&summary.total)),
-        rules: Vec::new(),
+        rules: fitting(summary.rules.iter().map(rule_message), RULES_BYTES.min(*left / 4)),
         bytes: summary.size.bytes,
         limit_bytes: summary.size.limit_bytes,
         entries: summary.size.entries,
     };
-    let room = RULES_BYTES.min(*left / 4);
-    let mut used = 0;
-    for rule in summary.rules.iter().map(rule_message) {
-        used += rule.encoded_len() + ENTRY_BYTES;
-        if used > room && !message.rules.is_empty() {
-            break;
-        }
-        message.rules.push(rule);
-    }
     *left = left.checked_sub(message.encoded_len() + 2 * ENTRY_BYTES)?;
     Some(message)
 }

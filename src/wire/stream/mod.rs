@@ -1,6 +1,7 @@
 //! The messages of the stream between a node and an orchestrator.
 
 mod cache_traffic_proto;
+mod fitting;
 pub(crate) mod follow_proto;
 pub(crate) mod follow_words;
 pub(crate) mod orchestrator_url;

@@ -3,8 +3,7 @@
 //! Each list has its own share of the room, and what does not fit is left out from its end. The
 //! first entry of a list is always sent. Causes of later releases are skipped.
 
-use prost::Message;
-
+use super::fitting::fitting;
 use crate::model::clients::{ClientSample, ClientSet, EMPTY_SLOT, SAMPLE_SLOTS};
 use crate::model::ids::RuleId;
 use crate::model::refusal::{
@@ -18,8 +17,6 @@ use crate::wire::{field, proto};
 const CAUSES_BYTES: usize = 200;
 const RULES_BYTES: usize = 440;
 const SITES_BYTES: usize = 200;
-/// The tag and the length of an entry.
-const ENTRY_BYTES: usize = 3;
 /// The room for the causes of one rule.
 const RULE_CAUSES_BYTES: usize = 160;
 
@@ -50,18 +47,6 @@ pub(super) fn read(message: &proto::RefusalSummary) -> Result<RefusalSummary, Wi
         sites: message.sites.iter().map(read_site).collect::<Result<_, _>>()?,
         has_more_sites: message.more_sites,
     })
-}
-
-fn fitting<M: Message>(entries: impl Iterator<Item = M>, room: usize) -> Vec<M> {
-    let (mut fitting, mut used) = (Vec::new(), 0);
-    for entry in entries {
-        used += entry.encoded_len() + ENTRY_BYTES;
-        if used > room && !fitting.is_empty() {
-            break;
-        }
-        fitting.push(entry);
-    }
-    fitting
 }
 
 fn refusals_message(refusals: &Refusals) -> proto::Refusals {
@@ -128,6 +113,8 @@ fn read_site(message: &proto::SiteTraffic) -> Result<(RuleId, SiteRequests), Wir
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
     use crate::wire::samples;
 

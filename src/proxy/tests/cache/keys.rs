@@ -79,10 +79,7 @@ fn what_a_trusted_proxy_states_counts_except_for_the_address() {
     assert_eq!(bed.hit("GET /", "x-forwarded-for: 192.0.2.2\r\n").text(), "0");
 }
 
-#[test]
-fn fields_that_the_rule_sets_count_except_for_the_address_of_the_client() {
-    let set = json!([{ "name": "x-tenant", "template": "{header.x-from}" },
-                     { "name": "x-client", "template": "{clientAddress}" }]);
+fn assert_keyed_by_x_from_and_not_by_address(set: &serde_json::Value) {
     let filters = json!([{ "cache": {} }, { "requestHeaders": { "set": set } }]);
     let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
     let setup = Setup { trusted_proxies, ..Setup::default() };
@@ -92,14 +89,16 @@ fn fields_that_the_rule_sets_count_except_for_the_address_of_the_client() {
 }
 
 #[test]
+fn fields_that_the_rule_sets_count_except_for_the_address_of_the_client() {
+    let set = json!([{ "name": "x-tenant", "template": "{header.x-from}" },
+                     { "name": "x-client", "template": "{clientAddress}" }]);
+    assert_keyed_by_x_from_and_not_by_address(&set);
+}
+
+#[test]
 fn only_the_address_is_left_out_of_a_template() {
     let set = json!([{ "name": "x-tenant", "template": "{header.x-from}@{clientAddress}" }]);
-    let filters = json!([{ "cache": {} }, { "requestHeaders": { "set": set } }]);
-    let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
-    let setup = Setup { trusted_proxies, ..Setup::default() };
-    let bed = CacheBed::set_up(&json!({ "filters": filters }), setup);
-    assert_apart(&bed, FRESH, &[("GET /", "x-from: a\r\n"), ("GET /", "x-from: b\r\n")]);
-    assert_eq!(bed.hit("GET /", "x-from: a\r\nx-forwarded-for: 192.0.2.2\r\n").text(), "0");
+    assert_keyed_by_x_from_and_not_by_address(&set);
 }
 
 #[test]
