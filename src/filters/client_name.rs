@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 /// An address or a network as it is; for anything else the beginning of its SHA-256 digest, which an
 /// operator can compare with that of a known key: `sha256:2bb80d53`.

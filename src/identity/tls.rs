@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, TrustAnchor, UnixTime,
 };
@@ -119,7 +119,7 @@ impl Configs {
         keys: &Arc<ArcSwap<Vec<PublicKey>>>,
         credentials: Option<Credentials>,
     ) -> Result<Configs, Error> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let authority = credentials.as_ref().and_then(|own| own.chain.get(1));
         let authority = authority.and_then(|one| webpki::anchor_from_trusted_cert(one).ok());
         let authorities = authority.iter();

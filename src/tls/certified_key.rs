@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 use webpki::EndEntityCert;
@@ -154,12 +154,12 @@ pub(crate) fn from_der(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<CertifiedKey, rustls::Error> {
-    CertifiedKey::from_der(chain, key, &ring::default_provider())
+    CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())
 }
 
 fn load(path: &Path, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, CertificateError> {
     let curve = unsupported_key_curve(&key);
-    let loaded = ring::default_provider().key_provider.load_private_key(key);
+    let loaded = aws_lc_rs::default_provider().key_provider.load_private_key(key);
     loaded.map_err(|_| CertificateError::UnsupportedKey(path.to_path_buf(), curve))
 }
 

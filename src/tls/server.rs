@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, ResolvesServerCert};
 use rustls::version::TLS13;
@@ -33,14 +33,14 @@ pub(crate) fn config(
         Port::Control(verifier) => verifier.clone(),
         Port::Tcp | Port::Quic => Arc::new(NoClientAuth),
     };
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(versions)?
         .with_client_cert_verifier(clients)
         .with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     if matches!(port, Port::Tcp | Port::Quic) {
         // Tickets can be resumed on every traffic thread, without a session cache.
-        config.ticketer = ring::Ticketer::new()?;
+        config.ticketer = aws_lc_rs::Ticketer::new()?;
     }
     Ok(config)
 }

@@ -130,7 +130,7 @@ mod tests {
     use std::time::Duration;
 
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-    use rustls::crypto::ring;
+    use rustls::crypto::aws_lc_rs;
 
     use super::*;
 
@@ -154,7 +154,7 @@ mod tests {
             all.into_iter().flat_map(|it| [(it, Some("shop.internal")), (it, None)])
         {
             let (own, other) = (self_signed(is_ca, name), self_signed(is_ca, name));
-            let provider = Arc::new(ring::default_provider());
+            let provider = Arc::new(aws_lc_rs::default_provider());
             let verifier =
                 PrivateCaVerifier::new(RootCertStore::empty(), vec![own.clone()], provider)
                     .unwrap();

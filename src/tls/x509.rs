@@ -64,13 +64,13 @@ impl<'a> X509<'a> {
         })
     }
 
-    /// The curve of the certificate's key, if ring does not support it.
+    /// The curve of the certificate's key, if the TLS library does not support it.
     pub(crate) fn unsupported_curve(&self) -> Option<&'static str> {
         unsupported_curve(self.0.public_key().algorithm.parameters.as_ref()?)
     }
 }
 
-/// The curve of a private key, if ring does not support it. PKCS #8 and SEC 1 both name the curve
+/// The curve of a private key, if the TLS library does not support it. PKCS #8 and SEC 1 both name the curve
 /// inside a constructed field of the key.
 pub(crate) fn unsupported_key_curve(key: &PrivateKeyDer<'_>) -> Option<&'static str> {
     let fields = elements(elements(key.secret_der()).next()?.data);

@@ -9,10 +9,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{KeyPair, RSA_PKCS1_SHA256, RsaKeyPair, RsaPublicKeyComponents};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use ring::rand::SystemRandom;
-use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair, RsaPublicKeyComponents};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
@@ -283,7 +283,7 @@ impl Issuer {
     }
 
     fn key_set(&self) -> String {
-        let public = RsaPublicKeyComponents::<Vec<u8>>::from(self.0.public());
+        let public = RsaPublicKeyComponents::<Vec<u8>>::from(self.0.public_key());
         let key = json!({
             "kty": "RSA",
             "use": "sig",
@@ -299,7 +299,7 @@ impl Issuer {
     fn bearer(&self, claims: &Value) -> String {
         let header = json!({ "alg": "RS256", "typ": "JWT", "kid": "first" });
         let message = format!("{}.{}", encode(&header), encode(claims));
-        let mut signature = vec![0; self.0.public().modulus_len()];
+        let mut signature = vec![0; self.0.public_modulus_len()];
         let random = SystemRandom::new();
         self.0.sign(&RSA_PKCS1_SHA256, &random, message.as_bytes(), &mut signature).unwrap();
         format!("Bearer {message}.{}", URL_SAFE_NO_PAD.encode(signature))

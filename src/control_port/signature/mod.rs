@@ -14,9 +14,9 @@ mod verifier;
 use std::fmt;
 use std::str::FromStr;
 
+use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ring::{digest, hmac};
 
 use crate::model::words::words;
 pub(crate) use signer::{Credentials, Signer};

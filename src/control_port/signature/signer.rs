@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
-use ring::hmac;
 
 use super::{
     ACCEPT_SIGNATURE, CONTENT_DIGEST, Covered, LABEL, PeerAuth, SIGNATURE, SIGNATURE_INPUT,

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::Request;
 use http::header::{HOST, HeaderMap, HeaderValue};
-use ring::hmac;
 
 use super::{
     CONTENT_DIGEST, Covered, LABEL, SIGNATURE, SIGNATURE_INPUT, content_digest, derive_key,

@@ -4,14 +4,14 @@
 //! the account. Here the key is one that the ledger has already, and the change can be repeated by any
 //! orchestrator.
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{Method, Request, Response};
 use instant_acme::{Account, Error, Key, Problem};
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 
@@ -111,7 +111,7 @@ async fn send(
 }
 
 fn key_pair(key: &AccountKey) -> Result<EcdsaKeyPair, Error> {
-    EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key.pkcs8()?, &SystemRandom::new())
+    EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key.pkcs8()?)
         .map_err(|_| Error::KeyRejected)
 }
 

@@ -4,6 +4,7 @@
 //! WebSocket, SPDY/3.1 of `kubectl exec`, `tcp` of `docker attach` and others pass. `h2c` never
 //! does: it would let a client send requests past the rules.
 
+use aws_lc_rs::digest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use h2::ext::Protocol;
@@ -13,7 +14,6 @@ use http::header::{
 };
 use http::{Method, Version, request, response};
 use http_body::Body;
-use ring::digest;
 
 use crate::proxy::transport::client_body::ClientBody;
 use crate::proxy::transport::header_presence::HeaderPresence;

@@ -3,14 +3,14 @@
 //! Invariant: a token can only choose among the algorithms for the key's own type, and not even among
 //! those if the key states one.
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::signature::{
+use aws_lc_rs::signature::{
     self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 
-/// RFC 7518, section 3.3, forbids RSA keys below 2048 bits, and `ring` verifies nothing with them.
+/// RFC 7518, section 3.3, forbids RSA keys below 2048 bits, and `aws-lc-rs` verifies nothing with them.
 const MIN_MODULUS_BYTES: usize = 256;
 
 /// A key for signatures.
@@ -22,7 +22,7 @@ pub(super) struct PublicKey {
     material: Material,
 }
 
-/// The numbers of a key, as `ring` reads them. Points of P-256 and P-384 are uncompressed.
+/// The numbers of a key, as `aws-lc-rs` reads them. Points of P-256 and P-384 are uncompressed.
 #[derive(Debug)]
 enum Material {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),

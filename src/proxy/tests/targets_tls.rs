@@ -96,7 +96,7 @@ impl Origin {
 }
 
 fn serving(certificate: &Path, asking: Option<&Path>, alpn: &[&str]) -> ServerConfig {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone());
     let builder = builder.with_safe_default_protocol_versions().unwrap();
     let builder = match asking {
@@ -157,7 +157,7 @@ fn a_device_without_names_in_its_certificate_is_accepted_only_with_its_key() {
     let version1 = PathBuf::from("tests/data/certificates/version1.pem");
     write(directory.path(), "other.pem", &[], false);
     let other = directory.path().join("other.pem");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
         for (configured, shown, key, expected) in [
             (&nameless, &nameless, &nameless, 200),

@@ -88,7 +88,7 @@ pub(super) fn client(roots: &[CertificateDer<'static>], alpn: &[&str]) -> Arc<Cl
     for root in roots {
         store.add(root.clone()).unwrap();
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().unwrap();
     let mut config = builder.with_root_certificates(store).with_no_client_auth();

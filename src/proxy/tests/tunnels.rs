@@ -260,7 +260,8 @@ pub(super) fn agreement(head: &str) -> String {
     use base64::engine::general_purpose::STANDARD;
     let suffix = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
     let text = format!("{}{suffix}", field(head, "sec-websocket-key").unwrap_or_default());
-    let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes());
+    let digest =
+        aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes());
     let proof = if head.contains("/liar") { "lies".into() } else { STANDARD.encode(digest) };
     format!(
         "HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: websocket\r\n\

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use base64::engine::general_purpose::{STANDARD, URL_SAFE};
-use ring::rand::SystemRandom;
-use ring::signature::{
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{
     self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaEncoding, RsaKeyPair, RsaPublicKeyComponents,
 };
+use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::json;
@@ -19,7 +19,7 @@ fn rsa_key() -> (RsaKeyPair, RsaPublicKeyComponents<Vec<u8>>) {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/jwt/issuer.pem");
     let der = PrivatePkcs8KeyDer::from_pem_file(path).unwrap();
     let key = RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).unwrap();
-    let public = key.public().into();
+    let public = key.public_key().into();
     (key, public)
 }
 
@@ -93,7 +93,7 @@ fn a_curve_verifies_only_its_own_algorithm() {
         ("P-384", &signature::ECDSA_P384_SHA384_FIXED_SIGNING, "ES384", "ES256"),
     ] {
         let document = EcdsaKeyPair::generate_pkcs8(signing, &random).unwrap();
-        let key = EcdsaKeyPair::from_pkcs8(signing, document.as_ref(), &random).unwrap();
+        let key = EcdsaKeyPair::from_pkcs8(signing, document.as_ref()).unwrap();
         let point = &key.public_key().as_ref()[1..];
         let (x, y) = point.split_at(point.len() / 2);
         let jwk =

@@ -16,9 +16,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use aws_lc_rs::aead::quic::{AES_128, HeaderProtectionKey};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, UdpPoller};
-use ring::aead::quic::{AES_128, HeaderProtectionKey};
 
 use super::hand_over::Bridge;
 

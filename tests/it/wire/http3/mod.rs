@@ -43,7 +43,7 @@ impl Translator {
 fn endpoint(certificate: CertificateDer<'static>) -> Endpoint {
     let mut roots = RootCertStore::empty();
     roots.add(certificate).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let tls = rustls::ClientConfig::builder_with_provider(provider);
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     let mut tls = tls.with_no_client_auth();
