@@ -1,27 +1,40 @@
 #!/usr/bin/env python3
-"""Instructions that a node spends on one small request, counted by callgrind.
+"""Instructions that a node spends on one small request, counted by callgrind (needs valgrind).
 
-    benches/instructions.py target/dist/tradewind [ANOTHER…]     needs valgrind
-    benches/instructions.py --filters target/dist/tradewind      what each filter of a rule adds
+    benches/instructions.py BINARY [ANOTHER…]     compare binaries of the same build profile
+    benches/instructions.py --nginx BINARY        nginx first, set up as for `tradewind bench`
+    benches/instructions.py --filters BINARY      what each filter of a rule adds
+    benches/instructions.py --keep DIR BINARY     keeps the profiles, for callgrind_annotate
+    benches/instructions.py --check BINARY        fails at 3 % over benches/instructions.toml
 
-64 kept connections, answers of 1 KiB, one target, one traffic thread. Each binary runs twice, with
-few requests and with many: the difference leaves out the start. Two runs of one binary differ by
-less than 1 %, whatever else the machine does; compare binaries of the same build profile.
+64 kept connections, responses of 1 KiB, one target, one traffic thread. Only that thread is
+counted, after a warm-up, because the work of the others depends on time and not on requests. The
+proxy is stopped while the 64 requests or responses of a round are sent to it. It therefore always
+finds a full batch, whatever else the machine does.
 """
 
+import argparse
+import contextlib
 import os
+import pathlib
+import platform
 import re
+import select
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import time
+import tomllib
 import urllib.request
 
 CONNECTIONS = 64
-FEW, MANY = 100, 500  # requests on each connection
+WARM_UP_ROUNDS, COUNTED_ROUNDS = 50, 50  # each with one request on every connection
+TIMEOUT_SECONDS = 120
+MAX_GROWTH = 0.03
+REPOSITORY = pathlib.Path(__file__).resolve().parent.parent
+RECORD = "benches/instructions.toml"
 REQUEST = (b"GET /items/7?page=2 HTTP/1.1\r\nHost: shop.example\r\nUser-Agent: instructions\r\n"
            b"Accept: */*\r\nAccept-Encoding: identity\r\nCookie: session=0123456789abcdef\r\n\r\n")
 ANSWER = (b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nCache-Control: no-store\r\n"
@@ -34,98 +47,202 @@ def free_port():
         return probe.getsockname()[1]
 
 
-def origin():
-    listener = socket.create_server(("127.0.0.1", 0), backlog=256)
+class Origin:
+    """A target that collects requests, so that the caller decides when they are answered."""
 
-    def serve(stream):
-        held = b""
-        while data := stream.recv(65536):
-            held += data
-            while b"\r\n\r\n" in held:
-                held = held.split(b"\r\n\r\n", 1)[1]
-                stream.sendall(ANSWER)
+    def __init__(self):
+        self.listener = socket.create_server(("127.0.0.1", 0), backlog=256)
+        self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        self.held = {}
 
-    def accept():
-        while True:
-            stream, _ = listener.accept()
-            threading.Thread(target=serve, args=(stream,), daemon=True).start()
+    def requests(self, count):
+        """Waits for this many requests, and returns their connections."""
+        waiting = []
+        while len(waiting) < count:
+            ready, _, _ = select.select([self.listener, *self.held], [], [], TIMEOUT_SECONDS)
+            assert ready, f"only {len(waiting)} of {count} requests reached the target"
+            for stream in ready:
+                if stream is self.listener:
+                    self.held[stream.accept()[0]] = b""
+                elif data := stream.recv(65536):
+                    *heads, self.held[stream] = (self.held[stream] + data).split(b"\r\n\r\n")
+                    waiting += [stream] * len(heads)
+                else:
+                    del self.held[stream]
+                    stream.close()
+        return waiting
 
-    threading.Thread(target=accept, daemon=True).start()
-    return listener.getsockname()[1]
+
+def send_at_once(proxy, streams, data):
+    proxy.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, proxy.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+    for stream in streams:
+        stream.sendall(data)
+    proxy.send_signal(signal.SIGCONT)
 
 
-def ask(port, times):
-    clients = [socket.create_connection(("127.0.0.1", port)) for _ in range(CONNECTIONS)]
-    request = REQUEST
-    for _ in range(times):
-        for client in clients:
-            client.sendall(request)
+def ask(proxy, clients, origin, request, rounds):
+    """Returns the request with the sticky cookie, if the proxy has set one."""
+    for _ in range(rounds):
+        send_at_once(proxy, clients, request)
+        send_at_once(proxy, origin.requests(len(clients)), ANSWER)
         for client in clients:
             answer = b""
             while not answer.endswith(b"x" * 1024):
                 data = client.recv(65536)
-                assert data, answer
                 answer += data
-            assert answer.startswith(b"HTTP/1.1 200 "), answer
+                assert data and answer.startswith(b"HTTP/1.1 200 "), answer
             if sticky := re.search(rb"set-cookie: ([^;]+)", answer):
                 request = REQUEST.replace(b"Cookie: ", b"Cookie: " + sticky[1] + b"; ")
-    for client in clients:
-        client.close()
+    return request
 
 
-def instructions(binary, target, times, folder, more=""):
-    traffic, peer = free_port(), free_port()
-    rules = os.path.join(folder, "rules.yaml")
+def node(binary, more=""):
+    """Returns a function that writes a node's rules, and returns its command and readiness check."""
     own, site = more if isinstance(more, tuple) else (more, "")
-    with open(rules, "w") as file:
-        file.write(f"id: shop\ndata:\n  targets: [{{ url: 'http://127.0.0.1:{target}' }}]\n{own}")
+
+    def prepare(folder, port, origin):
+        rules = f"id: shop\ndata:\n  targets: [{{ url: 'http://{origin}' }}]\n{own}"
         if site:
-            file.write(f"---\nid: site\ndata:\n  site: {{}}\n{site}")
-    with tempfile.TemporaryDirectory(dir=folder) as data, open(f"{folder}/log", "w") as log:
-        node = subprocess.Popen(
-            ["valgrind", "--tool=callgrind", f"--callgrind-out-file={data}/out", binary, "node",
-             "--id", "counted", "--listen", f"127.0.0.1:{traffic}", "--peer-listen",
-             f"127.0.0.1:{peer}", "--data", f"{data}/node", "--rules", rules, "--access-log", "off",
-             "--traffic-threads", "1"], stdout=log, stderr=log)
+            rules += f"---\nid: site\ndata:\n  site: {{}}\n{site}"
+        (folder / "rules.yaml").write_text(rules)
+        peer = f"127.0.0.1:{free_port()}"
+        command = [binary, "node", "--id", "counted", "--listen", f"127.0.0.1:{port}",
+                   "--peer-listen", peer, "--data", folder / "node", "--rules",
+                   folder / "rules.yaml", "--access-log", "off", "--traffic-threads", "1"]
+        return command, lambda: urllib.request.urlopen(f"http://{peer}/readyz", timeout=5).close()
+
+    return prepare
+
+
+def nginx(folder, port, origin):
+    """Like the result of `node`, for the nginx of `tradewind bench` as a single process."""
+    subprocess.run(
+        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+         "-subj", "/CN=localhost", "-keyout", folder / "key", "-out", folder / "certificate"],
+        check=True, capture_output=True)
+    values = {"dir": folder, "origin": origin, "key": folder / "key",
+              "certificate": folder / "certificate", "listen": f"127.0.0.1:{port}"}
+
+    def fill(text):
+        # Any other port of the file gets no requests.
+        text = re.sub(r"\{\w+_listen\}", lambda _: f"127.0.0.1:{free_port()}", text)
+        return re.sub(r"\{(\w+)\}", lambda found: str(values[found[1]]), text)
+
+    peer = tomllib.loads((REPOSITORY / "src/lab/bench/peers/nginx.toml").read_text())
+    for name, text in peer["files"].items():
+        (folder / name).write_text(fill(text))
+    command = [*map(fill, peer["command"]), "-g", "master_process off;"]
+    return command, lambda: socket.create_connection(("127.0.0.1", port)).close()
+
+
+def wait_until(ready, proxy):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while proxy.poll() is None and time.monotonic() < deadline:
+        with contextlib.suppress(OSError):
+            return ready()
+        time.sleep(0.1)
+    raise AssertionError("the proxy did not start")
+
+
+def total(profile):
+    return int(re.search(rb"^totals: (\d+)", profile, re.M)[1])
+
+
+def each_request(prepare, name, keep):
+    """Counts one proxy. Its profile, of the counted rounds only, is copied to the folder `keep`."""
+    origin, port = Origin(), free_port()
+    with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as stack:
+        folder = pathlib.Path(temporary)
+        command, ready = prepare(folder, port, origin.address)
+        log = stack.enter_context(open(folder / "log", "w"))
+        vgdb = f"--vgdb-prefix={folder}/vgdb"
+        proxy = subprocess.Popen(
+            ["valgrind", "--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes",
+             f"--callgrind-out-file={folder}/out", vgdb, *command], stdout=log, stderr=log)
+
+        def callgrind(order):
+            subprocess.run(["vgdb", vgdb, f"--pid={proxy.pid}", order], check=True,
+                           capture_output=True, timeout=TIMEOUT_SECONDS)
+
         try:
-            for _ in range(600):
-                try:
-                    urllib.request.urlopen(f"http://127.0.0.1:{peer}/readyz", timeout=5).close()
-                    break
-                except OSError:
-                    time.sleep(0.1)
-            ask(traffic, times)
+            wait_until(ready, proxy)
+            clients = [
+                stack.enter_context(socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS))
+                for _ in range(CONNECTIONS)]
+            request = ask(proxy, clients, origin, REQUEST, WARM_UP_ROUNDS)
+            callgrind("instrumentation on")
+            ask(proxy, clients, origin, request, COUNTED_ROUNDS)
+            callgrind("dump")
+        except Exception:
+            print((folder / "log").read_text(), file=sys.stderr)
+            raise
         finally:
-            node.send_signal(signal.SIGTERM)
-            node.wait()
-    with open(f"{folder}/log") as log:
-        return int(re.search(r"Collected : (\d+)", log.read())[1])
+            proxy.kill()
+            proxy.wait()
+        profile = max((file.read_bytes() for file in folder.glob("out.1-*")), key=total)
+    if keep:
+        keep.mkdir(parents=True, exist_ok=True)
+        (keep / f"callgrind.{re.sub(r'[^A-Za-z0-9]+', '-', name).strip('-')}").write_bytes(profile)
+    return total(profile) / (COUNTED_ROUNDS * CONNECTIONS)
 
 
-def each_request(binary, target, folder, more=""):
-    few, many = (instructions(binary, target, times, folder, more) for times in (FEW, MANY))
-    return (many - few) / ((MANY - FEW) * CONNECTIONS)
-
-
-def filters(binary):
+def filters(binary, only, keep):
     """Prints how many instructions each filter adds to a request that it lets pass."""
-    target = origin()
-    with tempfile.TemporaryDirectory() as folder:
-        bare = each_request(binary, target, folder)
-        print(f"no filter: {bare:,.0f} instructions a request", flush=True)
-        for name, more in FILTERS.items():
-            added = each_request(binary, target, folder, more) - bare
+    bare = each_request(node(binary), "no filter", keep)
+    print(f"no filter: {bare:,.0f} instructions a request", flush=True)
+    for name, more in FILTERS.items():
+        if re.search(only, name):
+            added = each_request(node(binary, more), name, keep) - bare
             print(f"{name}: {added:+,.0f}, {100 * added / bare:+.1f} %", flush=True)
 
 
-def main(binaries):
-    target = origin()
-    with tempfile.TemporaryDirectory() as folder:
-        first = None
-        for binary in binaries:
-            each = each_request(binary, target, folder)
-            first = first or each
-            print(f"{binary}: {each:,.0f} instructions a request, {each / first:.3f}", flush=True)
+def compare(proxies, keep):
+    first = None
+    for name, prepare in proxies:
+        each = each_request(prepare, name, keep)
+        first = first or each
+        print(f"{name}: {each:,.0f} instructions a request, {each / first:.3f}", flush=True)
+
+
+def check(binary, keep):
+    """Fails if the binary needs more instructions than the recorded figure allows."""
+    machine = platform.machine()
+    recorded = tomllib.loads((REPOSITORY / RECORD).read_text()).get(machine)
+    each = round(each_request(node(binary), binary, keep))
+    how = f"write `{machine} = {each}` in {RECORD}"
+    if recorded is None:
+        sys.exit(f"{each:,} instructions a request, but {machine} has no recorded figure: {how}.")
+    growth = each / recorded - 1
+    print(f"{each:,} instructions a request, {100 * growth:+.1f} % against the recorded {recorded:,}")
+    if growth > MAX_GROWTH:
+        sys.exit(f"That is more than {100 * MAX_GROWTH:.0f} %. Find the cause with --keep and "
+                 f"callgrind_annotate. If the cost is intended, {how}.")
+    if growth < -MAX_GROWTH:
+        print(f"To keep this gain, {how}.")
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binaries", nargs="*", metavar="BINARY")
+    parser.add_argument("--keep", type=pathlib.Path, metavar="DIR")
+    parser.add_argument("--only", default="", metavar="REGEX", help="selects among --filters")
+    mode = parser.add_mutually_exclusive_group()
+    for flag in ("--nginx", "--filters", "--check"):
+        mode.add_argument(flag, action="store_true")
+    arguments = parser.parse_args()
+    if (arguments.filters or arguments.check) and len(arguments.binaries) != 1:
+        parser.error("--filters and --check take one binary")
+    if arguments.filters:
+        filters(arguments.binaries[0], arguments.only, arguments.keep)
+    elif arguments.check:
+        check(arguments.binaries[0], arguments.keep)
+    elif arguments.binaries or arguments.nginx:
+        peers = [("nginx", nginx)] if arguments.nginx else []
+        compare(peers + [(binary, node(binary)) for binary in arguments.binaries], arguments.keep)
+    else:
+        parser.error("name a binary")
 
 
 def rule_filter(filter):
@@ -155,9 +272,4 @@ FILTERS = {
 }
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2:
-        sys.exit(__doc__)
-    if sys.argv[1] == "--filters":
-        filters(*sys.argv[2:])
-    else:
-        main(sys.argv[1:])
+    main()
