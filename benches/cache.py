@@ -21,6 +21,8 @@ from pathlib import Path
 ROUNDS = 9
 SECONDS = 2
 SIZES = {"1 KiB": 1 << 10, "100 KiB": 100 << 10}
+# Varnish loads its compiled configuration from there, which some systems forbid.
+TMPFS = None if os.statvfs("/dev/shm").f_flag & os.ST_NOEXEC else "/dev/shm"
 
 Proxy = tuple["subprocess.Popen[bytes]", int]
 
@@ -66,14 +68,21 @@ def nginx(folder: Path, name: str, settings: str, server: str) -> Proxy:
 
 
 def caching_nginx(folder: Path, origin: int) -> Proxy:
-    """With what its documentation recommends for serving files: sendfile and open_file_cache."""
-    settings = f"""access_log off; sendfile on; tcp_nopush on; open_file_cache max=1000;
-        proxy_cache_path {folder}/cache keys_zone=pages:1m use_temp_path=off;"""
+    """With what its documentation recommends for serving files."""
+    settings = f"""access_log off;
+        # The kernel sends the body from the cache file, in the same packets as the head.
+        sendfile on; tcp_nopush on;
+        # Cache files stay open between hits.
+        open_file_cache max=1000;
+        # A response is written directly to the cache's folder, and is read in large parts.
+        proxy_cache_path {folder}/cache keys_zone=pages:1m use_temp_path=off;
+        proxy_buffers 8 32k; proxy_buffer_size 8k;"""
     server = f"location / {{ proxy_pass http://127.0.0.1:{origin}; proxy_cache pages; }}"
     return nginx(folder, "proxy", settings, server)
 
 
 def varnish(folder: Path, origin: int) -> Proxy:
+    """With objects in memory. Its manual asks for a `folder` on tmpfs, since it always logs there."""
     port = free_port()
     command = ["varnishd", "-F", "-j", "none", "-n", f"{folder}/varnish", "-T", "none",
                "-a", f"127.0.0.1:{port}", "-b", f"127.0.0.1:{origin}", "-s", "malloc,64m"]
@@ -126,7 +135,7 @@ def compare(proxies: dict[str, Proxy], origin_log: Path) -> None:
 def main(binary: str) -> None:
     os.environ["PATH"] += ":/usr/sbin"
     running: dict[str, Proxy] = {}
-    with tempfile.TemporaryDirectory() as name:
+    with tempfile.TemporaryDirectory() as name, tempfile.TemporaryDirectory(dir=TMPFS) as in_memory:
         folder = Path(name)
         folder.chmod(0o755)
         for size in SIZES.values():
@@ -138,7 +147,7 @@ def main(binary: str) -> None:
             origin = running["origin"][1]
             running["nginx"] = caching_nginx(folder, origin)
             if shutil.which("varnishd"):
-                running["Varnish"] = varnish(folder, origin)
+                running["Varnish"] = varnish(Path(in_memory), origin)
             running["Tradewind"] = tradewind(binary, folder, origin)
             time.sleep(1)
             compare({name: proxy for name, proxy in running.items() if name != "origin"}, log)

@@ -73,9 +73,13 @@ def main(binary):
 worker_processes 1; daemon off; pid {folder}/pid; error_log stderr crit;
 events {{ worker_connections 1024; }}
 http {{
-  access_log off; keepalive_requests 1000000000;
+  access_log off;
+  # Connections to clients and targets are kept. By default, they end after 1,000 requests.
+  keepalive_requests 1000000000;
   upstream origin {{ server 127.0.0.1:{origin}; keepalive 256; keepalive_requests 1000000000; }}
   upstream calls {{ server 127.0.0.1:{calls}; keepalive 256; keepalive_requests 1000000000; }}
+  # A response is read in large parts and never goes to a file.
+  proxy_buffers 8 32k; proxy_buffer_size 8k; proxy_max_temp_file_size 0; grpc_buffer_size 8k;
   server {{ listen 127.0.0.1:{listen["nginx"]} http2; location / {{
     proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection ""; }} }}
   server {{ listen 127.0.0.1:{listen["nginx calls"]} http2; location / {{

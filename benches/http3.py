@@ -40,8 +40,16 @@ def caddy_beside(folder, chain, key, origin):
     storage file_system {folder}/caddy
 }}
 https://localhost:{port} {{
+    bind 127.0.0.1
     tls {chain} {key}
-    reverse_proxy 127.0.0.1:{origin}
+    reverse_proxy 127.0.0.1:{origin} {{
+        transport http {{
+            # The default of 32 is less than the number of streams, so connections would be reopened.
+            keepalive_idle_conns_per_host 1024
+            # Caddy does not ask the origin for gzip on its own, and neither does the node.
+            compression off
+        }}
+    }}
 }}
 """)
     process = subprocess.Popen(
