@@ -120,12 +120,24 @@ impl Load {
 
     /// Sends requests, and notes what became of them.
     pub(crate) async fn measure(self, clients: Arc<Clients>) -> Outcome {
+        self.time(move |number| {
+            let clients = clients.clone();
+            async move { clients.ask(number, |_| ()).await.is_ok() }
+        })
+        .await
+    }
+
+    /// Times operations, each of which gets its number and returns whether it succeeded.
+    pub(crate) async fn time<F>(self, act: impl Fn(usize) -> F + Send + Sync + 'static) -> Outcome
+    where
+        F: Future<Output = bool> + Send + 'static,
+    {
         let (begun, samples) = (Instant::now(), Arc::new(Mutex::new(Vec::new())));
         let noted = samples.clone();
         self.drive(move |number, since| {
-            let (clients, noted) = (clients.clone(), noted.clone());
+            let (operation, noted) = (act(number), noted.clone());
             async move {
-                let good = clients.ask(number, |_| ()).await.is_ok();
+                let good = operation.await;
                 let ms = since.elapsed().as_secs_f64() * 1e3;
                 let due = since.duration_since(begun);
                 lock(&noted).push(Sample { due, ms, good });

@@ -226,6 +226,42 @@ fn a_push_is_measured_at_a_node_and_through_the_orchestrator() {
     assert!(rows.iter().flatten().all(|figure| *figure > 0.0), "{said}");
 }
 
+/// Measures the site at this program, and at a copy of its description with one text replaced.
+fn measure_site_beside_copy(text: &str, replacement: &str) -> std::process::Output {
+    let shown = ok(&["bench", "proxy", "--show-config"]);
+    let (_, ours) = shown.split("### ").nth(1).unwrap().split_once('\n').unwrap();
+    assert!(ours.contains(text), "{ours}");
+    let program = format!("{:?},", binary().get_program());
+    let copy = ours.replace("\"tradewind\",", &program).replace("\"tradewind\"", "'copy'");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, copy.replace(text, replacement)).unwrap();
+    let file = file.path().to_str().unwrap();
+    let site = ["bench", "proxy", "--work", "site", "--requests", "80", "--rounds", "1"];
+    run(&[&site[..], &["--connections", "2", "--peer", "copy", "--peer-file", file]].concat())
+}
+
+#[test]
+fn the_site_is_measured_only_at_proxies_that_do_all_its_work() {
+    let output = measure_site_beside_copy("One traffic thread", "A copy");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    for name in ["tradewind", "copy"] {
+        let lines: Vec<&str> = said.lines().filter(|line| line.starts_with(name)).collect();
+        assert!(lines[0].ends_with(" 0"), "no request failed: {said}");
+        assert!(lines[2].contains("bytes of bodies per page view"), "{said}");
+    }
+    for (text, replacement, reason) in [
+        ("[gzip]", "[zstd]", "the coding is zstd instead of gzip"),
+        ("security: true", "remove: [server]", "strict-transport-security is missing"),
+        ("1000000/s", "1/day", "429"),
+    ] {
+        let output = measure_site_beside_copy(text, replacement);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success(), "{replacement}");
+        assert!(said.contains("copy: /shop/") && said.contains(reason), "{said}");
+    }
+}
+
 #[test]
 fn the_binary_contains_the_settings_of_its_allocator() {
     let output = binary().arg("version").env("_RJEM_MALLOC_CONF", "confirm_conf:true").output();

@@ -8,9 +8,9 @@ use super::changes::{self, ChangesArguments};
 use super::latency::command::{self as latency, LatencyArguments};
 use super::machine::load;
 use super::page::{self, PageArguments};
-use super::proxy::{self, ProxyArguments};
+use super::proxy_arguments::ProxyArguments;
 use super::soak::{self, SoakArguments};
-use super::{fleet, origin, push};
+use super::{fleet, origin, proxy, push};
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::run_control;
@@ -66,6 +66,11 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
     logs::begin("error");
     if let BenchCommand::Origin { listen, size } = command {
         return origin::alone(listen, size).map_err(as_failure);
+    }
+    if let BenchCommand::Proxy(arguments) = &command
+        && arguments.show_config
+    {
+        return proxy::show_config(arguments).map_err(as_failure);
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     say!("machine    {cores} cores, load {}", load());

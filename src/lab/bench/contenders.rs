@@ -7,12 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::ValueEnum;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 
 use super::certificate::{Identity, NAME};
 use super::machine::on_the_first;
 use super::peers::{Description, Peer, rule};
+use super::site::browsers::Browsers;
 use crate::console::output::say;
-use crate::lab::load::{AnyError, Clients, Requests, request};
+use crate::lab::load::{AnyError, Clients, Load, Outcome, Requests, request};
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -27,14 +30,17 @@ pub(super) enum Work {
     Random,
     /// Answers of 100 KiB
     Large,
-    /// Uploads of 1 MiB
+    /// Uploads of 1 MiB; ratios refer to HAProxy
     Upload,
     /// A connection for each request
     Connect,
-    /// Requests over kept TLS connections (1.3, AES-128-GCM, P-256)
+    /// Requests over kept TLS connections (1.3, AES-128-GCM, X25519, a P-256 certificate)
     Tls,
     /// A connection with a full TLS handshake for each request
     Handshake,
+    /// Page views of browsers over TLS and HTTP/2, with gzip, security headers, a rate limit and
+    /// the access log
+    Site,
     /// Memory per connection that has nothing to do
     Idle,
     /// Tradewind only: keepalive with few and with many rules, matched by host and by path
@@ -43,26 +49,66 @@ pub(super) enum Work {
     Log,
 }
 
+impl Work {
+    /// Whether other proxies take part, as opposed to variants of this program.
+    pub(super) fn compares_proxies(self) -> bool {
+        !matches!(self, Work::Rules | Work::Log)
+    }
+}
+
+/// What the contenders of a work are started with.
+pub(super) struct Setup<'a> {
+    pub(super) origin: SocketAddr,
+    /// Bytes of the origin's responses.
+    pub(super) size: usize,
+    pub(super) connections: usize,
+    /// Numbers of rules, for `Work::Rules`.
+    pub(super) rules: &'a [usize],
+    pub(super) proxies: &'a [Description],
+}
+
 /// A proxy, and its clients.
 pub(super) struct Contender {
     pub(super) name: String,
     pub(super) peer: Peer,
     pub(super) clients: Arc<Clients>,
+    /// In `Work::Site`, these send the measured requests.
+    pub(super) browsers: Option<Arc<Browsers>>,
+}
+
+impl Contender {
+    fn new(name: &str, peer: Peer, at: SocketAddr, requests: &Requests) -> Contender {
+        let clients = Clients::new(at, requests);
+        Contender { name: name.to_string(), peer, clients, browsers: None }
+    }
+
+    /// Begins to send requests from the threads of `runtime`.
+    pub(super) fn send(&self, load: Load, runtime: &Handle) -> JoinHandle<Result<Outcome, String>> {
+        let (clients, browsers) = (self.clients.clone(), self.browsers.clone());
+        let name = self.name.clone();
+        runtime.spawn(async move {
+            match browsers {
+                Some(browsers) => {
+                    browsers.measure(load).await.map_err(|it| format!("{name}: {it}"))
+                }
+                None => Ok(load.measure(clients).await),
+            }
+        })
+    }
 }
 
 /// Starts those of a work, on a processor of their own, and waits until each has answered.
 pub(super) async fn start(
     work: Work,
     directory: &Path,
-    (origin, size): (SocketAddr, usize),
-    rules: &[usize],
-    others: &[Description],
+    setup: &Setup<'_>,
 ) -> Result<Vec<Contender>, AnyError> {
-    let usual = Requests::get(NAME, "/", Some(size));
+    let usual = Requests::get(NAME, "/", Some(setup.size));
     let started = on_the_first(|| match work {
-        Work::Rules => with_rules(directory, origin, rules, &usual),
-        Work::Log => with_logs(directory, origin, &usual),
-        _ => with_others(work, directory, origin, others, usual),
+        Work::Rules => with_rules(directory, setup.origin, setup.rules, &usual),
+        Work::Log => with_logs(directory, setup.origin, &usual),
+        Work::Site => with_site(directory, setup, &usual),
+        _ => with_proxies(work, directory, setup, usual),
     })?;
     for contender in &started {
         contender.peer.process.answers(&contender.clients).await?;
@@ -70,12 +116,11 @@ pub(super) async fn start(
     Ok(started)
 }
 
-/// Ours first, then the others.
-fn with_others(
+/// All proxies, with the requests of a work.
+fn with_proxies(
     work: Work,
     directory: &Path,
-    origin: SocketAddr,
-    others: &[Description],
+    setup: &Setup<'_>,
     mut requests: Requests,
 ) -> Result<Vec<Contender>, AnyError> {
     if work == Work::Upload {
@@ -85,18 +130,39 @@ fn with_others(
         requests.tls = Some(Identity::within(directory)?.clients()?);
     }
     requests.fresh = matches!(work, Work::Connect | Work::Handshake);
-    let mut peers = vec![("tradewind", Peer::ours(directory, origin)?)];
-    for other in others {
-        peers.push((&other.name, other.start(directory, &[origin])?));
-    }
-    let contender = |(name, peer): (&str, Peer)| {
-        let at = if requests.tls.is_some() { peer.tls } else { Some(peer.at) };
-        if at.is_none() {
-            say!("{name:11}its description has no address for TLS: SKIPPED");
+    let mut contenders = Vec::new();
+    for proxy in setup.proxies {
+        let peer = proxy.start(directory, &[setup.origin])?;
+        match if requests.tls.is_some() { peer.tls } else { Some(peer.at) } {
+            Some(at) => contenders.push(Contender::new(&proxy.name, peer, at, &requests)),
+            None => say!("{:11}its description has no address for TLS: SKIPPED", proxy.name),
         }
-        Some(Contender { name: name.to_string(), clients: Clients::new(at?, &requests), peer })
-    };
-    Ok(peers.into_iter().filter_map(contender).collect())
+    }
+    Ok(contenders)
+}
+
+/// The proxies that can do all the work of the site, with browsers as their clients.
+fn with_site(
+    directory: &Path,
+    setup: &Setup<'_>,
+    usual: &Requests,
+) -> Result<Vec<Contender>, AnyError> {
+    let tls = Identity::within(directory)?.clients()?;
+    let probe = Requests { tls: Some(tls.clone()), ..usual.clone() };
+    let mut contenders = Vec::new();
+    for proxy in setup.proxies {
+        let name = &proxy.name;
+        if !proxy.has_site() {
+            say!("{name:11}has no settings for the site (see --show-config): SKIPPED");
+            continue;
+        }
+        let peer = proxy.start_site(directory, setup.origin)?;
+        let at = peer.tls.ok_or_else(|| format!("{name} has a site, but no address for TLS"))?;
+        let browsers = Browsers::new(at, &tls, setup.connections, &proxy.access_log(directory))?;
+        let browsers = Some(Arc::new(browsers));
+        contenders.push(Contender { browsers, ..Contender::new(name, peer, at, &probe) });
+    }
+    Ok(contenders)
 }
 
 /// For each of these numbers of rules a node whose rules differ by host, and one whose rules differ
@@ -122,9 +188,8 @@ fn with_rules(
                 let own = directory.join(format!("{by}-{count}-{met}"));
                 let (peer, _) = Peer::node(None, &own, &text, &["--access-log", "off"])?;
                 let of = if met == *count { String::new() } else { format!("{met} of ") };
-                let (name, clients) =
-                    (format!("{of}{count} {by}"), Clients::new(peer.at, &requests));
-                contenders.push(Contender { name, peer, clients });
+                let at = peer.at;
+                contenders.push(Contender::new(&format!("{of}{count} {by}"), peer, at, &requests));
             }
         }
     }
@@ -162,7 +227,8 @@ fn with_logs(
     let start = |(number, (name, to)): (usize, (&str, &str))| {
         let (own, rule) = (directory.join(number.to_string()), rule("bench", "", &[origin]));
         let (peer, _) = Peer::node(None, &own, &rule, &["--access-log", to])?;
-        Ok(Contender { name: name.to_string(), clients: Clients::new(peer.at, requests), peer })
+        let at = peer.at;
+        Ok(Contender::new(name, peer, at, requests))
     };
     logs.into_iter().enumerate().map(start).collect()
 }

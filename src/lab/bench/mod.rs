@@ -14,7 +14,9 @@ mod push;
 mod soak;
 
 mod contenders;
+mod proxy_arguments;
 mod rounds;
+mod site;
 
 mod certificate;
 mod followers;

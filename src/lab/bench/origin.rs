@@ -1,5 +1,6 @@
 //! A fast origin for measurements: answers every request with the same bytes, or as many as the
-//! request names (`/?bytes=N`), and returns what comes over a WebSocket.
+//! request names (`/?bytes=N`), and returns what comes over a WebSocket. It also has the files of
+//! `--work site`.
 //!
 //! Part of the measuring process, or a process of its own where sockets are many or where it is to
 //! be ended. It speaks as much HTTP/1.1 as proxies that were sent a `Content-Length` do.
@@ -8,7 +9,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use aws_lc_rs::digest;
@@ -19,6 +20,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 use super::process::Process;
+use super::site::content::PAGE_VIEW;
 use crate::console::runtime::{Signals, control_runtime};
 use crate::control_port::background;
 use crate::lab::load::{AnyError, Clients, Requests, field, read_head};
@@ -108,6 +110,7 @@ async fn converse(
             None if field(head, "transfer-encoding").is_some() => return Ok(()),
             None => 0,
         };
+        let file = SITE.iter().find(|file| file.0 == path);
         received.drain(..end);
         while upload > received.len() {
             upload -= received.len();
@@ -118,9 +121,10 @@ async fn converse(
             }
         }
         received.drain(..upload);
-        match named {
-            Some(bytes) => stream.write_all(&answer(bytes.min(MOST))).await?,
-            None => stream.write_all(&usual).await?,
+        match (file, named) {
+            (Some((_, response)), _) => stream.write_all(response).await?,
+            (None, Some(bytes)) => stream.write_all(&answer(bytes.min(MOST))).await?,
+            (None, None) => stream.write_all(&usual).await?,
         }
     }
 }
@@ -143,6 +147,9 @@ fn agreement(key: &str) -> String {
     )
 }
 
+/// The paths of the site, each with its whole response.
+static SITE: LazyLock<Vec<(&str, Vec<u8>)>> =
+    LazyLock::new(|| PAGE_VIEW.iter().map(|it| (it.path.as_str(), it.response())).collect());
 /// Connections that wait to be taken; thousands of WebSockets may come at once.
 const BACKLOG: u32 = 4_096;
 /// Bytes that a request may name.

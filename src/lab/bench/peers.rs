@@ -1,12 +1,16 @@
 //! Proxies under measurement: descriptions, and the processes made of them.
 //!
 //! A description is a TOML file: a name, a command, files and variables, in which `{listen}`,
-//! `{tls_listen}` and `{origin}`, their `_host` and `_port`, `{certificate}` and `{key}` in PEM,
-//! `{both}` of them in one file, and `{dir}` stand for what the run decides. A line of a file that
-//! names `{target}` stands once for each origin, with its `{number}`. Those of the well-known
-//! proxies are part of the program.
+//! `{tls_listen}`, `{control}` and `{origin}`, their `_host` and `_port`, `{certificate}` and `{key}`
+//! in PEM, `{both}` of them in one file, `{access_log}` and `{dir}` stand for what the run decides.
+//! A line of a file that names `{target}` stands once for each origin, with its `{number}`. Those of
+//! the well-known proxies are part of the program.
+//!
+//! `{site.KEY}` stands for an entry of the table `site` in `--work site`. In other works it stands
+//! for the entry of `without_site`, or for nothing.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -30,6 +34,14 @@ pub(super) struct Description {
     env: BTreeMap<String, String>,
     #[serde(default)]
     files: BTreeMap<String, String>,
+    /// Empty for a proxy that cannot do all the work of the site.
+    #[serde(default)]
+    site: BTreeMap<String, String>,
+    #[serde(default)]
+    without_site: BTreeMap<String, String>,
+    /// The description as it was written, with its comments.
+    #[serde(skip)]
+    pub(super) text: String,
 }
 
 /// A proxy under measurement; it ends with this.
@@ -39,6 +51,9 @@ pub(super) struct Peer {
     pub(super) tls: Option<SocketAddr>,
     pub(super) process: Process,
 }
+
+/// The file in a proxy's folder that gets its access log and its standard output.
+const ACCESS_LOG: &str = "access.log";
 
 impl Description {
     /// One in a file.
@@ -50,8 +65,29 @@ impl Description {
 
     /// One in a text, `from` there.
     pub(super) fn parse(text: &str, from: &str) -> Result<Description, AnyError> {
-        toml::from_str(text)
-            .map_err(|error| Failure::configuration(format!("{from}: {error}")).into())
+        let invalid = |reason: String| Failure::configuration(format!("{from}: {reason}"));
+        let parsed: Description = toml::from_str(text).map_err(|it| invalid(it.to_string()))?;
+        check_name(&parsed.name).map_err(invalid)?;
+        Ok(Description { text: text.to_string(), ..parsed })
+    }
+
+    /// That of a build of Tradewind.
+    pub(super) fn ours(name: &str, program: &Path) -> Result<Description, AnyError> {
+        check_name(name).map_err(Failure::usage)?;
+        let mut ours = Description::parse(include_str!("peers/tradewind.toml"), "Tradewind")?;
+        ours.name = name.to_string();
+        ours.command[0] = program.display().to_string();
+        Ok(ours)
+    }
+
+    /// Whether it has settings for `--work site`.
+    pub(super) fn has_site(&self) -> bool {
+        !self.site.is_empty()
+    }
+
+    /// Where it writes its access log, if it was started below `directory`.
+    pub(super) fn access_log(&self, directory: &Path) -> PathBuf {
+        directory.join(&self.name).join(ACCESS_LOG)
     }
 
     /// Those whose program is installed; prints the names of the others.
@@ -78,19 +114,45 @@ impl Description {
     /// Starts it in front of these origins, with a folder of its own below `directory`, and with
     /// the certificate of that directory.
     pub(super) fn start(&self, directory: &Path, origins: &[SocketAddr]) -> Result<Peer, AnyError> {
+        self.start_with(&self.without_site, directory, origins)
+    }
+
+    /// Starts it in the same way, with its settings for `--work site`.
+    pub(super) fn start_site(
+        &self,
+        directory: &Path,
+        origin: SocketAddr,
+    ) -> Result<Peer, AnyError> {
+        self.start_with(&self.site, directory, &[origin])
+    }
+
+    fn start_with(
+        &self,
+        settings: &BTreeMap<String, String>,
+        directory: &Path,
+        origins: &[SocketAddr],
+    ) -> Result<Peer, AnyError> {
         let own = directory.join(&self.name);
         std::fs::create_dir_all(&own)?;
         let identity = Identity::within(directory)?;
-        let [at, tls] = free_ports()?;
+        let log = self.access_log(directory);
+        let [at, tls, control] = free_ports()?;
+        let addresses =
+            [("listen", at), ("tls_listen", tls), ("control", control), ("origin", origins[0])];
         let fill = |text: &str| {
             let mut text = text.to_string();
-            for (name, at) in [("listen", at), ("tls_listen", tls), ("origin", origins[0])] {
+            for key in self.site.keys() {
+                let setting = settings.get(key).map_or("", String::as_str);
+                text = text.replace(&format!("{{site.{key}}}"), setting);
+            }
+            for (name, at) in addresses {
                 text = text
                     .replace(&format!("{{{name}}}"), &at.to_string())
                     .replace(&format!("{{{name}_host}}"), &at.ip().to_string())
                     .replace(&format!("{{{name}_port}}"), &at.port().to_string());
             }
             text.replace("{dir}", &own.display().to_string())
+                .replace("{access_log}", &log.display().to_string())
                 .replace("{certificate}", &identity.certificate.display().to_string())
                 .replace("{key}", &identity.key.display().to_string())
                 .replace("{both}", &identity.both.display().to_string())
@@ -102,11 +164,20 @@ impl Description {
         let mut command = Command::new(program);
         command.args(self.command.iter().skip(1).map(|argument| fill(argument)));
         command.envs(self.env.iter().map(|(name, value)| (name, fill(value))));
-        let process = Process::start(&self.name, command, &own)?;
+        let output = File::options().create(true).append(true).open(&log)?;
+        let process = Process::start_with_output(&self.name, command, &own, output.into())?;
         let mut texts = self.command.iter().chain(self.env.values()).chain(self.files.values());
         let tls = texts.any(|text| text.contains("{tls_listen")).then_some(tls);
         Ok(Peer { at, tls, process })
     }
+}
+
+/// The name of a proxy is also that of its folder.
+fn check_name(name: &str) -> Result<(), String> {
+    if name.starts_with('.') || name.is_empty() || name.contains('/') {
+        return Err(format!("{name:?} is not a name for a folder"));
+    }
+    Ok(())
 }
 
 /// Each line that names a target, once for each of them.
@@ -144,23 +215,6 @@ impl Peer {
         let process = Process::start("the node", command, directory)?;
         Ok((Peer { at, tls: None, process }, control))
     }
-
-    /// The same in front of one origin, with TLS.
-    pub(super) fn ours(directory: &Path, origin: SocketAddr) -> Result<Peer, AnyError> {
-        let certificate = Identity::within(directory)?.both.display().to_string();
-        let [tls] = free_ports()?;
-        let settings = [
-            "--access-log",
-            "off",
-            "--listen-tls",
-            &tls.to_string(),
-            "--certificate",
-            &certificate,
-        ];
-        let own = directory.join("tradewind");
-        let (node, _) = Peer::node(None, &own, &rule("bench", "", &[origin]), &settings)?;
-        Ok(Peer { tls: Some(tls), ..node })
-    }
 }
 
 /// A rule for one host, or for all, with these targets.
@@ -193,6 +247,19 @@ mod tests {
         let failed = Description::parse("name = 'x'\ncomand = []\n", "here").unwrap_err();
         assert!(failed.to_string().contains("here"), "{failed}");
         assert!(failed.to_string().contains("comand"), "{failed}");
+    }
+
+    #[test]
+    fn the_settings_of_the_site_apply_only_to_the_site() {
+        let text = "name = 'x'\ncommand = ['true']\nfiles.f = '{site.a} {site.b}'\n\
+                    site = { a = 'on', b = '{origin}' }\nwithout_site.a = 'off'\n";
+        let description = Description::parse(text, "here").unwrap();
+        let (directory, origin) = (tempfile::tempdir().unwrap(), "127.0.0.9:99".parse().unwrap());
+        let written = || std::fs::read_to_string(directory.path().join("x/f")).unwrap();
+        description.start(directory.path(), &[origin]).unwrap();
+        assert_eq!(written(), "off ");
+        description.start_site(directory.path(), origin).unwrap();
+        assert_eq!(written(), "on 127.0.0.9:99");
     }
 
     #[test]

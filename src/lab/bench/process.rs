@@ -20,13 +20,23 @@ impl Process {
     /// Starts it, with standard error in a file in `directory` and standard output discarded.
     pub(super) fn start(
         name: &str,
+        command: Command,
+        directory: &Path,
+    ) -> Result<Process, AnyError> {
+        Process::start_with_output(name, command, directory, Stdio::null())
+    }
+
+    /// Starts it, with standard error in a file in `directory` and standard output in `output`.
+    pub(super) fn start_with_output(
+        name: &str,
         mut command: Command,
         directory: &Path,
+        output: Stdio,
     ) -> Result<Process, AnyError> {
         let fail = |error| format!("{name} cannot start: {error}");
         let said = directory.join("said");
         let errors = std::fs::File::create(&said).map_err(fail)?;
-        let quiet = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors);
+        let quiet = command.stdin(Stdio::null()).stdout(output).stderr(errors);
         let child = quiet.spawn().map_err(fail)?;
         Ok(Process { name: name.to_string(), child, said })
     }

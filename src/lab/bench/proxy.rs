@@ -2,108 +2,65 @@
 //!
 //! Each proxy is a process of its own with one worker on one processor; its CPU time is the
 //! system's own account. Origin and clients have another processor. Rounds are interleaved, and
-//! ratios are to nginx in the same run; where a node is measured beside itself, to its first
-//! variant.
+//! ratios are to nginx in the same run, and for uploads to HAProxy. Without that proxy, they are to
+//! the first one.
 
-use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use clap::Args;
+use tokio::runtime::Handle;
 
-use super::contenders::{self, Contender, Work};
+use super::contenders::{self, Contender, Setup, Work};
 use super::machine::{load, thread_on_the_last};
 use super::origin;
-use super::peers::{Description, KNOWN};
-use super::rounds::{self, Plan};
-use crate::console::failure::Failure;
+use super::peers::Description;
+use super::proxy_arguments::ProxyArguments;
+use super::rounds::{self, Plan, Series};
+use super::site::browsers::Transfer;
+use super::site::content;
 use crate::console::output::say;
 use crate::lab::load::{AnyError, Arrivals, Load};
 
-#[derive(Debug, Args)]
-pub(crate) struct ProxyArguments {
-    /// What is measured (repeatable) [default: keepalive and rate]
-    #[arg(long, value_enum, value_delimiter = ',')]
-    work: Vec<Work>,
-    /// Connections at a time
-    #[arg(long, default_value_t = 64)]
-    connections: usize,
-    /// Requests per round
-    #[arg(long, default_value_t = 100_000)]
-    requests: usize,
-    /// Rounds of each
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
-    /// How often to restart all proxies and repeat the rounds; the memory layout of a process
-    /// changes results by up to 1 %
-    #[arg(long, default_value_t = NonZeroUsize::MIN)]
-    starts: NonZeroUsize,
-    /// Bytes of a response
-    #[arg(long, default_value_t = 1024)]
-    size: usize,
-    /// Idle connections, for --work idle
-    #[arg(long, default_value_t = 5_000)]
-    idle: usize,
-    /// Numbers of rules, for --work rules; ratios refer to the first
-    #[arg(long, value_delimiter = ',', default_values_t = [10, 10_000, 100_000])]
-    rules: Vec<usize>,
-    /// Requests a second, for --work rate and random [default: half of the node's capacity]
-    #[arg(long)]
-    rate: Option<f64>,
-    /// Compare only with these proxies (repeatable) [default: all that are installed]
-    #[arg(long, value_delimiter = ',')]
-    peer: Vec<String>,
-    /// A description of another proxy (repeatable)
-    #[arg(long, value_name = "FILE")]
-    peer_file: Vec<PathBuf>,
-}
-
 /// Runs and prints the comparison.
 pub(super) async fn run(arguments: &ProxyArguments, directory: &Path) -> Result<(), AnyError> {
-    let works = match arguments.work.as_slice() {
-        [] => &[Work::Keepalive, Work::Rate][..],
-        given => given,
-    };
-    let alone = works.iter().all(|work| matches!(work, Work::Rules | Work::Log));
-    let others = if alone { Vec::new() } else { others(arguments)? };
-    for work in works {
-        measure(*work, arguments, &others, &directory.join(format!("{work:?}"))).await?;
+    arguments.validate()?;
+    for warning in arguments.ignored_flags() {
+        eprintln!("warning: {warning}");
+    }
+    let works = arguments.works();
+    let mut proxies = Vec::new();
+    if works.iter().any(|work| work.compares_proxies()) {
+        proxies = Description::installed(arguments.proxies()?);
+    }
+    for (number, work) in works.iter().enumerate() {
+        measure(*work, arguments, &proxies, &directory.join(number.to_string())).await?;
     }
     say!("\nload {} at the end", load());
     Ok(())
 }
 
-/// The installed proxies that were asked for.
-fn others(arguments: &ProxyArguments) -> Result<Vec<Description>, AnyError> {
-    let mut all = Vec::new();
-    for text in KNOWN {
-        all.push(Description::parse(text, "a description of our own")?);
+/// Prints the descriptions of the selected proxies.
+pub(super) fn show_config(arguments: &ProxyArguments) -> Result<(), AnyError> {
+    for proxy in arguments.proxies()? {
+        say!("### {}.toml\n{}", proxy.name, proxy.text);
     }
-    for file in &arguments.peer_file {
-        all.push(Description::read(file)?);
-    }
-    let unknown = |name: &&String| !all.iter().any(|known| known.name == **name);
-    if let Some(name) = arguments.peer.iter().find(unknown) {
-        let names: Vec<&str> = all.iter().map(|known| known.name.as_str()).collect();
-        Err(Failure::usage(format!("--peer {name}: not one of {}", names.join(", "))))?;
-    }
-    all.retain(|it| arguments.peer.is_empty() || arguments.peer.contains(&it.name));
-    Ok(Description::installed(all))
+    Ok(())
 }
 
 async fn measure(
     work: Work,
     arguments: &ProxyArguments,
-    others: &[Description],
+    proxies: &[Description],
     directory: &Path,
 ) -> Result<(), AnyError> {
     let &ProxyArguments { connections, size, rounds, rate, .. } = arguments;
     let size = if work == Work::Large { LARGE } else { size };
     let clients = thread_on_the_last()?;
     let origin = clients.spawn(origin::start(size)).await??;
+    let setup = Setup { origin, size, connections, rules: &arguments.rules, proxies };
     let requests = match work {
         Work::Upload => arguments.requests / 100,
-        Work::Large | Work::Connect | Work::Handshake => arguments.requests / 4,
+        Work::Large | Work::Connect | Work::Handshake | Work::Site => arguments.requests / 4,
         _ => arguments.requests,
     };
     let mut plan = Plan {
@@ -113,16 +70,16 @@ async fn measure(
         logs: None,
         load: Load { connections, requests: requests.max(1), ..Load::default() },
     };
-    let (before, mut all) = (load(), Vec::new());
+    let (before, mut all, mut transfers) = (load(), Vec::new(), Vec::new());
     for start in 1..=arguments.starts.get() {
         let own = directory.join(start.to_string());
         std::fs::create_dir_all(&own)?;
-        let contenders =
-            contenders::start(work, &own, (origin, size), &arguments.rules, others).await?;
+        let contenders = contenders::start(work, &own, &setup).await?;
         if work == Work::Idle {
             idle(&contenders, arguments.idle).await?;
             continue;
         }
+        transfers = inspect_site(&contenders, &plan.clients).await?;
         if matches!(work, Work::Rate | Work::Random) && !plan.load.on_time {
             let rate = match rate {
                 Some(rate) => rate,
@@ -142,25 +99,61 @@ async fn measure(
     }
     let Load { arrivals, connections, requests, .. } = plan.load;
     let (word, starts, after) = (format!("{work:?}").to_lowercase(), arguments.starts, load());
+    let each = if work == Work::Site { String::new() } else { format!("{size} bytes each, ") };
     say!(
         "\n{word}: {arrivals:.0?}, {connections} connections, {rounds} rounds of {requests} \
-         requests after each of {starts} starts, {size} bytes each, load {before} to {after}"
+         requests after each of {starts} starts, {each}load {before} to {after}"
     );
+    print_tables(work, &all);
+    if work == Work::Site {
+        print_transfers(&all, &transfers);
+    }
+    Ok(())
+}
+
+fn print_tables(work: Work, all: &[Series]) {
     let upload = if work == Work::Upload { contenders::UPLOAD } else { 0 };
+    // HAProxy splices uploads, which makes it the fastest of the other proxies.
+    let bases: &[&str] = if work == Work::Upload { &["haproxy", "nginx"] } else { &["nginx"] };
+    let base = bases.iter().copied().find(|base| all.iter().any(|series| series.name == *base));
     // Rules are told apart by host, then by path.
     let parts = if work == Work::Rules { all.len() / 2 } else { all.len() };
     for part in all.chunks(parts.max(1)) {
-        let alone = matches!(work, Work::Rules | Work::Log);
-        rounds::print(part, if alone { &part[0].name } else { "nginx" }, upload);
+        rounds::print(part, base.unwrap_or(&part[0].name), upload);
     }
-    Ok(())
+}
+
+/// Checks a page view at each contender that has browsers.
+async fn inspect_site(
+    contenders: &[Contender],
+    runtime: &Handle,
+) -> Result<Vec<Transfer>, AnyError> {
+    let mut transfers = Vec::new();
+    for contender in contenders {
+        let Some(browsers) = contender.browsers.clone() else { continue };
+        let inspected = runtime.spawn(async move { browsers.inspect().await }).await?;
+        transfers.push(inspected.map_err(|error| format!("{}: {error}", contender.name))?);
+    }
+    Ok(transfers)
+}
+
+/// The sizes belong beside the CPU time, because weaker compression is cheaper.
+fn print_transfers(all: &[Series], transfers: &[Transfer]) {
+    say!("{}", content::summary());
+    for (series, Transfer { text, compressed, images }) in all.iter().zip(transfers) {
+        say!(
+            "{:22} sends {} bytes of bodies per page view, {compressed} for {text} of text",
+            series.name,
+            compressed + images
+        );
+    }
 }
 
 /// Holds so many connections at each, one proxy after the other, and prints what they cost.
 async fn idle(contenders: &[Contender], connections: usize) -> Result<(), AnyError> {
     say!("\nidle: {connections} connections after a request each");
     say!("            KiB/connection at once   after {} s", SETTLED.as_secs());
-    for Contender { name, peer, clients } in contenders {
+    for Contender { name, peer, clients, .. } in contenders {
         drop(clients.hold(connections / 20 + 1).await?);
         tokio::time::sleep(Duration::from_secs(1)).await;
         let before = peer.process.resident_kib();

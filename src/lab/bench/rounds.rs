@@ -44,8 +44,7 @@ struct Round {
 impl Plan {
     /// Requests to one proxy.
     pub(super) async fn measure(&self, who: &Contender, load: Load) -> Result<Outcome, AnyError> {
-        let running = self.clients.spawn(load.measure(who.clients.clone()));
-        Ok(running.await?)
+        Ok(who.send(load, &self.clients).await??)
     }
 
     /// The requests of a round; the first one warms up. Others go on where the last one ended: what
@@ -94,13 +93,10 @@ pub(super) async fn run(
             }
             let cpu = |which: &usize| contenders[*which].peer.process.cpu_seconds();
             let before: Vec<f64> = group.iter().map(cpu).collect();
-            let begin = |which: &usize| {
-                let clients = contenders[*which].clients.clone();
-                plan.clients.spawn(plan.round(number).measure(clients))
-            };
+            let begin = |which: &usize| contenders[*which].send(plan.round(number), &plan.clients);
             let mut outcomes = Vec::new();
             for running in group.iter().map(begin).collect::<Vec<_>>() {
-                outcomes.push(running.await?);
+                outcomes.push(running.await??);
             }
             if plan.logs.is_some() {
                 tokio::time::sleep(WRITTEN).await;

@@ -49,6 +49,9 @@ pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result
     }
     let LatencyArguments { scenario, runs, seconds, rate, seed, distance, .. } = arguments;
     let scenarios = if scenario.is_empty() { Scenario::value_variants() } else { &scenario };
+    if arguments.references && scenarios.iter().all(|scenario| *scenario == Scenario::Cold) {
+        eprintln!("warning: --references has no effect on --scenario cold");
+    }
     let contenders = Contender::all(arguments.references)?;
     let ours = NodeSetup { program: arguments.program, distance };
     let plan = Plan { ours, rate, lasting: Duration::from_secs(seconds), seed };
