@@ -1,7 +1,8 @@
 # One image for every role: the static binary, two folders to mount over, nothing else.
 #
-#   docker build .                       builds the binary inside, from the locked dependencies
-#   docker build --target prebuilt .     takes the one in dist/image/ (tests/docker/run.sh makes it)
+#   docker build .                               builds the binary inside, with packaging/pgo.sh
+#   docker build --build-arg PROFILE=release .   builds it once with this Cargo profile, as Compose does
+#   docker build --target prebuilt .             takes the one in dist/image/ (tests/docker/run.sh makes it)
 #
 # Plain instructions only, so that the classic builder and BuildKit give the same image.
 ARG BASE=rust:1.95-bookworm
@@ -29,15 +30,21 @@ COPY --chown=65532:65532 LICENSE dist/image/use[r] /
 COPY LICENSE dist/image/roo[t] /
 
 FROM ${BASE} AS build
-ARG PROFILE=dist
+ARG PROFILE=pgo
 WORKDIR /src
 COPY . .
 RUN set -eu; \
-    triple=$(rustc -vV | sed -n 's/^host: //p'); \
-    RUSTFLAGS='-C target-feature=+crt-static' \
-        cargo build --locked --profile "$PROFILE" --target "$triple" --bin tradewind; \
+    if [ "$PROFILE" = pgo ]; then \
+        if command -v rustup; then rustup component add llvm-tools; fi; \
+        binary=$(packaging/pgo.sh); \
+    else \
+        triple=$(rustc -vV | sed -n 's/^host: //p'); \
+        RUSTFLAGS='-C target-feature=+crt-static' \
+            cargo build --locked --profile "$PROFILE" --target "$triple" --bin tradewind; \
+        binary=target/$triple/$PROFILE/tradewind; \
+    fi; \
     mkdir -p /image/root /image/user/data /image/user/run/tradewind; \
-    cp LICENSE "target/$triple/$PROFILE/tradewind" /image/root/
+    cp LICENSE "$binary" /image/root/
 
 FROM runtime
 COPY --from=build --chown=65532:65532 /image/user /

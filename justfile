@@ -16,7 +16,7 @@ check: lint test
 [group('checks')]
 lint:
     cargo fmt --check
-    cargo clippy --all-targets -- -D warnings
+    cargo clippy --all-targets --all-features -- -D warnings
     .ci/lint
 
 # Unit tests, integration tests and simulations; `just test --test it tidy` checks the layers
@@ -160,6 +160,11 @@ bench-script name *arguments: dist
 bench-http3:
     cargo build --locked --release --bin tradewind --example http3_load
     benches/http3.py {{ binary }}
+
+# The static binary for releases, with profile-guided optimisation (needs llvm-tools)
+[group('releases')]
+pgo *steps:
+    packaging/pgo.sh "$@"
 
 [private]
 release:

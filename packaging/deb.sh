@@ -2,6 +2,7 @@
 # Builds a Debian package from a statically linked binary, and prints the path of the package.
 #
 #   packaging/deb.sh BINARY [DIRECTORY]       the default directory is dist/
+#   packaging/deb.sh "$(packaging/pgo.sh)"    the package of a release
 #
 # The package has the binary's version, unless DEB_VERSION sets another. The binary must run on this
 # machine, because it prints its version and the completion scripts.
@@ -22,8 +23,8 @@ if [ ! -f "$binary" ] || [ ! -x "$binary" ]; then
 fi
 command -v dpkg-deb >/dev/null || fail "dpkg-deb is missing; install the package dpkg"
 if [[ $(ldd "$binary" 2>&1) == *'=>'* ]]; then
-    fail "$1 needs shared libraries, so the package would depend on one distribution. Build it with:
-    cargo rustc --locked --profile dist --bin tradewind -- -C target-feature=+crt-static"
+    fail "$1 needs shared libraries, so the package would depend on one distribution.
+Build it with packaging/pgo.sh."
 fi
 
 read -r _ program_version _ <<<"$("$binary" --version)"
