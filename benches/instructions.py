@@ -125,7 +125,8 @@ def nginx(folder, port, origin):
               "certificate": folder / "certificate", "listen": f"127.0.0.1:{port}"}
 
     def fill(text):
-        # Any other port of the file gets no requests.
+        # The settings of the site are left out, and the other ports get no requests.
+        text = re.sub(r"\{site\.\w+\}", "", text)
         text = re.sub(r"\{\w+_listen\}", lambda _: f"127.0.0.1:{free_port()}", text)
         return re.sub(r"\{(\w+)\}", lambda found: str(values[found[1]]), text)
 
