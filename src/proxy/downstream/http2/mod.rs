@@ -2,8 +2,9 @@
 //!
 //! h2 handles frames and their limits. This module accepts streams, closes a connection without any,
 //! and closes the connection of a client that mostly resets its streams. `stream` serves one stream,
-//! `windows` decides how much a client may send ahead.
+//! `windows` decides how much a client may send ahead, and `cork` joins frames into one write.
 
+mod cork;
 mod stream;
 mod tunnel;
 mod upload;
@@ -22,6 +23,7 @@ use tokio::time::timeout;
 
 use crate::proxy::downstream::client_stream::ClientStream;
 use crate::proxy::downstream::frame_guard::FrameGuard;
+use crate::proxy::downstream::http2::cork::Corkable;
 use crate::proxy::downstream::http2::windows::Windows;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::downstream::streams::{OpenStream, Streams};
@@ -63,8 +65,8 @@ pub(in crate::proxy) async fn serve<T>(
         bounds.head = bounds.head.max(NODE_IDLE);
     }
     let mut closing = false;
-    let stream = FrameGuard::new(stream, bounds.head_transfer);
-    let handshake = builder(flow_control.is_some()).handshake(stream);
+    let stream = Corkable::new(FrameGuard::new(stream, bounds.head_transfer));
+    let handshake = builder(flow_control.is_some()).handshake(stream.clone());
     let mut handshake = pin!(timeout(bounds.head, handshake));
     let connection = loop {
         tokio::select! {
@@ -80,7 +82,8 @@ pub(in crate::proxy) async fn serve<T>(
     let Ok(Ok(connection)) = connection else { return };
     let streams = Rc::new(Streams::new(service.client.activity.clone()));
     let meter = Meter::new(flow_control);
-    let mut serving = Serving::new(connection, service, streams.clone(), bounds.asked, meter);
+    let mut serving =
+        Serving::new(connection, stream, service, streams.clone(), bounds.asked, meter);
     if closing {
         serving.connection.graceful_shutdown();
     }
@@ -136,9 +139,13 @@ fn builder(has_flow_control: bool) -> Builder {
     builder
 }
 
+type Transport<T> = Corkable<FrameGuard<ClientStream<T>>>;
+
 /// A connection after its handshake.
 struct Serving<T> {
-    connection: Connection<FrameGuard<ClientStream<T>>, Bytes>,
+    connection: Connection<Transport<T>, Bytes>,
+    /// What `connection` reads and writes.
+    transport: Transport<T>,
     service: ConnectionService,
     streams: Rc<Streams>,
     windows: Windows,
@@ -146,18 +153,28 @@ struct Serving<T> {
 
 impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
     fn new(
-        mut connection: Connection<FrameGuard<ClientStream<T>>, Bytes>,
+        mut connection: Connection<Transport<T>, Bytes>,
+        transport: Transport<T>,
         service: ConnectionService,
         streams: Rc<Streams>,
         asked: (Duration, Duration),
         meter: Meter,
     ) -> Serving<T> {
         let windows = Windows::new(connection.ping_pong(), asked, meter);
-        Serving { connection, service, streams, windows }
+        Serving { connection, transport, service, streams, windows }
     }
 
     /// Drives the connection and begins to serve its streams; ready once it has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.transport.cork();
+        let ended = self.poll_streams(cx);
+        match self.transport.poll_uncork(cx) {
+            Poll::Ready(Err(_)) => Poll::Ready(()),
+            _ => ended,
+        }
+    }
+
+    fn poll_streams(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             if self.windows.poll(cx, &mut self.connection, self.streams.active()).is_ready() {
                 return Poll::Ready(());
