@@ -28,7 +28,7 @@ pub(super) async fn make(cache: Arc<Cache>, entry: Arc<Entry>, coding: Coding) -
         let body = entry.body().clone();
         let compress = async {
             let _permit = cache.encoders.acquire().await.ok()?;
-            let encode = move || Encoder::new(coding, None)?.whole(&body);
+            let encode = move || Encoder::new(coding, Some(body.len() as u64), None)?.whole(&body);
             tokio::task::spawn_blocking(encode).await.ok()?.ok()
         };
         cache.store.code_once(&entry, coding, compress).await

@@ -60,7 +60,7 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
     }
     let encoder = match response.body() {
         ProxyBody::Streamed(_) => encoder_for_stream(exchange, filter, coding, length),
-        _ => Encoder::new(coding, None).ok(),
+        _ => Encoder::new(coding, length, None).ok(),
     };
     if let Some(encoder) = encoder {
         compressed_head::set_coding(response.headers_mut(), encoder.coding());
@@ -81,7 +81,7 @@ fn encoder_for_stream(
     let is_short = length.is_some_and(|length| length <= SHORT_RESPONSE_BYTES);
     let held = if is_short { buffers.hold(bytes) } else { buffers.hold_for_long(bytes) };
     if held.is_some() {
-        return Encoder::new(coding, held).ok();
+        return Encoder::new(coding, length, held).ok();
     }
     exchange.worker.metrics.compression_shortages.fetch_add(1, Relaxed);
     let may_use_gzip = filter.codings().contains(&Coding::Gzip)

@@ -84,11 +84,12 @@ impl CompressedBody {
                 return Poll::Ready(self.trailers.take().map(Ok));
             };
             if !self.waiting.is_empty() {
-                if compressed >= STEP {
+                let step = encoder.step_bytes();
+                if compressed >= step {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                let part = self.waiting.split_to(self.waiting.len().min(STEP));
+                let part = self.waiting.split_to(self.waiting.len().min(step - compressed));
                 compressed += part.len();
                 self.is_unflushed = true;
                 if encoder.write(&part).is_err() {
@@ -127,7 +128,5 @@ impl CompressedBody {
     }
 }
 
-/// Input that is compressed at a time: about a quarter of a millisecond.
-const STEP: usize = 16 << 10;
 /// Output that is worth a frame.
 const ENOUGH: usize = 8 << 10;

@@ -4,17 +4,16 @@ use std::io::{self, Write};
 
 use brotli::CompressorWriter;
 use bytes::Bytes;
-use flate2::write::{DeflateEncoder, GzEncoder};
-use flate2::{Compression, Crc};
+use flate2::{Compress, Crc, FlushCompress, Status};
+use zstd::stream::raw::{self, InBuffer, Operation, OutBuffer};
 
+use super::spare_tables::{self, WINDOW};
 use crate::filters::Coding;
 use crate::proxy::transport::buffers::Held;
 
-/// The base-2 logarithm of how far back repetitions are found: 256 KiB.
-const WINDOW: u32 = 18;
-const ZSTD_LEVEL: i32 = 3;
 const BROTLI_LEVEL: u32 = 4;
-const GZIP_LEVEL: Compression = Compression::new(4);
+/// The least free room in the output before each call of an encoder, in bytes.
+const OUTPUT_ROOM: usize = 4 << 10;
 /// How much input `GzipParts` collects before it compresses it.
 const PART_BYTES: usize = 16 << 10;
 /// Deflate, without a name or a time, from an unknown system (RFC 1952, section 2.3).
@@ -30,18 +29,29 @@ pub(crate) struct Encoder {
 }
 
 enum Writer {
-    Zstd(zstd::stream::write::Encoder<'static, Vec<u8>>),
+    Zstd(Zstd),
     Brotli(Box<CompressorWriter<Vec<u8>>>),
-    Gzip(GzEncoder<Vec<u8>>),
+    Gzip(Compress, GzipOutput),
     GzipParts(GzipParts),
+}
+
+/// One zstd frame.
+struct Zstd {
+    tables: raw::Encoder<'static>,
+    output: Vec<u8>,
+}
+
+/// The output of a gzip stream, and the checksum of its input.
+struct GzipOutput {
+    bytes: Vec<u8>,
+    checksum: Crc,
 }
 
 /// One gzip stream whose parts are compressed independently, so that no tables are kept between them.
 /// Repetitions are found only within a part.
 struct GzipParts {
     input: Vec<u8>,
-    output: Vec<u8>,
-    checksum: Crc,
+    output: GzipOutput,
 }
 
 /// The most memory that `Encoder::new` takes for a coding.
@@ -54,27 +64,28 @@ pub(crate) fn memory_bytes(coding: Coding) -> usize {
 
 impl Encoder {
     /// An encoder that keeps its tables until the body ends. `held` is the memory for them; a body that
-    /// is compressed at once needs none.
-    pub(crate) fn new(coding: Coding, held: Option<Held>) -> io::Result<Encoder> {
+    /// is compressed at once needs none. If `length` is given, the body must have it.
+    pub(crate) fn new(
+        coding: Coding,
+        length: Option<u64>,
+        held: Option<Held>,
+    ) -> io::Result<Encoder> {
         let writer = match coding {
             Coding::Zstd => {
-                let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), ZSTD_LEVEL)?;
-                encoder.window_log(WINDOW)?;
-                Writer::Zstd(encoder)
+                Writer::Zstd(Zstd { tables: spare_tables::take_zstd(length)?, output: Vec::new() })
             }
             Coding::Brotli => {
                 let writer = CompressorWriter::new(Vec::new(), 4_096, BROTLI_LEVEL, WINDOW);
                 Writer::Brotli(Box::new(writer))
             }
-            Coding::Gzip => Writer::Gzip(GzEncoder::new(Vec::new(), GZIP_LEVEL)),
+            Coding::Gzip => Writer::Gzip(spare_tables::take_deflate(), GzipOutput::new()),
         };
         Ok(Encoder { writer, _held: held })
     }
 
     /// A gzip encoder that holds no memory while its body pauses.
     pub(crate) fn gzip_in_parts() -> Encoder {
-        let output = GZIP_HEADER.to_vec();
-        let parts = GzipParts { input: Vec::new(), output, checksum: Crc::new() };
+        let parts = GzipParts { input: Vec::new(), output: GzipOutput::new() };
         Encoder { writer: Writer::GzipParts(parts), _held: None }
     }
 
@@ -82,15 +93,21 @@ impl Encoder {
         match self.writer {
             Writer::Zstd(_) => Coding::Zstd,
             Writer::Brotli(_) => Coding::Brotli,
-            Writer::Gzip(_) | Writer::GzipParts(_) => Coding::Gzip,
+            Writer::Gzip(..) | Writer::GzipParts(_) => Coding::Gzip,
         }
+    }
+
+    /// How much input to write before other requests of the thread get their turn: at most half a
+    /// millisecond of work. zstd collects a block of this size before it compresses anything.
+    pub(super) fn step_bytes(&self) -> usize {
+        if self.coding() == Coding::Zstd { 128 << 10 } else { 16 << 10 }
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.writer {
-            Writer::Zstd(encoder) => encoder.write_all(bytes),
+            Writer::Zstd(encoder) => encoder.write(bytes),
             Writer::Brotli(encoder) => encoder.write_all(bytes),
-            Writer::Gzip(encoder) => encoder.write_all(bytes),
+            Writer::Gzip(tables, output) => output.deflate(tables, bytes, FlushCompress::None),
             Writer::GzipParts(parts) => parts.write(bytes),
         }
     }
@@ -100,7 +117,7 @@ impl Encoder {
         match &mut self.writer {
             Writer::Zstd(encoder) => encoder.flush(),
             Writer::Brotli(encoder) => encoder.flush(),
-            Writer::Gzip(encoder) => encoder.flush(),
+            Writer::Gzip(tables, output) => output.deflate(tables, &[], FlushCompress::Sync),
             Writer::GzipParts(parts) => parts.flush(),
         }
     }
@@ -108,10 +125,10 @@ impl Encoder {
     /// The output so far, if it has at least this many bytes.
     pub(super) fn take(&mut self, least: usize) -> Option<Bytes> {
         let output = match &mut self.writer {
-            Writer::Zstd(encoder) => encoder.get_mut(),
+            Writer::Zstd(encoder) => &mut encoder.output,
             Writer::Brotli(encoder) => encoder.get_mut(),
-            Writer::Gzip(encoder) => encoder.get_mut(),
-            Writer::GzipParts(parts) => &mut parts.output,
+            Writer::Gzip(_, output) => &mut output.bytes,
+            Writer::GzipParts(parts) => &mut parts.output.bytes,
         };
         (output.len() >= least).then(|| Bytes::from(std::mem::take(output)))
     }
@@ -121,7 +138,11 @@ impl Encoder {
         match self.writer {
             Writer::Zstd(encoder) => encoder.finish(),
             Writer::Brotli(encoder) => Ok(encoder.into_inner()),
-            Writer::Gzip(encoder) => encoder.finish(),
+            Writer::Gzip(mut tables, mut output) => {
+                output.deflate(&mut tables, &[], FlushCompress::Finish)?;
+                spare_tables::keep_deflate(tables);
+                Ok(output.with_trailer())
+            }
             Writer::GzipParts(parts) => parts.finish(),
         }
     }
@@ -130,6 +151,66 @@ impl Encoder {
     pub(crate) fn whole(mut self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         self.write(bytes)?;
         self.finish()
+    }
+}
+
+impl Zstd {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let mut input = InBuffer::around(bytes);
+        while input.pos() < bytes.len() {
+            self.tables.run(&mut input, &mut with_room(&mut self.output))?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        while self.tables.flush(&mut with_room(&mut self.output))? > 0 {}
+        Ok(())
+    }
+
+    fn finish(mut self) -> io::Result<Vec<u8>> {
+        while self.tables.finish(&mut with_room(&mut self.output), true)? > 0 {}
+        spare_tables::keep_zstd(self.tables);
+        Ok(self.output)
+    }
+}
+
+/// Lets zstd append to `output`.
+fn with_room(output: &mut Vec<u8>) -> OutBuffer<'_, Vec<u8>> {
+    output.reserve(OUTPUT_ROOM);
+    let length = output.len();
+    OutBuffer::around_pos(output, length)
+}
+
+impl GzipOutput {
+    fn new() -> GzipOutput {
+        GzipOutput { bytes: GZIP_HEADER.to_vec(), checksum: Crc::new() }
+    }
+
+    fn deflate(
+        &mut self,
+        tables: &mut Compress,
+        mut input: &[u8],
+        flush: FlushCompress,
+    ) -> io::Result<()> {
+        self.checksum.update(input);
+        loop {
+            self.bytes.reserve(OUTPUT_ROOM);
+            let before = tables.total_in();
+            let status = tables.compress_vec(input, &mut self.bytes, flush)?;
+            input = &input[(tables.total_in() - before) as usize..];
+            // The encoder stops early only where the output is full.
+            let has_room = self.bytes.len() < self.bytes.capacity();
+            if status == Status::StreamEnd || input.is_empty() && has_room {
+                return Ok(());
+            }
+        }
+    }
+
+    fn with_trailer(mut self) -> Vec<u8> {
+        self.bytes.extend(self.checksum.sum().to_le_bytes());
+        self.bytes.extend(self.checksum.amount().to_le_bytes());
+        self.bytes
     }
 }
 
@@ -144,21 +225,17 @@ impl GzipParts {
         if input.is_empty() {
             return Ok(());
         }
-        self.checksum.update(&input);
-        let mut encoder = DeflateEncoder::new(Vec::new(), GZIP_LEVEL);
-        encoder.write_all(&input)?;
+        let mut tables = spare_tables::take_deflate();
         // A flush ends at a byte boundary and not with a last block, so any block may follow.
-        encoder.flush()?;
-        self.output.append(encoder.get_mut());
+        self.output.deflate(&mut tables, &input, FlushCompress::Sync)?;
+        spare_tables::keep_deflate(tables);
         Ok(())
     }
 
     fn finish(mut self) -> io::Result<Vec<u8>> {
         self.flush()?;
-        self.output.extend(LAST_DEFLATE_BLOCK);
-        self.output.extend(self.checksum.sum().to_le_bytes());
-        self.output.extend(self.checksum.amount().to_le_bytes());
-        Ok(self.output)
+        self.output.bytes.extend(LAST_DEFLATE_BLOCK);
+        Ok(self.output.with_trailer())
     }
 }
 
@@ -171,7 +248,7 @@ mod tests {
     use super::*;
 
     fn encoders() -> impl Iterator<Item = Encoder> {
-        let usual = Coding::ALL.map(|coding| Encoder::new(coding, None).unwrap());
+        let usual = Coding::ALL.map(|coding| Encoder::new(coding, None, None).unwrap());
         usual.into_iter().chain([Encoder::gzip_in_parts()])
     }
 
@@ -196,6 +273,26 @@ mod tests {
             decoder(coding, &sent).read_exact(&mut read).unwrap();
             assert_eq!(read, text.as_bytes(), "{coding:?}");
             assert!(!encoder.finish().unwrap().is_empty());
+        }
+    }
+
+    #[test]
+    fn a_body_does_not_depend_on_those_that_its_thread_has_compressed_before() {
+        let page = "one line of a page\n".repeat(1_000);
+        let other = "another line\n".repeat(30_000);
+        for coding in Coding::ALL {
+            let compress = |text: &str, is_known: bool| {
+                let length = is_known.then_some(text.len() as u64);
+                let sent = Encoder::new(coding, length, None).unwrap().whole(text.as_bytes());
+                let sent = sent.unwrap();
+                assert!(io::read_to_string(decoder(coding, &sent)).unwrap() == text, "{coding:?}");
+                sent
+            };
+            let first = compress(&page, true);
+            compress(&other, false);
+            compress("", true);
+            Encoder::gzip_in_parts().whole(other.as_bytes()).unwrap();
+            assert_eq!(compress(&page, true), first, "{coding:?}");
         }
     }
 

@@ -1,0 +1,81 @@
+//! The tables of encoders, which each thread keeps for the next bodies.
+//!
+//! New tables for zstd take longer than the compression of 100 KiB, because their memory comes from the
+//! kernel page by page. A thread keeps at most 4.5 MiB.
+
+use std::cell::RefCell;
+use std::io;
+
+use flate2::{Compress, Compression};
+use zstd::stream::raw::{self, CParameter, Operation};
+
+/// The base-2 logarithm of how far back repetitions are found: 256 KiB.
+pub(super) const WINDOW: u32 = 18;
+const ZSTD_LEVEL: i32 = 3;
+/// With zlib-rs it gives about the size of zlib's level 4 (`benches/compression.py`).
+const DEFLATE_LEVEL: Compression = Compression::new(3);
+/// For each coding. Most bodies are compressed without a pause, so a thread seldom needs more.
+const SPARES_MAX: usize = 2;
+
+thread_local! {
+    static ZSTD: RefCell<Vec<raw::Encoder<'static>>> = const { RefCell::new(Vec::new()) };
+    static DEFLATE: RefCell<Vec<Compress>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Tables for a new zstd frame. A known `length` makes them smaller, and the body must have it.
+pub(super) fn take_zstd(length: Option<u64>) -> io::Result<raw::Encoder<'static>> {
+    let mut tables = match ZSTD.with_borrow_mut(Vec::pop) {
+        Some(spare) => spare,
+        None => {
+            let mut new = raw::Encoder::new(ZSTD_LEVEL)?;
+            new.set_parameter(CParameter::WindowLog(WINDOW))?;
+            new
+        }
+    };
+    tables.reinit()?;
+    tables.set_pledged_src_size(length)?;
+    Ok(tables)
+}
+
+/// Tables for a new deflate stream without a header.
+pub(super) fn take_deflate() -> Compress {
+    let Some(mut tables) = DEFLATE.with_borrow_mut(Vec::pop) else {
+        return Compress::new(DEFLATE_LEVEL, false);
+    };
+    tables.reset();
+    tables
+}
+
+/// Keeps tables that are no longer used, if there is room.
+pub(super) fn keep_zstd(tables: raw::Encoder<'static>) {
+    ZSTD.with_borrow_mut(|spares| keep(spares, tables));
+}
+
+/// The same for deflate.
+pub(super) fn keep_deflate(tables: Compress) {
+    DEFLATE.with_borrow_mut(|spares| keep(spares, tables));
+}
+
+fn keep<T>(spares: &mut Vec<T>, tables: T) {
+    if spares.len() < SPARES_MAX {
+        spares.push(tables);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_keeps_few_tables_and_uses_them_again() {
+        let many: Vec<_> = (0..5).map(|_| (take_zstd(None).unwrap(), take_deflate())).collect();
+        for (zstd, deflate) in many {
+            keep_zstd(zstd);
+            keep_deflate(deflate);
+        }
+        let kept = || [ZSTD.with_borrow(Vec::len), DEFLATE.with_borrow(Vec::len)];
+        assert_eq!(kept(), [SPARES_MAX; 2]);
+        let _taken = (take_zstd(None).unwrap(), take_deflate());
+        assert_eq!(kept(), [SPARES_MAX - 1; 2]);
+    }
+}
