@@ -216,14 +216,26 @@ impl Stage<ActiveLimit> {
 }
 
 fn bucket_id(prefix: &[u8], name: &[u8]) -> BucketId {
-    let mut id = [0; 16];
-    blake3::Hasher::new().update(prefix).update(name).finalize_xof().fill(&mut id);
-    BucketId(id)
+    let mut block = [0; blake3::BLOCK_LEN];
+    let hash = match block.get_mut(..prefix.len() + name.len()) {
+        // Setting up a `Hasher` costs more than the hash of one block.
+        Some(input) => {
+            input[..prefix.len()].copy_from_slice(prefix);
+            input[prefix.len()..].copy_from_slice(name);
+            blake3::hash(input)
+        }
+        None => blake3::Hasher::new().update(prefix).update(name).finalize(),
+    };
+    BucketId(std::array::from_fn(|at| hash.as_bytes()[at]))
 }
 
 /// The address, or the /64 of an IPv6 address: a client has all of its addresses.
 fn network(address: &HeaderValue) -> String {
     let text = address.to_str().unwrap_or_default();
+    if !text.as_bytes().contains(&b':') {
+        // An IPv4 address has only one spelling.
+        return text.to_owned();
+    }
     match text.parse::<IpAddr>().map(|address| address.to_canonical()) {
         Ok(IpAddr::V6(address)) => {
             let [a, b, c, d, ..] = address.segments();
@@ -284,6 +296,9 @@ mod tests {
         };
         let by_header = limit(ClientKey::Header("x-api-key".to_owned()));
         assert_eq!(by_header.buckets(&client("secret", true)).own, released("secret"));
+        for long in [32, 33, 2_000].map(|length| "k".repeat(length)) {
+            assert_eq!(by_header.buckets(&client(&long, true)).own, released(&long));
+        }
         let address = "198.51.100.7";
         assert_eq!(
             limit(ClientKey::Address).buckets(&client(address, false)).own,

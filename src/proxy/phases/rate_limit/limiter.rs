@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::buckets::{Buckets, LockedBuckets};
+use super::buckets::{Buckets, LockedBuckets, Shard};
 use super::refusals::Refusals;
 use crate::filters::{ActiveLimit, ClientBuckets, LimitClient};
 use crate::model::limits::REPORT_BUCKETS;
@@ -51,21 +51,47 @@ impl RateLimiter {
         clock: &Clock,
     ) -> Result<(), (&'l ActiveLimit, Duration)> {
         let now = clock.now();
-        let mut charges: Vec<Charge<'_>> = limits
-            .map(|(limit, client)| {
-                let inherited = self.inherited(limit, &client, clock, now);
-                Charge { limit, buckets: limit.buckets(&client), client, inherited, wait: None }
-            })
-            .collect();
+        let mut charges = limits.map(|(limit, client)| {
+            let inherited = self.inherited(limit, &client, clock, now);
+            Charge { limit, buckets: limit.buckets(&client), client, inherited, wait: None }
+        });
+        let Some(first) = charges.next() else { return Ok(()) };
+        match charges.next() {
+            None if first.buckets.ambiguous.is_none() => self.admit_by_one(&first, now),
+            second => {
+                self.admit_by_all([first].into_iter().chain(second).chain(charges).collect(), now)
+            }
+        }
+    }
 
+    /// Admits the usual request, which has one bucket: with one lock and one look-up.
+    fn admit_by_one<'l>(
+        &self,
+        charge: &Charge<'l>,
+        now: Moment,
+    ) -> Result<(), (&'l ActiveLimit, Duration)> {
+        let (limit, id) = (charge.limit, charge.buckets.own);
+        let taken =
+            self.bucket(charge, id, &mut self.buckets.shard(id), now).take(&limit.limit, now);
+        let Err(wait) = taken else { return Ok(()) };
+        self.count_refusal(charge);
+        if limit.is_dry_run { Ok(()) } else { Err((limit, wait)) }
+    }
+
+    /// Admits a request that has several buckets, which are locked together.
+    fn admit_by_all<'l>(
+        &self,
+        mut charges: Vec<Charge<'l>>,
+        now: Moment,
+    ) -> Result<(), (&'l ActiveLimit, Duration)> {
         let mut locked = self.buckets.lock(charges.iter().flat_map(|it| all_ids(it.buckets)));
         for charge in &mut charges {
             let id = deciding_id(charge.buckets, &mut locked);
             if id != charge.buckets.own {
                 // The existence of this bucket shows the client's namesake that both are in use.
-                self.bucket(charge, charge.buckets.own, &mut locked, now);
+                self.bucket(charge, charge.buckets.own, locked.shard(charge.buckets.own), now);
             }
-            let bucket = self.bucket(charge, id, &mut locked, now);
+            let bucket = self.bucket(charge, id, locked.shard(id), now);
             charge.wait = bucket.check(&charge.limit.limit, now).err();
         }
         let enforced = charges.iter().filter(|charge| !charge.limit.is_dry_run);
@@ -81,11 +107,13 @@ impl RateLimiter {
         // A request that two limits of one rule refuse is one refusal.
         let mut refused: Vec<_> = charges.iter().filter(|charge| charge.wait.is_some()).collect();
         refused.dedup_by_key(|charge| (&charge.limit.rule, charge.limit.is_dry_run));
-        for Charge { limit, client, .. } in refused {
-            let client = limit.reported(client);
-            self.refusals().count(limit, client);
-        }
+        refused.into_iter().for_each(|charge| self.count_refusal(charge));
         refusal.map_or(Ok(()), Err)
+    }
+
+    fn count_refusal(&self, charge: &Charge<'_>) {
+        let client = charge.limit.reported(&charge.client);
+        self.refusals().count(charge.limit, client);
     }
 
     /// How long a client has to wait if it has reached a limit. Changes no bucket and counts nothing.
@@ -156,10 +184,10 @@ impl RateLimiter {
     }
 
     fn commit(&self, charge: &Charge<'_>, locked: &mut LockedBuckets<'_>, now: Moment) {
-        let deciding = deciding_id(charge.buckets, locked);
-        self.bucket(charge, deciding, locked, now).commit(&charge.limit.limit, now);
-        if deciding != charge.buckets.own {
-            self.bucket(charge, charge.buckets.own, locked, now).commit(&charge.limit.limit, now);
+        let (deciding, own) = (deciding_id(charge.buckets, locked), charge.buckets.own);
+        self.bucket(charge, deciding, locked.shard(deciding), now).commit(&charge.limit.limit, now);
+        if deciding != own {
+            self.bucket(charge, own, locked.shard(own), now).commit(&charge.limit.limit, now);
         }
     }
 
@@ -168,11 +196,10 @@ impl RateLimiter {
         &self,
         charge: &Charge<'_>,
         id: BucketId,
-        locked: &'b mut LockedBuckets<'_>,
+        shard: &'b mut Shard,
         now: Moment,
     ) -> &'b mut Bucket {
         let ActiveLimit { limit, is_shared, .. } = *charge.limit;
-        let shard = locked.shard(id);
         let bucket = if is_shared {
             let (bucket, is_first_use) = shard.use_shared(id, limit, now);
             if is_first_use {
@@ -198,8 +225,8 @@ impl RateLimiter {
         clock: &Clock,
         now: Moment,
     ) -> Option<(Moment, Duration)> {
-        let filling = limit.limit.filling();
-        let recent = limit.earlier_buckets(client, |it| clock.at(it.replaced_at) + filling > now);
+        let recent = limit
+            .earlier_buckets(client, |it| clock.at(it.replaced_at) + limit.limit.filling() > now);
         let carried = recent.filter_map(|(earlier, buckets)| {
             let edited_at = clock.at(earlier.replaced_at);
             let mut locked = self.buckets.lock(all_ids(buckets));
