@@ -7,7 +7,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderName, Response, StatusCode};
+use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 
 use super::active_limit::ActiveLimit;
 use super::auth::AuthMethod;
@@ -110,6 +110,11 @@ pub(crate) trait EditHead: Debug + Send + Sync {
 pub(crate) trait AnswerRequest: Debug + Send + Sync {
     /// Responds, or lets the request pass.
     fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>>;
+
+    /// Whether it may respond to a request with this method; if not, `answer` need not be called.
+    fn may_answer(&self, _method: &Method) -> bool {
+        true
+    }
 
     /// Whether it keeps requests out, as `FilterSettings::protects` says of its settings.
     fn protects(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use http::header::ACCEPT_ENCODING;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 
 /// How a body is compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +23,15 @@ pub(crate) trait CompressResponse: Debug + Send + Sync {
     fn codings(&self) -> &[Coding];
 }
 
-/// The entries of a request's `Accept-Encoding`, with their weights (RFC 9110, section 12.5.3).
-pub(crate) struct AcceptEncoding<'h>(Vec<(&'h str, f32)>);
+/// The weights in a request's `Accept-Encoding` (RFC 9110, section 12.5.3). Of several entries with one
+/// name, the first applies.
+#[derive(Default)]
+pub(crate) struct AcceptEncoding {
+    /// In the order of `Coding::ALL`.
+    codings: [Option<f32>; Coding::ALL.len()],
+    any: Option<f32>,
+    identity: Option<f32>,
+}
 
 impl Coding {
     /// The best one first: zstd takes the least time for its size.
@@ -40,18 +47,29 @@ impl Coding {
     }
 }
 
-impl<'h> AcceptEncoding<'h> {
-    pub(crate) fn of(request: &'h HeaderMap) -> AcceptEncoding<'h> {
-        let mut weights = Vec::new();
-        for value in request.get_all(ACCEPT_ENCODING) {
-            for entry in value.to_str().unwrap_or_default().split(',') {
-                let mut parts = entry.split(';').map(str::trim);
-                let name = parts.next().unwrap_or_default();
-                let weight = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok());
-                weights.push((name, weight.unwrap_or(1.0)));
+impl AcceptEncoding {
+    pub(crate) fn of(request: &HeaderMap) -> AcceptEncoding {
+        let mut accepted = AcceptEncoding::default();
+        for value in request.get_all(ACCEPT_ENCODING).iter().map(HeaderValue::as_bytes) {
+            if value.is_ascii() {
+                value.split(|byte| *byte == b',').for_each(|entry| accepted.add(entry));
             }
         }
-        AcceptEncoding(weights)
+        accepted
+    }
+
+    fn add(&mut self, entry: &[u8]) {
+        let end = entry.iter().position(|byte| *byte == b';').unwrap_or(entry.len());
+        let (name, parameters) = entry.split_at(end);
+        let name = name.trim_ascii();
+        let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+        let place = match Coding::ALL.into_iter().find(|coding| is(coding.name())) {
+            Some(coding) => &mut self.codings[coding as usize],
+            None if is("*") => &mut self.any,
+            None if is("identity") => &mut self.identity,
+            None => return,
+        };
+        place.get_or_insert_with(|| weight(parameters).unwrap_or(1.0));
     }
 
     /// The offered coding that the client likes best, and of several the first one. `None` if the
@@ -60,13 +78,13 @@ impl<'h> AcceptEncoding<'h> {
         let mut best = None;
         let mut best_weight = 0.0;
         for coding in offered {
-            let weight = self.weight(coding.name()).or_else(|| self.weight("*")).unwrap_or(0.0);
+            let weight = self.codings[*coding as usize].or(self.any).unwrap_or(0.0);
             if weight > best_weight {
                 best = Some(*coding);
                 best_weight = weight;
             }
         }
-        if self.weight("identity").is_some_and(|weight| weight > best_weight) {
+        if self.identity.is_some_and(|weight| weight > best_weight) {
             return None;
         }
         best
@@ -76,17 +94,16 @@ impl<'h> AcceptEncoding<'h> {
     pub(crate) fn accepts(&self, coding: Coding) -> bool {
         self.best(&[coding]).is_some()
     }
+}
 
-    fn weight(&self, name: &str) -> Option<f32> {
-        let entry = self.0.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-        entry.map(|(_, weight)| *weight)
-    }
+/// The weight among the parameters of an entry.
+fn weight(parameters: &[u8]) -> Option<f32> {
+    let mut parts = parameters.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+    parts.find_map(|part| str::from_utf8(part.strip_prefix(b"q=")?).ok()?.parse().ok())
 }
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
-
     use super::*;
 
     #[test]
@@ -99,6 +116,7 @@ mod tests {
             ("*", Some(Coding::Zstd)),
             ("*;q=0.1, zstd;q=0", Some(Coding::Brotli)),
             ("gzip;q=0", None),
+            ("gzip ; level=1 ; q=0, gzip", None),
             ("identity, gzip;q=0.5", None),
             ("deflate", None),
             ("", None),

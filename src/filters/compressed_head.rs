@@ -6,23 +6,12 @@
 
 use http::StatusCode;
 use http::header::{
-    ACCEPT_ENCODING, ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, ETAG, HeaderMap, HeaderName,
-    HeaderValue, IF_NONE_MATCH,
+    ACCEPT_ENCODING, CONTENT_ENCODING, ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH,
 };
 
 use super::coding::{AcceptEncoding, Coding, CompressResponse};
 use super::entity_tag::{self, CompressedTag};
 use super::vary::vary_by;
-
-/// Fields that are about the uncompressed bytes.
-const OF_THE_BYTES: [HeaderName; 6] = [
-    ACCEPT_RANGES,
-    CONTENT_LENGTH,
-    HeaderName::from_static("content-digest"),
-    HeaderName::from_static("content-md5"),
-    HeaderName::from_static("digest"),
-    HeaderName::from_static("repr-digest"),
-];
 
 /// The form of a response that a client has stored.
 enum Stored {
@@ -83,8 +72,21 @@ fn stored_form(head: &HeaderMap, request: &HeaderMap, restored: &[CompressedTag]
     }
 }
 
+/// Whether a field is about the uncompressed bytes.
+fn is_about_the_bytes(name: &HeaderName) -> bool {
+    matches!(
+        name.as_str(),
+        "accept-ranges"
+            | "content-length"
+            | "content-digest"
+            | "content-md5"
+            | "digest"
+            | "repr-digest"
+    )
+}
+
 fn describe_compressed(head: &mut HeaderMap, tag: Option<HeaderValue>) {
-    for name in OF_THE_BYTES {
+    while let Some(name) = head.keys().find(|name| is_about_the_bytes(name)).cloned() {
         head.remove(name);
     }
     if let Some(tag) = tag {

@@ -1,6 +1,6 @@
 //! `Vary`: tells caches on which headers of the request a response depends (RFC 9110, section 12.5.5).
 
-use http::header::{HeaderMap, HeaderName, HeaderValue, VARY};
+use http::header::{Entry, HeaderMap, HeaderName, HeaderValue, VARY};
 
 use crate::model::rule::TemplatePart;
 
@@ -10,8 +10,10 @@ pub(crate) fn vary_by(head: &mut HeaderMap, header: &HeaderName) {
         let mut names = value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
         names.any(|name| name == b"*" || name.eq_ignore_ascii_case(header.as_str().as_bytes()))
     };
-    if !head.get_all(VARY).iter().any(covers) {
-        head.append(VARY, HeaderValue::from(header.clone()));
+    match head.entry(VARY) {
+        Entry::Vacant(field) => _ = field.insert(HeaderValue::from(header.clone())),
+        Entry::Occupied(field) if field.iter().any(covers) => {}
+        Entry::Occupied(mut field) => field.append(HeaderValue::from(header.clone())),
     }
 }
 

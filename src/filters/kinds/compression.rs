@@ -6,9 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use http::StatusCode;
-use http::header::{
-    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, HeaderName,
-};
+use http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
 
 use crate::filters::active::Activation;
 use crate::filters::coding::{Coding, CompressResponse};
@@ -65,13 +63,21 @@ impl CompressResponse for Compression {
         let is_whole = !matches!(
             status,
             StatusCode::NO_CONTENT | StatusCode::RESET_CONTENT | StatusCode::PARTIAL_CONTENT
-        ) && !status.is_informational()
-            && !headers.contains_key(CONTENT_RANGE);
-        let may_change = !headers.contains_key(CONTENT_ENCODING)
-            && !has_word(headers, &CACHE_CONTROL, "no-transform");
-        let is_large = length.is_none_or(|length| length >= self.least);
-        let omits_type = status == StatusCode::NOT_MODIFIED && !headers.contains_key(CONTENT_TYPE);
-        is_whole && may_change && is_large && (omits_type || self.has_type(headers))
+        ) && !status.is_informational();
+        if !is_whole || length.is_some_and(|length| length < self.least) {
+            return false;
+        }
+        // One pass costs less than a look-up for each name.
+        let mut kind = None;
+        for (name, value) in headers {
+            match *name {
+                CONTENT_RANGE | CONTENT_ENCODING => return false,
+                CACHE_CONTROL if forbids_changes(value.as_bytes()) => return false,
+                CONTENT_TYPE => kind = kind.or(Some(value)),
+                _ => {}
+            }
+        }
+        kind.map_or(status == StatusCode::NOT_MODIFIED, |kind| self.has_type(kind.as_bytes()))
     }
 
     fn codings(&self) -> &[Coding] {
@@ -80,28 +86,31 @@ impl CompressResponse for Compression {
 }
 
 impl Compression {
-    fn has_type(&self, headers: &HeaderMap) -> bool {
-        let Some(kind) = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()) else {
-            return false;
+    fn has_type(&self, content_type: &[u8]) -> bool {
+        let end = memchr::memchr(b';', content_type).unwrap_or(content_type.len());
+        let kind = content_type[..end].trim_ascii();
+        let is = |text: &str| kind.eq_ignore_ascii_case(text.as_bytes());
+        let begins = |text: &str| {
+            kind.get(..text.len()).is_some_and(|it| it.eq_ignore_ascii_case(text.as_bytes()))
         };
-        let kind = kind.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-        if kind == "text/event-stream" || kind.starts_with("application/grpc") {
+        let ends = |text: &str| {
+            let start = kind.len().saturating_sub(text.len());
+            kind[start..].eq_ignore_ascii_case(text.as_bytes())
+        };
+        if !content_type.is_ascii() || is("text/event-stream") || begins("application/grpc") {
             return false;
         }
         if self.types.is_empty() {
-            let is_structured = kind.ends_with("+json") || kind.ends_with("+xml");
-            return kind.starts_with("text/") || is_structured || USUAL.contains(&&*kind);
+            return begins("text/") || ends("+json") || ends("+xml") || USUAL.into_iter().any(is);
         }
-        self.types.iter().any(|known| match known.strip_suffix('*') {
-            Some(beginning) => kind.starts_with(beginning),
-            None => *known == kind,
-        })
+        self.types.iter().any(|known| known.strip_suffix('*').map_or_else(|| is(known), begins))
     }
 }
 
-fn has_word(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
-    let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(',')).any(|said| said.trim().eq_ignore_ascii_case(word))
+/// Whether a line of `Cache-Control` has `no-transform`.
+fn forbids_changes(directives: &[u8]) -> bool {
+    let is_it = |said: &[u8]| said.trim_ascii().eq_ignore_ascii_case(NO_TRANSFORM);
+    directives.len() >= NO_TRANSFORM.len() && directives.split(|byte| *byte == b',').any(is_it)
 }
 
 fn coding(text: &str) -> Result<Coding, Flaw> {
@@ -132,6 +141,7 @@ fn media_type(text: &str) -> Result<String, Flaw> {
     }
 }
 
+const NO_TRANSFORM: &[u8] = b"no-transform";
 /// Smaller bodies hardly need fewer packets.
 const LEAST: u64 = 1_024;
 /// What is compressed besides text and what ends in +json and +xml.
@@ -171,6 +181,13 @@ mod tests {
             (200, vec![("content-type", "application/grpc+json")], None, false),
             (200, vec![("content-type", "image/png")], None, false),
             (200, vec![], None, false),
+            (200, vec![html, ("content-range", "bytes 0-9/10")], None, false),
+            (200, vec![html, ("cache-control", "no-transform")], None, false),
+            (200, vec![html, ("cache-control", "public, max-age=60")], None, true),
+            (200, vec![("content-type", "Text/Event-Stream ; charset=utf-8")], None, false),
+            (200, vec![("content-type", "Application/JSON")], None, true),
+            (200, vec![("content-type", "image/svg+XML")], None, true),
+            (200, vec![("content-type", "xml")], None, false),
         ] {
             let mut response = Response::builder().status(status);
             for (name, value) in &fields {

@@ -13,9 +13,10 @@ use std::time::Duration;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
-    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderValue, ORIGIN,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderName,
+    HeaderValue, ORIGIN,
 };
-use http::{Response, StatusCode};
+use http::{Method, Response, StatusCode};
 
 use crate::filters::active::{Activation, Answer, AnswerRequest, CrossOrigin};
 use crate::filters::kind::{Kind, Reading};
@@ -48,6 +49,7 @@ struct Cors {
 #[derive(Debug)]
 struct ActiveCors {
     settings: Cors,
+    allows_any_origin: bool,
     methods: Option<HeaderValue>,
     headers: Option<HeaderValue>,
     exposed_headers: Option<HeaderValue>,
@@ -112,17 +114,14 @@ impl ActiveCors {
             methods: list(&settings.methods),
             headers: list(&settings.headers),
             exposed_headers: list(&settings.exposed_headers),
+            allows_any_origin: settings.origins.contains(&Origin::Any),
             settings: settings.clone(),
         }
     }
 
-    fn allows_any_origin(&self) -> bool {
-        self.settings.origins.contains(&Origin::Any)
-    }
-
     /// The value of `Access-Control-Allow-Origin` for a request, if its page may use the response.
     fn allowed(&self, request: &HeaderMap) -> Option<HeaderValue> {
-        if self.allows_any_origin() {
+        if self.allows_any_origin {
             return Some(HeaderValue::from_static("*"));
         }
         let origin = request.get(ORIGIN)?;
@@ -152,6 +151,10 @@ impl AnswerRequest for ActiveCors {
         }
         Some(Answer::Head(response))
     }
+
+    fn may_answer(&self, method: &Method) -> bool {
+        method == Method::OPTIONS
+    }
 }
 
 impl CrossOrigin for ActiveCors {
@@ -168,12 +171,15 @@ impl CrossOrigin for ActiveCors {
     }
 
     fn edit(&self, head: &mut HeaderMap, request: &HeaderMap) {
-        head.remove(ACCESS_CONTROL_ALLOW_ORIGIN);
-        head.remove(ACCESS_CONTROL_ALLOW_CREDENTIALS);
-        if self.exposed_headers.is_some() {
-            head.remove(ACCESS_CONTROL_EXPOSE_HEADERS);
+        let is_replaced = |name: &&HeaderName| match **name {
+            ACCESS_CONTROL_ALLOW_ORIGIN | ACCESS_CONTROL_ALLOW_CREDENTIALS => true,
+            ACCESS_CONTROL_EXPOSE_HEADERS => self.exposed_headers.is_some(),
+            _ => false,
+        };
+        while let Some(name) = head.keys().find(is_replaced).cloned() {
+            head.remove(name);
         }
-        if !self.allows_any_origin() {
+        if !self.allows_any_origin {
             vary_by(head, &ORIGIN);
         }
         let Some(allowed) = self.allowed(request) else { return };

@@ -261,8 +261,8 @@ impl EditHead for ActiveEdits {
 fn add_security(head: &mut HeaderMap, scheme: &str) {
     // In clear text it counts for nothing (RFC 6797, section 7.2).
     let skipped = usize::from(scheme != "https");
-    for (name, value) in SECURITY.iter().skip(skipped) {
-        head.entry(name).or_insert(HeaderValue::from_static(value));
+    for (name, value) in &SECURITY[skipped..] {
+        head.entry(name).or_insert_with(|| value.clone());
     }
 }
 
@@ -281,11 +281,11 @@ impl ActiveText {
 const REMOVED: &[u8] = b"\0";
 
 /// The usual headers for safety; the first one only over TLS.
-const SECURITY: [(HeaderName, &str); 4] = [
-    (STRICT_TRANSPORT_SECURITY, "max-age=31536000"),
-    (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    (X_FRAME_OPTIONS, "SAMEORIGIN"),
-    (REFERRER_POLICY, "strict-origin-when-cross-origin"),
+static SECURITY: [(HeaderName, HeaderValue); 4] = [
+    (STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=31536000")),
+    (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
+    (X_FRAME_OPTIONS, HeaderValue::from_static("SAMEORIGIN")),
+    (REFERRER_POLICY, HeaderValue::from_static("strict-origin-when-cross-origin")),
 ];
 
 // RFC 9110 §7.6.1 and the fields that frame a message: forwarding sets them anew.

@@ -14,7 +14,7 @@ use crate::proxy::transport::failure::Failure;
 /// Ends the request if one of these filters refuses or answers it.
 pub(crate) fn check(exchange: &Exchange) -> Result<(), Reply> {
     let Some(filters) = exchange.filters() else { return Ok(()) };
-    if filters.answer.is_empty() {
+    if !filters.answer.applying(&exchange.input).any(|it| it.may_answer(&exchange.parts.method)) {
         return Ok(());
     }
     let url = exchange.url();
