@@ -1,5 +1,6 @@
 //! A range of addresses, as in `10.0.0.0/8`.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -9,6 +10,14 @@ pub struct Network {
     base: IpAddr,
     // Invariant: at most 32 for IPv4, at most 128 for IPv6.
     bits: u8,
+}
+
+/// Any number of networks, in which an address is found by a binary search.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NetworkSet {
+    // Invariant: the first and last address of each range, sorted, and no two ranges overlap.
+    v4: Vec<(u128, u128)>,
+    v6: Vec<(u128, u128)>,
 }
 
 impl Network {
@@ -45,6 +54,39 @@ impl Network {
     pub fn everywhere() -> Vec<Network> {
         let all = |base| Network { base, bits: 0 };
         vec![all(Ipv4Addr::UNSPECIFIED.into()), all(Ipv6Addr::UNSPECIFIED.into())]
+    }
+}
+
+impl NetworkSet {
+    pub(crate) fn new(networks: &[Network]) -> NetworkSet {
+        let mut set = NetworkSet::default();
+        for &Network { base, bits } in networks {
+            let (ranges, first, all) = match base {
+                IpAddr::V4(base) => (&mut set.v4, base.to_bits().into(), u32::MAX.into()),
+                IpAddr::V6(base) => (&mut set.v6, base.to_bits(), u128::MAX),
+            };
+            ranges.push((first, first | all.checked_shr(bits.into()).unwrap_or(0)));
+        }
+        for ranges in [&mut set.v4, &mut set.v6] {
+            // Networks that overlap are nested, so the outer one is enough.
+            ranges.sort_by_key(|&(first, last)| (first, Reverse(last)));
+            ranges.dedup_by(|inner, outer| inner.1 <= outer.1);
+        }
+        set
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.v4.is_empty() && self.v6.is_empty()
+    }
+
+    /// Whether `Network::contains` holds for one of the networks.
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
+        let (ranges, address) = match address.to_canonical() {
+            IpAddr::V4(address) => (&self.v4, address.to_bits().into()),
+            IpAddr::V6(address) => (&self.v6, address.to_bits()),
+        };
+        let next = ranges.partition_point(|(_, last)| *last < address);
+        ranges.get(next).is_some_and(|(first, _)| *first <= address)
     }
 }
 
@@ -96,6 +138,48 @@ mod tests {
         }
         for text in ["192.0.2.1", "172.32.0.1", "::ffff:8.8.8.8", "2001:db8::1"] {
             assert!(!private(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_set_has_the_addresses_of_its_networks() {
+        let networks = [
+            "10.0.0.0/16",
+            "10.0.0.0/8",
+            "10.1.0.0/16",
+            "11.0.0.0",
+            "255.255.255.255",
+            "0.0.0.0/0",
+            "2001:db8::/32",
+            "2001:db8::1",
+            "::ffff:10.0.0.0/104",
+            "::/0",
+        ];
+        let addresses = [
+            "0.0.0.0",
+            "9.255.255.255",
+            "10.0.0.0",
+            "10.1.255.255",
+            "10.2.0.0",
+            "10.255.255.255",
+            "11.0.0.0",
+            "11.0.0.1",
+            "255.255.255.255",
+            "::ffff:10.0.0.1",
+            "::10.0.0.1",
+            "2001:db8::",
+            "2001:db8::1",
+            "2001:db8::2",
+            "2001:db9::",
+        ];
+        for subset in 0..1 << networks.len() {
+            let chosen = networks.iter().enumerate().filter(|(at, _)| subset >> at & 1 == 1);
+            let chosen: Vec<Network> = chosen.map(|(_, it)| Network::parse(it).unwrap()).collect();
+            let set = NetworkSet::new(&chosen);
+            for address in addresses.map(|text| text.parse().unwrap()) {
+                let expected = chosen.iter().any(|network| network.contains(address));
+                assert_eq!(set.contains(address), expected, "{address} in {chosen:?}");
+            }
         }
     }
 

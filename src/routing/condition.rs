@@ -7,14 +7,15 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
+use memchr::memchr2_iter;
 use percent_encoding::percent_decode;
 use regex_automata::meta::Regex;
 
 use super::expression::{self, RegexRefused};
 use super::matcher::{self, MatchInput};
 use crate::model::condition::{FurtherConditions, TextCondition, TextMatch};
-use crate::model::network::Network;
+use crate::model::network::NetworkSet;
 use crate::model::rule::{Alternative, PathMatch};
 
 /// Alternatives, of which one is enough.
@@ -33,7 +34,7 @@ pub struct Condition {
 /// The further conditions of an alternative.
 #[derive(Debug)]
 pub struct FurtherMatcher {
-    client_addresses: Vec<Network>,
+    client_addresses: NetworkSet,
     host: Option<Regex>,
     headers: Vec<TextMatcher>,
     query: Vec<TextMatcher>,
@@ -43,6 +44,8 @@ pub struct FurtherMatcher {
 #[derive(Debug)]
 struct TextMatcher {
     condition: TextMatch,
+    /// The name, parsed once; `None` if no header can have it.
+    header: Option<HeaderName>,
     /// Compiled where the text is an expression.
     regex: Option<Regex>,
 }
@@ -122,7 +125,7 @@ impl FurtherMatcher {
             texts.iter().map(TextMatcher::compile).collect::<Result<Vec<_>, _>>()
         };
         Ok(FurtherMatcher {
-            client_addresses: conditions.client_addresses.clone(),
+            client_addresses: NetworkSet::new(&conditions.client_addresses),
             host: conditions.host.as_deref().map(expression::compile).transpose()?,
             headers: texts(&conditions.headers)?,
             query: texts(&conditions.query)?,
@@ -150,7 +153,7 @@ impl FurtherMatcher {
         assumed: impl Fn(&TextMatch) -> Option<bool>,
         holds: impl Fn(&Condition) -> bool,
     ) -> Option<Unmet<'_>> {
-        let is_in = |address: IpAddr| self.client_addresses.iter().any(|it| it.contains(address));
+        let is_in = |address: IpAddr| self.client_addresses.contains(address);
         if !self.client_addresses.is_empty() && !request.client.is_some_and(is_in) {
             return Some(Unmet::ClientAddress);
         }
@@ -179,12 +182,14 @@ impl TextMatcher {
             }
             _ => None,
         };
-        Ok(TextMatcher { condition: condition.clone(), regex })
+        Ok(TextMatcher { condition: condition.clone(), header: condition.name.parse().ok(), regex })
     }
 
     fn holds_for_header(&self, headers: Option<&HeaderMap>) -> bool {
-        let values = headers.into_iter().flat_map(|all| all.get_all(&self.condition.name));
-        self.holds_for(values.map(|value| Cow::Borrowed(value.as_bytes())))
+        let (Some(headers), Some(name)) = (headers, &self.header) else {
+            return self.holds_for(std::iter::empty());
+        };
+        self.holds_for(headers.get_all(name).iter().map(|value| Cow::Borrowed(value.as_bytes())))
     }
 
     fn holds_for_query(&self, query: Option<&str>) -> bool {
@@ -208,7 +213,12 @@ impl TextMatcher {
         match &self.condition.text {
             TextCondition::Exact(text) => same(value, text.as_bytes()),
             TextCondition::Contains(part) => {
-                value.windows(part.len().max(1)).any(|window| same(window, part.as_bytes()))
+                let Some(first) = part.bytes().next() else { return false };
+                let mut starts =
+                    memchr2_iter(first.to_ascii_lowercase(), first.to_ascii_uppercase(), value);
+                starts.any(|at| {
+                    value.get(at..at + part.len()).is_some_and(|it| same(it, part.as_bytes()))
+                })
             }
             TextCondition::Regex(_) => self.regex.as_ref().is_some_and(|it| it.is_match(value)),
             TextCondition::Present => true,

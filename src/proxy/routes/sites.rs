@@ -104,15 +104,27 @@ impl Routes {
     ) -> Arc<ActiveRoute> {
         let place = |route: &&Arc<ActiveRoute>| Arc::as_ptr(route) as usize;
         let places = sites.iter().chain(protecting).chain(rule.as_ref()).map(place);
-        let key: Key = std::iter::once(sites.len()).chain(places).collect();
-        if let Some(known) = self.within_sites.load().get(&key) {
+        let numbers = std::iter::once(sites.len()).chain(places);
+        let mut usual = [0; USUAL_KEY_LENGTH];
+        let long: Key;
+        let key = match usual.get_mut(..1 + sites.len() + protecting.len() + rule.iter().len()) {
+            Some(key) => {
+                key.iter_mut().zip(numbers).for_each(|(place, number)| *place = number);
+                &*key
+            }
+            None => {
+                long = numbers.collect();
+                &long
+            }
+        };
+        if let Some(known) = self.within_sites.load().get(key) {
             return known.clone();
         }
         let made = Arc::new(combined(sites, protecting, rule));
         self.within_sites.rcu(|known| {
             // A host may have any number of rules, and a rule any number of sites.
             let mut more = if known.len() < COPIES { (**known).clone() } else { OrdMap::new() };
-            more.insert(key.clone(), made.clone());
+            more.insert(key.to_vec(), made.clone());
             more
         });
         made
@@ -143,5 +155,7 @@ fn combined(
     })
 }
 
+/// A key up to this length is looked up without an allocation.
+const USUAL_KEY_LENGTH: usize = 6;
 /// Copies that are kept: at about a kilobyte each.
 const COPIES: usize = 100_000;

@@ -78,11 +78,14 @@ impl ProtectingConditions {
 
     /// Whether the request meets one of the alternatives, in one reading or in each.
     pub(crate) fn hold(&self, request: &MatchInput<'_>) -> bool {
-        let Some(readings) = Readings::of(if self.has_paths { request.path } else { "" }) else {
-            return self.sense == Sense::Possibly;
-        };
         let holds =
             |reading: Reading<'_>| self.alternatives.iter().any(|it| it.holds(request, &reading));
+        if !self.has_paths {
+            return holds(Reading::UNUSED);
+        }
+        let Some(readings) = Readings::of(request.path) else {
+            return self.sense == Sense::Possibly;
+        };
         match self.sense {
             Sense::Possibly => readings.iter().any(holds),
             Sense::Certainly => readings.iter().all(holds),

@@ -12,6 +12,8 @@ use crate::model::rule::PathMatch;
 /// The most bytes in all readings of one path. It bounds the work for a path that needs every step.
 const MAX_BYTES: usize = 256 << 10;
 
+static NO_READINGS: Readings<'static> = Readings { path: "", others: Vec::new() };
+
 /// All readings of a path.
 #[derive(Debug)]
 pub(crate) struct Readings<'p> {
@@ -48,10 +50,10 @@ impl<'p> Readings<'p> {
     /// The readings of a path in its normal form; `None` if there are too many for its length.
     pub(crate) fn of(path: &'p str) -> Option<Readings<'p>> {
         let mut readings = Readings { path, others: Vec::new() };
-        let possible = Steps::possible_for(path);
-        if possible == Steps::NONE {
+        if is_ordinary(path) {
             return Some(readings);
         }
+        let possible = Steps::possible_for(path);
         if path.len() << possible.0.count_ones() > MAX_BYTES {
             return None;
         }
@@ -74,6 +76,10 @@ impl<'p> Readings<'p> {
 }
 
 impl Reading<'_> {
+    /// A reading for conditions that do not look at the path.
+    pub(crate) const UNUSED: Reading<'static> =
+        Reading { path: "", folded: Cow::Borrowed(""), resolved: None, all: &NO_READINGS };
+
     /// The path to compare with a condition that these steps would change.
     ///
     /// A rule for `/caf%C3%A9` is about the same page whether or not the target decodes it, so that step
@@ -155,6 +161,16 @@ impl BitOr for Steps {
     fn bitor(self, other: Steps) -> Steps {
         Steps(self.0 | other.0)
     }
+}
+
+/// Whether no step can change a path.
+fn is_ordinary(path: &str) -> bool {
+    let mut before = 0;
+    path.bytes().all(|byte| {
+        let is_empty_segment = byte == b'/' && before == b'/';
+        before = byte;
+        byte != b'%' && byte != b';' && !is_empty_segment
+    })
 }
 
 /// Whether some target finds a `..` segment in a path in its normal form.

@@ -147,7 +147,11 @@ impl<T> Guards<T> {
     ) -> Vec<&'g Guard<T>> {
         let mut found: Vec<&Guard<T>> = Vec::new();
         let mut readings = None;
-        for paths in self.of_host(routed.request.host) {
+        self.visit_host(routed.request.host, |paths| {
+            // Usually the only guards are the request's own rule and sites, and the path need not be read.
+            if paths.literal.is_empty() && !paths.others.iter().any(|(guard, _)| wanted(guard)) {
+                return;
+            }
             match readings.get_or_insert_with(|| Readings::of(routed.request.path)) {
                 Some(readings) => {
                     for reading in readings.iter() {
@@ -161,7 +165,7 @@ impl<T> Guards<T> {
                     found.extend(guards.filter(|guard| wanted(guard)));
                 }
             }
-        }
+        });
         found.sort_by(|one, other| one.id.cmp(&other.id));
         found.dedup_by(|one, other| one.id == other.id);
         found
@@ -190,12 +194,18 @@ impl<T> Guards<T> {
         }
     }
 
-    fn of_host<'g>(&'g self, host: &str) -> impl Iterator<Item = &'g Paths<T>> {
-        let with_suffixes = if self.suffix.is_empty() { "" } else { host };
-        let ends = with_suffixes.match_indices('.').map(|(at, _)| &host[at + 1..]);
-        let suffixes = ends.filter_map(|suffix| self.suffix.find(self.seed, suffix));
-        let any = (!self.any.is_empty()).then_some(&self.any);
-        self.exact.find(self.seed, host).into_iter().chain(suffixes).chain(any)
+    /// Visits the guards of each pattern that has this host.
+    fn visit_host<'g>(&'g self, host: &str, mut visit: impl FnMut(&'g Paths<T>)) {
+        if let Some(paths) = self.exact.find(self.seed, host) {
+            visit(paths);
+        }
+        if !self.suffix.is_empty() {
+            let ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
+            ends.filter_map(|suffix| self.suffix.find(self.seed, suffix)).for_each(&mut visit);
+        }
+        if !self.any.is_empty() {
+            visit(&self.any);
+        }
     }
 
     /// Changes the entries for each host and alternative of a rule.
@@ -296,7 +306,7 @@ fn path_order(path: Option<&PathMatch>) -> (u8, usize) {
 
 impl<T> Entries<T> {
     fn iter(&self) -> impl Iterator<Item = &Entry<T>> {
-        self.0.iter().flat_map(|entries| entries.iter())
+        self.0.as_deref().map_or(&[][..], Vec::as_slice).iter()
     }
 }
 

@@ -54,19 +54,24 @@ impl<T> Hosts<T> {
     }
 
     /// The first rule of each pattern that has this host, the most specific pattern first.
-    pub(super) fn levels(&self, seed: Seed, host: &str) -> Vec<&Arc<Route<T>>> {
+    pub(super) fn levels<'t>(&'t self, seed: Seed, host: &str) -> Vec<&'t Arc<Route<T>>> {
         let mut found: Vec<&Arc<Route<T>>> = Vec::new();
-        let exact = self.exact.find(seed, host);
-        let ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
-        let suffixes = ends.filter_map(|suffix| self.suffix.find(seed, suffix));
-        for branch in exact.into_iter().chain(suffixes).chain([&self.any]) {
+        let mut add = |branch: &'t Branch<T>| {
             // One rule may have several of these patterns.
             if let Some(first) = branch.first()
                 && !found.iter().any(|known| Arc::ptr_eq(known, first))
             {
                 found.push(first);
             }
+        };
+        if let Some(branch) = self.exact.find(seed, host) {
+            add(branch);
         }
+        if !self.suffix.is_empty() {
+            let ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
+            ends.filter_map(|suffix| self.suffix.find(seed, suffix)).for_each(&mut add);
+        }
+        add(&self.any);
         found
     }
 

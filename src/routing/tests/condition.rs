@@ -3,6 +3,7 @@
 use http::{HeaderMap, HeaderValue};
 
 use super::*;
+use crate::model::network::Network;
 use crate::model::rule::ClientScheme;
 
 /// A GET of `http://shop.example/a/b?…` by 203.0.113.9.
