@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use http::Version;
-use memchr::{memchr, memmem, memrchr};
+use memchr::{memchr, memchr2, memmem, memrchr};
 
 use super::json_text::{self, field_value, number, string};
 use super::refusals::Refusal;
@@ -225,7 +225,7 @@ fn without_userinfo(authority: &[u8]) -> &[u8] {
 
 /// A URL without what may be secret in its query or fragment.
 fn without_query(url: &[u8]) -> &[u8] {
-    &url[..url.iter().position(|byte| matches!(byte, b'?' | b'#')).unwrap_or(url.len())]
+    &url[..memchr2(b'?', b'#', url).unwrap_or(url.len())]
 }
 
 /// A path without the user names and passwords of URLs inside it, as in `/get/http://me:key@host/`.

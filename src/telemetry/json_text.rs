@@ -13,9 +13,7 @@ pub(crate) fn string(text: Option<&[u8]>, out: &mut Vec<u8>) {
         return;
     };
     if is_plain(text) {
-        out.push(b'"');
-        out.extend_from_slice(text);
-        out.push(b'"');
+        plain_string(text, out);
     } else {
         // Writing to memory does not fail.
         let _ = serde_json::to_writer(out, &String::from_utf8_lossy(text));
@@ -25,7 +23,17 @@ pub(crate) fn string(text: Option<&[u8]>, out: &mut Vec<u8>) {
 /// The value of a header field as a string, empty where it is not visible ASCII, or `null`.
 pub(crate) fn field_value(value: Option<&[u8]>, out: &mut Vec<u8>) {
     let is_visible = |value: &[u8]| value.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'));
-    string(value.map(|value| if is_visible(value) { value } else { b"" }), out);
+    match value {
+        Some(value) if is_plain(value) => plain_string(value, out),
+        Some(value) if !is_visible(value) => plain_string(b"", out),
+        other => string(other, out),
+    }
+}
+
+fn plain_string(text: &[u8], out: &mut Vec<u8>) {
+    out.push(b'"');
+    out.extend_from_slice(text);
+    out.push(b'"');
 }
 
 /// A whole number.

@@ -10,7 +10,7 @@ pub(crate) mod chance;
 pub(crate) mod clock;
 pub(crate) mod exchanges;
 pub(crate) mod histogram;
-mod json_text;
+pub(crate) mod json_text;
 pub(crate) mod logs;
 pub(crate) mod metric_text;
 pub(crate) mod prefetch;

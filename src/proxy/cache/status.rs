@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use super::bypass::Bypass;
 use crate::model::cache_traffic::CacheResult;
 use crate::routing::cache::unstored::Unstored;
+use crate::telemetry::json_text;
 
 /// See RFC 9211.
 pub(crate) const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
@@ -79,7 +80,9 @@ impl CacheStatus {
             let _ = write!(text, "; fwd-status={}", status.as_str());
         }
         if let Some(ttl) = self.ttl {
-            let _ = write!(text, "; ttl={ttl}");
+            // Every hit has it, and `write!` costs several times as much.
+            text.extend_from_slice(if ttl < 0 { b"; ttl=-" } else { b"; ttl=" });
+            json_text::number(ttl.unsigned_abs(), &mut text);
         }
         if self.is_stored {
             text.extend_from_slice(b"; stored");
