@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """CPU, size and latency of compressed pages, beside nginx and Caddy in the same run.
 
-    benches/compression.py target/release/tradewind     needs nginx, wrk, and Caddy if it is installed
+    benches/compression.py target/release/tradewind [FILE]   needs nginx, wrk, and Caddy if it is installed
 
-A page of JavaScript of 100 KiB from one nginx, through each proxy with one thread, compressed anew for each
-request. The proxies take turns; each figure is the median of the rounds.
+A page of JavaScript of 100 KiB, or FILE, from one nginx through each proxy with one thread, compressed anew
+for each request. For gzip, each peer uses its lowest level whose output is at most 2 % larger than ours.
+The proxies take turns; each figure is the median of the rounds, and so is each ratio.
 """
 
 import os
@@ -17,6 +18,8 @@ import tempfile
 import time
 
 ROUNDS, SECONDS = 5, 3
+LEVELS = range(1, 10)
+SIZE_TOLERANCE = 1.02
 
 
 def free_port():
@@ -47,13 +50,13 @@ def started(command, port, **more):
     sys.exit(f"{command[0]} does not listen")
 
 
-def nginx(folder, name, port, server):
+def nginx(folder, name, port, server, upstream=""):
     path = f"{folder}/{name}.conf"
     with open(path, "w") as file:
         file.write(f"""daemon off; worker_processes 1; pid {folder}/{name}.pid; error_log /dev/null;
             events {{ }}
             http {{ access_log off; types {{ application/javascript js; }}
-                    keepalive_requests 1000000;
+                    keepalive_requests 1000000; {upstream}
                     client_body_temp_path {folder}/a; proxy_temp_path {folder}/b;
                     fastcgi_temp_path {folder}/c; uwsgi_temp_path {folder}/d; scgi_temp_path {folder}/e;
                     server {{ listen 127.0.0.1:{port}; {server} }} }}""")
@@ -72,24 +75,52 @@ def cpu(process):
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
-def ask(port, coding):
+def ask(url, coding):
     command = ["curl", "-s", "-o", "/dev/null", "-H", f"accept-encoding: {coding}",
-               "-w", "%{size_download} %{time_total}", f"http://127.0.0.1:{port}/page.js"]
+               "-w", "%{size_download} %{time_total}", url]
     size, seconds = subprocess.run(command, capture_output=True, text=True).stdout.split()
     return int(size), float(seconds)
 
 
-def measure(process, port, coding):
+def measure(process, url, coding):
     before = cpu(process)
     said = subprocess.run(
-        ["wrk", "-t1", "-c8", f"-d{SECONDS}s", "-H", f"Accept-Encoding: {coding}",
-         f"http://127.0.0.1:{port}/page.js"], capture_output=True, text=True).stdout
+        ["wrk", "-t1", "-c8", f"-d{SECONDS}s", "-H", f"Accept-Encoding: {coding}", url],
+        capture_output=True, text=True).stdout
     requests = next(int(line.split()[0]) for line in said.splitlines() if "requests in" in line)
-    latency = statistics.median(ask(port, coding)[1] for _ in range(20))
-    return (cpu(process) - before) / requests * 1e6, ask(port, coding)[0], latency * 1e3
+    latency = statistics.median(ask(url, coding)[1] for _ in range(20))
+    return (cpu(process) - before) / requests * 1e6, ask(url, coding)[0], latency * 1e3
 
 
-def main(binary):
+def lowest_level(port: int, size: int) -> int:
+    """The first level of gzip at which a peer's output is about as small as `size`."""
+    for level in LEVELS:
+        if ask(f"http://127.0.0.1:{port}/{level}/page.js", "gzip")[0] <= size * SIZE_TOLERANCE:
+            return level
+    return LEVELS[-1]
+
+
+def compare(coding: str, proxies: dict[str, tuple[subprocess.Popen[bytes], int]]) -> None:
+    """Prints a row for each proxy that has this coding."""
+    process, port = proxies["tradewind"]
+    contenders = {"tradewind": (process, f"http://127.0.0.1:{port}/page.js")}
+    own_size = ask(contenders["tradewind"][1], coding)[0]
+    for name, (process, port) in proxies.items():
+        if coding == "gzip" and name != "tradewind":
+            level = lowest_level(port, own_size)
+            contenders[f"{name}, level {level}"] = process, f"http://127.0.0.1:{port}/{level}/page.js"
+        elif (name, coding) == ("Caddy", "zstd"):
+            contenders[name] = process, f"http://127.0.0.1:{port}/1/page.js"
+    rounds = [{name: measure(process, url, coding) for name, (process, url) in contenders.items()}
+              for _ in range(ROUNDS)]
+    for name in contenders:
+        micros, size, millis = map(statistics.median, zip(*(each[name] for each in rounds)))
+        ratio = statistics.median(each["tradewind"][0] / each[name][0] for each in rounds)
+        print(f"| {coding} | {name} | {micros:,.0f} us | {size / 1024:.1f} KiB | {millis:.2f} ms "
+              f"| {ratio:.2f} | {own_size / size:.2f} |", flush=True)
+
+
+def main(binary, source=None):
     os.environ["PATH"] += ":/usr/sbin"
     processes = []
     with tempfile.TemporaryDirectory() as folder:
@@ -97,18 +128,27 @@ def main(binary):
         try:
             with open(f"{folder}/page.js", "w") as file:
                 file.write(page())
+            if source:
+                shutil.copyfile(source, f"{folder}/page.js")
             origin = free_port()
             processes.append(nginx(folder, "origin", origin, f"root {folder};"))
             proxies = {}
             port = free_port()
-            pass_on = f"proxy_pass http://127.0.0.1:{origin}; proxy_http_version 1.1;"
-            gzip = "gzip on; gzip_types application/javascript; gzip_comp_level 4; gzip_proxied any;"
-            proxies["nginx"] = nginx(folder, "proxy", port, f"{gzip} location / {{ {pass_on} }}"), port
+            upstream = f"upstream origin {{ server 127.0.0.1:{origin}; keepalive 32; }}"
+            server = ("gzip on; gzip_types application/javascript; gzip_proxied any; gzip_vary on;"
+                      "proxy_http_version 1.1; proxy_set_header Connection ''; proxy_buffers 8 32k;"
+                      "proxy_buffer_size 8k; proxy_max_temp_file_size 0;")
+            for level in LEVELS:
+                server += f"location /{level}/ {{ gzip_comp_level {level}; proxy_pass http://origin/; }}"
+            proxies["nginx"] = nginx(folder, "proxy", port, server, upstream), port
             if shutil.which("caddy"):
                 port, path = free_port(), f"{folder}/Caddyfile"
                 with open(path, "w") as file:
-                    file.write(f"{{\n admin off\n auto_https off\n}}\n:{port} {{\n encode zstd gzip\n"
-                               f" reverse_proxy 127.0.0.1:{origin}\n}}\n")
+                    file.write(f"{{\n admin off\n auto_https off\n}}\n:{port} {{\n bind 127.0.0.1\n")
+                    for level in LEVELS:
+                        file.write(f" handle_path /{level}/* {{\n encode {{\n zstd\n gzip {level}\n }}\n"
+                                   f" reverse_proxy 127.0.0.1:{origin}\n }}\n")
+                    file.write("}\n")
                 command = ["caddy", "run", "--config", path, "--adapter", "caddyfile"]
                 environment = {**os.environ, "GOMAXPROCS": "1", "HOME": folder}
                 proxies["Caddy"] = started(command, port, env=environment), port
@@ -122,17 +162,10 @@ def main(binary):
             proxies["tradewind"] = started(command, port), port
             processes += [process for process, _ in proxies.values()]
             time.sleep(1)
-            print("| coding | proxy | CPU per page | size | time of one page |\n|---|---|---|---|---|")
+            print("| coding | proxy | CPU per page | size | time of one page "
+                  "| our CPU / its CPU | our size / its size |\n|---|---|---|---|---|---|---|")
             for coding in ("gzip", "br", "zstd"):
-                rounds = {name: [] for name in proxies}
-                for _ in range(ROUNDS):
-                    for name, (process, port) in proxies.items():
-                        if coding == "gzip" or name == "tradewind" or (name, coding) == ("Caddy", "zstd"):
-                            rounds[name].append(measure(process, port, coding))
-                for name, figures in rounds.items():
-                    if figures:
-                        micros, size, millis = map(statistics.median, zip(*figures))
-                        print(f"| {coding} | {name} | {micros:,.0f} us | {size / 1024:.1f} KiB | {millis:.2f} ms |")
+                compare(coding, proxies)
         finally:
             for process in processes:
                 process.terminate()
@@ -141,6 +174,6 @@ def main(binary):
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
+    if len(sys.argv) not in (2, 3):
         sys.exit(__doc__)
-    main(sys.argv[1])
+    main(*sys.argv[1:])
