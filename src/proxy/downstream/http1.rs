@@ -50,7 +50,7 @@ where
         let serving = serve_requests(stream, &service, drain.as_mut(), &mut check, &mut state);
         let resumed = match Box::pin(serving).await {
             Next::Http2(stream) => {
-                return Box::pin(http2::serve(stream, service, drain, None)).await;
+                return Box::pin(http2::serve(stream, service, drain)).await;
             }
             Next::Idle(stream) => wait_idle(stream, &service, drain.as_mut(), &mut check).await,
             Next::ReadHead(stream) => Box::pin(read_head(stream, &service, &mut state)).await,

@@ -10,10 +10,10 @@ use std::pin::pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use h2::RecvStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::proxy::downstream::lingering::SILENCE;
+use crate::proxy::transport::flow_control::receiver::StreamReceiver;
 use crate::proxy::transport::http3::request_stream::RequestStream;
 use crate::proxy::transport::lent::Returned;
 
@@ -70,15 +70,13 @@ pub(super) async fn discard(mut stream: impl UploadStream, timeout: Duration) {
     }
 }
 
-impl UploadStream for RecvStream {
+impl UploadStream for StreamReceiver {
     fn has_ended(&self) -> bool {
         self.is_end_stream()
     }
 
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
         let Some(Ok(data)) = ready!(self.poll_data(cx)) else { return Poll::Ready(None) };
-        // Fails only for more than was received.
-        let _ = self.flow_control().release_capacity(data.len());
         Poll::Ready(Some(data.len()))
     }
 }

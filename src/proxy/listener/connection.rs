@@ -148,14 +148,10 @@ async fn serve_http(
     phase: watch::Receiver<Phase>,
 ) {
     let protocol = stream.get_ref().1.alpn_protocol();
-    if protocol == Some(RELAY_ALPN) {
-        // Boxed, so that the connections of clients do not need its memory.
-        let drain = pin!(DrainSignal::new(phase));
-        Box::pin(http2::serve_node(stream, service, drain)).await;
-    } else if matches!(protocol, Some(b"h2")) {
+    if matches!(protocol, Some(b"h2" | RELAY_ALPN)) {
         let drain = pin!(DrainSignal::new(phase));
         let stream = ClientStream::new(stream, service.client.activity.clone());
-        http2::serve(stream, service, drain, None).await;
+        http2::serve(stream, service, drain).await;
     } else {
         http1::serve(stream, service, phase).await;
     }

@@ -77,7 +77,8 @@ impl FrameScanner {
         if is_padded { 1 + u32::from(self.head[HEAD]) } else { 0 }
     }
 
-    fn payload(&self) -> u32 {
+    /// The bytes of the payload of the frame that was just returned.
+    pub(crate) fn payload(&self) -> u32 {
         let [a, b, c, ..] = self.head;
         u32::from_be_bytes([0, a, b, c])
     }

@@ -2,13 +2,14 @@
 //!
 //! h2 handles frames and their limits. This module accepts streams, closes a connection without any,
 //! and closes the connection of a client that mostly resets its streams. `stream` serves one stream,
-//! `windows` decides how much a client may send ahead, and `cork` joins frames into one write.
+//! `keep_alive` pings a silent client, `cork` joins frames into one write, and
+//! `transport::flow_control` decides how much a client may send ahead.
 
 mod cork;
+mod keep_alive;
 mod stream;
 mod tunnel;
 mod upload;
-mod windows;
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -24,7 +25,7 @@ use tokio::time::timeout;
 use crate::proxy::downstream::client_stream::ClientStream;
 use crate::proxy::downstream::frame_guard::FrameGuard;
 use crate::proxy::downstream::http2::cork::Corkable;
-use crate::proxy::downstream::http2::windows::Windows;
+use crate::proxy::downstream::http2::keep_alive::KeepAlive;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::downstream::streams::{OpenStream, Streams};
 use crate::proxy::transport::flow_control::io::FlowControlled;
@@ -32,41 +33,26 @@ use crate::proxy::transport::flow_control::streams::{
     CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS,
 };
 use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
-use crate::proxy::transport::received_stream::Meter;
 
-/// Serves another node like `serve`. Each request body has its own window, so that targets that
-/// read nothing do not stall the uploads of other clients.
-pub(in crate::proxy) async fn serve_node<T>(
-    stream: T,
-    service: ConnectionService,
-    drain: Pin<&mut impl Future<Output = bool>>,
-) where
-    T: AsyncRead + AsyncWrite + Unpin + 'static,
-{
-    let flow_control = FlowControl::new();
-    let stream = FlowControlled::from_client(stream, flow_control.clone());
-    let stream = ClientStream::new(stream, service.client.activity.clone());
-    serve(stream, service, drain, Some(flow_control)).await;
-}
-
-/// Serves streams until the client closes the connection, or `drain` resolves and all streams have
-/// ended; where it resolves to false, the connection is closed at once. `flow_control` is that of
-/// `serve_node`.
+/// Serves the streams of a client or another node until it closes the connection, or `drain`
+/// resolves and all streams have ended; where it resolves to false, the connection is closed at once.
 pub(in crate::proxy) async fn serve<T>(
     stream: ClientStream<T>,
     service: ConnectionService,
     mut drain: Pin<&mut impl Future<Output = bool>>,
-    flow_control: Option<Rc<FlowControl>>,
 ) where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let mut bounds = service.pipeline.worker.bounds;
-    if service.client.node().is_some() {
+    let is_node = service.client.node().is_some();
+    if is_node {
         bounds.head = bounds.head.max(NODE_IDLE);
     }
     let mut closing = false;
-    let stream = Corkable::new(FrameGuard::new(stream, bounds.head_transfer));
-    let handshake = builder(flow_control.is_some()).handshake(stream.clone());
+    let flow_control = if is_node { FlowControl::new() } else { FlowControl::of_client() };
+    let transport = Corkable::new(FrameGuard::new(stream, bounds.head_transfer));
+    let stream = FlowControlled::from_client(transport.clone(), flow_control.clone());
+    let handshake = builder(is_node).handshake(stream);
     let mut handshake = pin!(timeout(bounds.head, handshake));
     let connection = loop {
         tokio::select! {
@@ -79,11 +65,17 @@ pub(in crate::proxy) async fn serve<T>(
             }
         }
     };
-    let Ok(Ok(connection)) = connection else { return };
+    let Ok(Ok(mut connection)) = connection else { return };
     let streams = Rc::new(Streams::new(service.client.activity.clone()));
-    let meter = Meter::new(flow_control);
-    let mut serving =
-        Serving::new(connection, stream, service, streams.clone(), bounds.asked, meter);
+    let keep_alive = KeepAlive::new(connection.ping_pong(), bounds.asked.0, bounds.asked.1);
+    let mut serving = Serving {
+        connection,
+        transport,
+        service,
+        streams: streams.clone(),
+        flow_control,
+        keep_alive,
+    };
     if closing {
         serving.connection.graceful_shutdown();
     }
@@ -121,20 +113,17 @@ pub(in crate::proxy) async fn serve<T>(
     }
 }
 
-fn builder(has_flow_control: bool) -> Builder {
+fn builder(is_node: bool) -> Builder {
     let mut builder = Builder::new();
     builder
         .enable_connect_protocol()
-        .max_concurrent_streams(windows::STREAMS_MAX)
+        .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(REQUEST_HEAD_BYTES)
-        .initial_window_size(windows::STREAM_WINDOW)
-        .initial_connection_window_size(windows::CONNECTION_WINDOW)
+        .initial_window_size(H2_STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buffer_size(SEND_BUFFER);
-    if has_flow_control {
-        builder
-            .max_concurrent_streams(MAX_STREAMS)
-            .initial_window_size(H2_STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW);
+    if !is_node {
+        builder.data_frame_budget(SMALL_FRAMES_BUDGET);
     }
     builder
 }
@@ -143,27 +132,16 @@ type Transport<T> = Corkable<FrameGuard<ClientStream<T>>>;
 
 /// A connection after its handshake.
 struct Serving<T> {
-    connection: Connection<Transport<T>, Bytes>,
+    connection: Connection<FlowControlled<Transport<T>>, Bytes>,
     /// What `connection` reads and writes.
     transport: Transport<T>,
     service: ConnectionService,
     streams: Rc<Streams>,
-    windows: Windows,
+    flow_control: Rc<FlowControl>,
+    keep_alive: KeepAlive,
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
-    fn new(
-        mut connection: Connection<Transport<T>, Bytes>,
-        transport: Transport<T>,
-        service: ConnectionService,
-        streams: Rc<Streams>,
-        asked: (Duration, Duration),
-        meter: Meter,
-    ) -> Serving<T> {
-        let windows = Windows::new(connection.ping_pong(), asked, meter);
-        Serving { connection, transport, service, streams, windows }
-    }
-
     /// Drives the connection and begins to serve its streams; ready once it has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.transport.cork();
@@ -176,22 +154,24 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
 
     fn poll_streams(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
-            if self.windows.poll(cx, &mut self.connection, self.streams.active()).is_ready() {
+            if self.keep_alive.poll(cx, self.flow_control.message_frames()).is_ready() {
                 return Poll::Ready(());
             }
             let Some(Ok((request, respond))) = ready!(self.connection.poll_accept(cx)) else {
                 return Poll::Ready(());
             };
-            self.windows.heard();
             let open = OpenStream::new(&self.streams);
-            let meter = self.windows.meter.clone();
-            tokio::task::spawn_local(stream::serve(&self.service, request, respond, meter, open));
+            let serving = stream::serve(&self.service, request, respond, &self.flow_control, open);
+            tokio::task::spawn_local(serving);
         }
     }
 }
 
 /// Bytes of a response that may wait in memory, per stream.
 const SEND_BUFFER: usize = 64 << 10;
+/// Bytes that h2 may spend on the bookkeeping of a client's small DATA frames: half of what the base
+/// windows of all streams hold. Its default follows the connection's window, which is far larger.
+const SMALL_FRAMES_BUDGET: usize = 16 << 20;
 /// How long a connection of another node may be idle: a new one takes it several round trips.
 const NODE_IDLE: Duration = Duration::from_secs(600);
 /// How long a client without streams may take to close the connection.

@@ -23,20 +23,24 @@ use crate::proxy::downstream::streams::OpenStream;
 use crate::proxy::exchange::body::response::ProxyBody;
 use crate::proxy::exchange::body::tunnel::Tunnel;
 use crate::proxy::transport::client_body::ClientBody;
+use crate::proxy::transport::flow_control::receiver::StreamReceiver;
+use crate::proxy::transport::flow_control::streams::FlowControl;
+use crate::proxy::transport::headers;
 use crate::proxy::transport::lent::Lent;
-use crate::proxy::transport::received_stream::{Interim, Meter, ReceivedStream};
+use crate::proxy::transport::received_stream::{Interim, ReceivedStream};
 use crate::proxy::transport::stall::WriteTimeout;
 
-/// Serves a stream. `meter` measures the request bodies of the connection. Dropping the task resets the
-/// stream.
+/// Serves a stream of the connection with this flow control. Dropping the task resets the stream.
 pub(super) fn serve(
     service: &ConnectionService,
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
-    meter: Rc<Meter>,
+    flow_control: &Rc<FlowControl>,
     mut open: OpenStream,
 ) -> impl Future<Output = ()> + use<> {
     let (parts, stream) = request.into_parts();
+    let length = || headers::content_length(&parts.headers);
+    let stream = StreamReceiver::new(stream, flow_control, length);
     let interim = Rc::<Interim>::default();
     let mut upload = None;
     // A stream that may become a tunnel has no request body.
@@ -51,7 +55,7 @@ pub(super) fn serve(
             upload = Some(Upload::new(returned, &parts.headers, &service.pipeline.worker.bounds));
             stream
         };
-        let body = ReceivedStream::new(stream, &parts.headers, meter, interim.clone());
+        let body = ReceivedStream::new(stream, &parts.headers, interim.clone());
         (ClientBody::Http2(body), None)
     };
     let stalled = service.pipeline.worker.bounds.stalled;
@@ -185,7 +189,7 @@ async fn has_room(to: &mut SendStream<Bytes>, stalled: Duration, until: Option<I
 }
 
 /// Carries the bytes of a tunnel until either side ends it.
-async fn carry(tunnel: Tunnel, from: RecvStream, to: SendStream<Bytes>, stalled: Duration) {
+async fn carry(tunnel: Tunnel, from: StreamReceiver, to: SendStream<Bytes>, stalled: Duration) {
     let to = Rc::new(RefCell::new(to));
     let stream = StreamIo::new(from, to.clone());
     let reset = poll_fn(|cx| to.borrow_mut().poll_reset(cx).map(|_| ()));

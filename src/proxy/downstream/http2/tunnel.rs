@@ -7,19 +7,21 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use h2::{RecvStream, SendStream};
+use h2::SendStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::proxy::transport::flow_control::receiver::StreamReceiver;
 
 /// Both directions of a stream. Dropping it before `shutdown` resets the stream, after what was
 /// written.
 pub(super) struct StreamIo {
-    from: RecvStream,
+    from: StreamReceiver,
     unread: Bytes,
     to: Rc<RefCell<SendStream<Bytes>>>,
 }
 
 impl StreamIo {
-    pub(super) fn new(from: RecvStream, to: Rc<RefCell<SendStream<Bytes>>>) -> StreamIo {
+    pub(super) fn new(from: StreamReceiver, to: Rc<RefCell<SendStream<Bytes>>>) -> StreamIo {
         StreamIo { from, unread: Bytes::new(), to }
     }
 }
@@ -40,8 +42,6 @@ impl AsyncRead for StreamIo {
         let length = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread[..length]);
         self.unread.advance(length);
-        // Fails only for more than was received.
-        let _ = self.from.flow_control().release_capacity(length);
         Poll::Ready(Ok(()))
     }
 }

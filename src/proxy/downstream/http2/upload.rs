@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use h2::RecvStream;
 use http::StatusCode;
 use http::header::{EXPECT, HeaderMap};
 
-use super::windows::STREAM_WINDOW;
 use crate::proxy::downstream::unread_upload::{discard, discard_while};
 use crate::proxy::exchange::bounds::Bounds;
+use crate::proxy::transport::flow_control::receiver::StreamReceiver;
+use crate::proxy::transport::flow_control::window::BASE_WINDOW;
 use crate::proxy::transport::headers;
 use crate::proxy::transport::lent::Returned;
 
@@ -18,16 +18,20 @@ const STOP_DELAY: Duration = Duration::from_secs(2);
 
 /// The stream of a request with a body.
 pub(super) struct Upload {
-    stream: Returned<RecvStream>,
-    /// Whether the client is sending more than fits into the window of its stream.
+    stream: Returned<StreamReceiver>,
+    /// Whether the client is sending more than is sure to fit into the window of its stream.
     exceeds_window: bool,
     lingering: Duration,
 }
 
 impl Upload {
     /// The upload of a request with this head.
-    pub(super) fn new(stream: Returned<RecvStream>, head: &HeaderMap, bounds: &Bounds) -> Upload {
-        let is_large = headers::content_length(head).is_some_and(|it| it > STREAM_WINDOW.into());
+    pub(super) fn new(
+        stream: Returned<StreamReceiver>,
+        head: &HeaderMap,
+        bounds: &Bounds,
+    ) -> Upload {
+        let is_large = headers::content_length(head).is_some_and(|it| it > BASE_WINDOW.into());
         let exceeds_window = is_large && !head.contains_key(EXPECT);
         Upload { stream, exceeds_window, lingering: bounds.lingering }
     }

@@ -1,6 +1,7 @@
 //! The connection below h2, which reports its frames to `FlowControl` and sends its increments.
 //!
 //! Written bytes are copied once and sent when h2 flushes, which it does in every turn of its task.
+//! Large payloads of DATA frames are written at once instead, without a copy.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -15,6 +16,8 @@ use crate::proxy::transport::http2_frames::{FrameScanner, PREFACE};
 
 /// Buffered bytes from which on a write waits for the connection.
 const MAX_BUFFERED: usize = 16 << 10;
+/// Bytes of a payload from which on it is not copied.
+const MIN_UNCOPIED: usize = 4 << 10;
 
 /// A connection whose stream windows are those of a `FlowControl`. h2 must be configured with
 /// `H2_STREAM_WINDOW` and `CONNECTION_WINDOW`, and every body must have a `StreamWindow`.
@@ -49,6 +52,26 @@ impl<T: AsyncWrite + Unpin> FlowControlled<T> {
         }
         Poll::Ready(Ok(()))
     }
+
+    /// Writes the output together with unexamined bytes of h2; returns how many of those it took.
+    fn poll_write_payload(
+        &mut self,
+        cx: &mut Context<'_>,
+        payload: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let buffered = self.output.writable().len();
+            let slices = [IoSlice::new(self.output.writable()), IoSlice::new(payload)];
+            let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(cx, &slices))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.output.advance(written);
+            if written > buffered {
+                return Poll::Ready(Ok(written - buffered));
+            }
+        }
+    }
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
@@ -62,7 +85,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
         ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
         let mut at = 0;
         while let Some(frame) = this.received.next_frame(&buffer.filled()[before..], &mut at)? {
-            this.flow_control.received(frame, this.received.padding());
+            this.flow_control.received(frame, this.received.payload(), this.received.padding())?;
         }
         Poll::Ready(Ok(()))
     }
@@ -86,10 +109,20 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FlowControlled<T> {
         if this.output.writable().len() >= MAX_BUFFERED {
             ready!(this.poll_write_output(cx))?;
         }
+        let mut copied = 0;
         for slice in slices {
+            let is_large_payload = (MIN_UNCOPIED..=this.output.unexamined()).contains(&slice.len());
+            if is_large_payload && this.inner.is_write_vectored() {
+                return match this.poll_write_payload(cx, slice)? {
+                    Poll::Ready(written) => Poll::Ready(Ok(copied + written)),
+                    Poll::Pending if copied > 0 => Poll::Ready(Ok(copied)),
+                    Poll::Pending => Poll::Pending,
+                };
+            }
             this.output.push(slice, &this.flow_control);
+            copied += slice.len();
         }
-        Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
+        Poll::Ready(Ok(copied))
     }
 
     fn is_write_vectored(&self) -> bool {

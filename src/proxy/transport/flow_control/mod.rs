@@ -1,5 +1,5 @@
-//! A receive window for each stream of an HTTP/2 connection that the requests of many clients
-//! share: a connection to a target, and both ends of a connection to a relay.
+//! A receive window for each stream of an HTTP/2 connection: to a target, from a client, and at both
+//! ends of a connection to a relay.
 //!
 //! h2 gives all streams of a connection the same window. A large one costs that much memory for
 //! each reader that pauses, and a small one makes a download over a long distance slow. So h2 is
@@ -8,10 +8,12 @@
 //!
 //! `window` sizes the window of one stream within the memory budget of the thread. `streams`
 //! connects the readers of bodies with their connection. `io` wraps the connection below h2, and
-//! `output` replaces the frames with which h2 announces stream windows.
+//! `output` replaces the frames with which h2 announces stream windows. `receiver` reads the stream
+//! of a request.
 
 pub(in crate::proxy) mod io;
 mod output;
+pub(in crate::proxy) mod receiver;
 pub(in crate::proxy) mod streams;
 pub(in crate::proxy) mod window;
 

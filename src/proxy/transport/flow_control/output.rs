@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use super::streams::FlowControl;
 use super::window::BASE_WINDOW;
 use crate::proxy::transport::http2_frames::{
-    CONTINUATION, END_HEADERS, HEAD, HEADERS, SETTINGS, WINDOW_UPDATE,
+    CONTINUATION, DATA, END_HEADERS, HEAD, HEADERS, SETTINGS, WINDOW_UPDATE,
 };
 
 /// The identifier of SETTINGS_INITIAL_WINDOW_SIZE, and the bytes of a setting (RFC 9113, section
@@ -20,7 +20,8 @@ const SETTING_BYTES: usize = 6;
 /// The bytes that were not written to the connection yet.
 pub(super) struct Output {
     bytes: BytesMut,
-    /// Where the first incomplete frame begins; beyond the end while the preface is incomplete.
+    /// Where the first incomplete frame begins; beyond the end while the preface or a DATA frame
+    /// is incomplete, because their bytes are not looked at.
     complete: usize,
     /// Whether a field block is incomplete, so that no other frame may follow (RFC 9113, section
     /// 4.3).
@@ -40,6 +41,10 @@ impl Output {
             && let Some(&[a, b, c, kind, flags, stream @ ..]) = rest.first_chunk::<HEAD>()
         {
             let length = HEAD + usize::from(a) * 0x1_0000 + usize::from(u16::from_be_bytes([b, c]));
+            if kind == DATA {
+                self.complete += length;
+                continue;
+            }
             let Some(payload) = rest.get_mut(HEAD..length) else { return };
             let stream = u32::from_be_bytes(stream);
             if kind == SETTINGS {
@@ -74,9 +79,14 @@ impl Output {
         &self.bytes[..self.complete.min(self.bytes.len())]
     }
 
-    /// Removes so many of the writable bytes.
+    /// How many of the next bytes of h2 may be written after the writable ones without `push`.
+    pub(super) fn unexamined(&self) -> usize {
+        self.complete.saturating_sub(self.bytes.len())
+    }
+
+    /// Removes so many of the writable bytes, and of the unexamined ones that follow them.
     pub(super) fn advance(&mut self, written: usize) {
-        self.bytes.advance(written);
+        self.bytes.advance(written.min(self.bytes.len()));
         self.complete -= written;
     }
 }

@@ -5,19 +5,20 @@
 //! may still send (RFC 9113, section 5.1).
 
 use std::cell::{Cell, RefCell};
+use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::window::{BASE_WINDOW, BUDGET, Window};
+use super::window::{BASE_WINDOW, BUDGET, ClientShare, Window};
 use crate::proxy::transport::http2_frames::{
     ACK, DATA, END_STREAM, Frame, HEADERS, RESET, SETTINGS,
 };
 
 /// The stream window with which h2 is configured, in bytes. The peer never learns it. It is far
-/// above the real windows, and only limits a peer that ignores them.
+/// above the real windows, and only limits a target or a node that ignores them.
 pub(crate) const H2_STREAM_WINDOW: u32 = 64 << 20;
 /// The window of a connection, in bytes: twice what its streams can hold together, because h2
 /// returns it in large steps. So no stream waits for it, however many others are paused.
@@ -27,8 +28,16 @@ pub(crate) const MAX_STREAMS: u32 = 128;
 /// Bytes by which the window of a response may grow: 320 Mbit/s at 100 ms, which is what TCP allows
 /// by default.
 const MAX_RESPONSE_GROWTH: u32 = 4 << 20;
-/// Bytes by which the window of a request may grow: as far as that of a client's upload.
-const MAX_REQUEST_GROWTH: u32 = 8 << 20;
+/// Bytes by which the window of a request of another node may grow: 640 Mbit/s at 100 ms.
+const MAX_RELAYED_GROWTH: u32 = 8 << 20;
+/// Bytes by which the window of a client's upload may grow: 1.3 Gbit/s at 100 ms.
+const MAX_UPLOAD_GROWTH: u32 = 16 << 20;
+/// The window that a client's upload gets in advance, in bytes. Most clients are too slow for more,
+/// and a fast one has the largest window one round trip later (`benches/distance.py`).
+const UPLOAD_ADVANCE: u32 = 4 << 20;
+/// The most streams that a client may have opened and not ended. It is above what one read can
+/// hold, because h2 refuses those beyond `MAX_STREAMS` later. After a GOAWAY it refuses none.
+const MAX_RECEIVING: usize = 4_096;
 /// Bytes that a reader consumes before its window is looked at; small bodies cost only an addition.
 const STEP: usize = 16 << 10;
 /// A peer with a shorter round trip is near: its streams lose little time while their windows grow.
@@ -42,8 +51,12 @@ pub(crate) struct FlowControl {
     opened: Instant,
     /// The time until the peer has acknowledged the first settings.
     round_trip: Cell<Option<Duration>>,
+    /// Present if the peer is a client, which is not trusted to keep to its windows.
+    client: Option<Rc<ClientShare>>,
     /// The streams on which the peer may still send.
-    receiving: RefCell<Vec<u32>>,
+    receiving: RefCell<Vec<Receiving>>,
+    /// The DATA and HEADERS frames that were received.
+    message_frames: Cell<u64>,
     /// The highest stream that was opened.
     newest: Cell<u32>,
     /// The stream that h2 assigns to the next request that is handed to it.
@@ -52,6 +65,13 @@ pub(crate) struct FlowControl {
     updates: RefCell<Vec<(u32, u32)>>,
     /// The task that writes to the connection.
     writer: RefCell<Waker>,
+}
+
+/// A stream on which the peer may still send.
+struct Receiving {
+    stream: u32,
+    /// The bytes that the peer was allowed to send and has not sent.
+    credit: u32,
 }
 
 /// The receive window of one body. The peer can send more only after the reader reports `consumed`.
@@ -65,17 +85,33 @@ pub(crate) struct StreamWindow {
 }
 
 impl FlowControl {
-    /// The state of a connection whose HTTP/2 handshake begins now.
+    /// The state of a connection with a target or a node, whose HTTP/2 handshake begins now.
     pub(crate) fn new() -> Rc<FlowControl> {
+        FlowControl::with_share(None)
+    }
+
+    /// The state of a client's connection, whose HTTP/2 handshake begins now.
+    pub(crate) fn of_client() -> Rc<FlowControl> {
+        FlowControl::with_share(Some(Rc::default()))
+    }
+
+    fn with_share(client: Option<Rc<ClientShare>>) -> Rc<FlowControl> {
         Rc::new(FlowControl {
             opened: Instant::now(),
             round_trip: Cell::new(None),
+            client,
             receiving: RefCell::default(),
+            message_frames: Cell::new(0),
             newest: Cell::new(0),
             next_request: Cell::new(1),
             updates: RefCell::default(),
             writer: RefCell::new(Waker::noop().clone()),
         })
+    }
+
+    /// How many DATA and HEADERS frames were received.
+    pub(crate) fn message_frames(&self) -> u64 {
+        self.message_frames.get()
     }
 
     /// Records a frame that was sent to the peer.
@@ -87,30 +123,45 @@ impl FlowControl {
         }
     }
 
-    /// Records a frame that was received, with its bytes of padding.
-    pub(super) fn received(&self, frame: Frame, padding: u32) {
+    /// Records a frame that was received, with the bytes of its payload and how many of them are
+    /// padding. Fails if a client exceeds a limit, which ends its connection.
+    pub(super) fn received(&self, frame: Frame, payload: u32, padding: u32) -> io::Result<()> {
+        let mut is_within_limits = true;
         match frame.kind {
-            HEADERS => self.open(frame.stream),
-            RESET => self.close(frame.stream),
-            // Padding uses up the window, but never reaches the reader (RFC 9113, section 6.1).
-            DATA if padding > 0 && self.is_receiving(frame.stream) => {
-                self.update(frame.stream, padding);
+            // Most requests have no body.
+            HEADERS if frame.flags & END_STREAM != 0 => {
+                self.newest.set(self.newest.get().max(frame.stream));
             }
+            HEADERS => {
+                self.open(frame.stream);
+                is_within_limits = self.receiving.borrow().len() <= MAX_RECEIVING;
+            }
+            DATA => is_within_limits = self.spend(frame.stream, payload, padding),
+            RESET => self.close(frame.stream),
             SETTINGS if frame.flags & ACK != 0 && self.round_trip.get().is_none() => {
                 self.round_trip.set(Some(self.opened.elapsed()));
             }
             _ => {}
         }
-        if matches!(frame.kind, DATA | HEADERS) && frame.flags & END_STREAM != 0 {
-            self.close(frame.stream);
+        if matches!(frame.kind, DATA | HEADERS) {
+            self.message_frames.set(self.message_frames.get() + 1);
+            if frame.flags & END_STREAM != 0 {
+                self.close(frame.stream);
+            }
         }
+        if is_within_limits || self.client.is_none() {
+            return Ok(());
+        }
+        Err(io::Error::new(ErrorKind::InvalidData, "the client ignores the limits of its streams"))
     }
 
     /// Passes each stream with its increment to `send`. Increments of streams whose HEADERS frame
     /// is still to be sent are kept.
     pub(super) fn take_updates(&self, mut send: impl FnMut(u32, u32)) {
+        let mut receiving = self.receiving.borrow_mut();
         self.updates.borrow_mut().retain(|&(stream, increment)| {
-            if self.is_receiving(stream) {
+            if let Some(open) = receiving.iter_mut().find(|open| open.stream == stream) {
+                open.credit = open.credit.saturating_add(increment);
                 send(stream, increment);
             }
             stream > self.newest.get()
@@ -120,6 +171,20 @@ impl FlowControl {
     /// Sets the task that is woken when there is an increment to send.
     pub(super) fn set_writer(&self, writer: &Waker) {
         self.writer.borrow_mut().clone_from(writer);
+    }
+
+    /// Takes a DATA frame from the credit of its stream; returns whether that was enough.
+    fn spend(&self, stream: u32, payload: u32, padding: u32) -> bool {
+        let mut receiving = self.receiving.borrow_mut();
+        // h2 discards the data of other streams.
+        let Some(open) = receiving.iter_mut().find(|open| open.stream == stream) else {
+            return true;
+        };
+        let is_enough = payload <= open.credit;
+        open.credit = open.credit.saturating_sub(payload);
+        // Padding uses up the window, but never reaches the reader (RFC 9113, section 6.1).
+        self.update(stream, padding);
+        is_enough
     }
 
     fn update(&self, stream: u32, increment: u32) {
@@ -138,19 +203,15 @@ impl FlowControl {
         // A HEADERS frame on an older stream holds a response or trailers.
         if stream > self.newest.get() {
             self.newest.set(stream);
-            self.receiving.borrow_mut().push(stream);
+            self.receiving.borrow_mut().push(Receiving { stream, credit: BASE_WINDOW });
         }
     }
 
     fn close(&self, stream: u32) {
         let mut receiving = self.receiving.borrow_mut();
-        if let Some(at) = receiving.iter().position(|other| *other == stream) {
+        if let Some(at) = receiving.iter().position(|open| open.stream == stream) {
             receiving.swap_remove(at);
         }
-    }
-
-    fn is_receiving(&self, stream: u32) -> bool {
-        self.receiving.borrow().contains(&stream)
     }
 
     fn round_trip(&self) -> Duration {
@@ -170,10 +231,14 @@ impl StreamWindow {
         stream: u32,
         length: Option<u64>,
     ) -> StreamWindow {
-        let window = StreamWindow::new(connection, stream, MAX_REQUEST_GROWTH);
-        if length.is_none_or(|length| length > BASE_WINDOW.into()) {
-            window.open_in_advance();
-        }
+        let length = length.map(|length| u32::try_from(length).unwrap_or(u32::MAX));
+        // A client's stream without a length may be a tunnel or a gRPC call that is silent for hours.
+        let (max_growth, advance) = match connection.client {
+            Some(_) => (MAX_UPLOAD_GROWTH, length.unwrap_or(0).min(UPLOAD_ADVANCE)),
+            None => (MAX_RELAYED_GROWTH, length.unwrap_or(u32::MAX)),
+        };
+        let window = StreamWindow::new(connection, stream, max_growth);
+        window.open_in_advance(advance);
         window
     }
 
@@ -184,7 +249,7 @@ impl StreamWindow {
         if self.stream.get() == 0 {
             let next = &self.connection.next_request;
             self.stream.set(next.replace(next.get().saturating_add(2)));
-            self.open_in_advance();
+            self.open_in_advance(u32::MAX);
         }
     }
 
@@ -205,13 +270,14 @@ impl StreamWindow {
             connection: connection.clone(),
             stream: Cell::new(stream),
             uncounted: Cell::new(0),
-            window: RefCell::new(Window::new(max_growth)),
+            window: RefCell::new(Window::new(max_growth, connection.client.clone())),
         }
     }
 
-    fn open_in_advance(&self) {
+    fn open_in_advance(&self, wanted: u32) {
         if self.connection.round_trip() > NEAR_ROUND_TRIP {
-            self.connection.update(self.stream.get(), self.window.borrow_mut().open_in_advance());
+            let increment = self.window.borrow_mut().open_in_advance(wanted);
+            self.connection.update(self.stream.get(), increment);
         }
     }
 }

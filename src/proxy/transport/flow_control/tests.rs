@@ -1,14 +1,18 @@
 //! Window sizes in virtual time, and the frames that announce them.
 
+use std::io::{self, IoSlice};
+use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::Instant;
 
 use super::io::FlowControlled;
 use super::output::Output;
 use super::streams::{FlowControl, StreamWindow};
-use super::window::{ADVANCE_DIVISOR, BASE_WINDOW, BUDGET, COMMON_DIVISOR, Window, limit_budget};
+use super::window::{
+    ADVANCE_DIVISOR, BASE_WINDOW, BUDGET, CLIENT_DIVISOR, COMMON_DIVISOR, Window, limit_budget,
+};
 use crate::proxy::transport::http2_frames::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, RESET, SETTINGS, WINDOW_UPDATE,
 };
@@ -30,8 +34,8 @@ struct Download {
 
 impl Download {
     fn begin() -> Download {
-        let mut window = Window::new(GROWTH);
-        let held = BASE_WINDOW + window.open_in_advance();
+        let mut window = Window::new(GROWTH, None);
+        let held = BASE_WINDOW + window.open_in_advance(u32::MAX);
         Download { window, held, now: Instant::now() }
     }
 
@@ -211,5 +215,179 @@ async fn a_stream_that_has_ended_gets_no_update() {
     assert_eq!(updates_after(&[], 64 << 10, Duration::ZERO).await, update(1, 64 << 10));
     for end in [frame(DATA, END_STREAM, 1, b""), frame(RESET, 0, 1, &[0; 4])] {
         assert_eq!(updates_after(&[end], 64 << 10, Duration::ZERO).await, b"");
+    }
+}
+
+/// A client's connection at a distance of `ROUND_TRIP`.
+struct Client {
+    flow_control: Rc<FlowControl>,
+    near: FlowControlled<DuplexStream>,
+    far: DuplexStream,
+    next_stream: u32,
+}
+
+/// An upload whose client always sends what it may.
+struct Upload {
+    stream: u32,
+    window: StreamWindow,
+    credit: u32,
+}
+
+impl Client {
+    async fn connect() -> Client {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let flow_control = FlowControl::of_client();
+        let near = FlowControlled::from_client(near, flow_control.clone());
+        let mut client = Client { flow_control, near, far, next_stream: 1 };
+        tokio::time::advance(ROUND_TRIP).await;
+        client.send(&[vec![0; 24], frame(SETTINGS, ACK, 0, b"")].concat()).await.unwrap();
+        client
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.far.write_all(bytes).await?;
+        self.near.read_exact(&mut vec![0; bytes.len()]).await.map(drop)
+    }
+
+    async fn open_stream(&mut self) -> io::Result<u32> {
+        let stream = self.next_stream;
+        self.next_stream += 2;
+        self.send(&frame(HEADERS, END_HEADERS, stream, b"a")).await.map(|()| stream)
+    }
+
+    async fn begin(&mut self, length: Option<u32>) -> Upload {
+        let stream = self.open_stream().await.unwrap();
+        let window = StreamWindow::of_request(&self.flow_control, stream, length.map(u64::from));
+        let mut upload = Upload { stream, window, credit: BASE_WINDOW };
+        self.flow_control.take_updates(|_, increment| upload.credit += increment);
+        upload
+    }
+
+    /// Sends so many bytes, which the target reads at once; returns the number of round trips.
+    async fn upload(&mut self, upload: &mut Upload, bytes: u32) -> u32 {
+        let (mut frames, mut round_trips) = (bytes / FRAME, 0);
+        let data = frame(DATA, 0, upload.stream, &[0; FRAME as usize]);
+        while frames > 0 {
+            let sent = (upload.credit / FRAME).min(frames);
+            assert!(sent > 0, "the upload has stalled");
+            tokio::time::advance(ROUND_TRIP + Duration::from_millis(1)).await;
+            for _ in 0..sent {
+                self.send(&data).await.unwrap();
+                upload.window.consumed(FRAME as usize);
+            }
+            upload.credit -= sent * FRAME;
+            self.flow_control.take_updates(|_, increment| upload.credit += increment);
+            frames -= sent;
+            round_trips += 1;
+        }
+        round_trips
+    }
+
+    async fn round_trips(&mut self, length: Option<u32>, bytes: u32) -> u32 {
+        let mut upload = self.begin(length).await;
+        self.upload(&mut upload, bytes).await
+    }
+
+    /// An upload whose target stops reading after so many bytes.
+    async fn stalled(&mut self, after: u32) -> Upload {
+        let mut upload = self.begin(Some(1024 * MIB)).await;
+        self.upload(&mut upload, after).await;
+        upload
+    }
+}
+
+fn growth(uploads: &[Upload]) -> u32 {
+    uploads.iter().map(|upload| upload.credit.saturating_sub(BASE_WINDOW)).sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_client_uploads_32_mib_in_three_round_trips() {
+    let mut client = Client::connect().await;
+    assert_eq!(client.round_trips(Some(32 * MIB), 32 * MIB).await, 3);
+    assert_eq!(client.round_trips(None, 32 * MIB).await, 5, "without a length it has to grow");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_gets_no_more_in_advance_than_it_has_announced() {
+    let mut client = Client::connect().await;
+    assert_eq!(client.begin(Some(MIB)).await.credit, MIB);
+    assert_eq!(client.begin(Some(100)).await.credit, BASE_WINDOW);
+    assert_eq!(client.begin(None).await.credit, BASE_WINDOW);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_stalled_uploads_of_one_client_leave_the_budget_to_others() {
+    let mut greedy = Client::connect().await;
+    let mut stalled = vec![greedy.stalled(8 * MIB).await];
+    assert!(greedy.round_trips(Some(32 * MIB), 32 * MIB).await <= 5, "and room for its next one");
+    for _ in 0..20 {
+        stalled.push(greedy.stalled(8 * MIB).await);
+    }
+    let share = BUDGET / CLIENT_DIVISOR;
+    assert!((share - 2 * MIB..=share).contains(&growth(&stalled)), "{}", growth(&stalled));
+    assert!(Client::connect().await.round_trips(Some(32 * MIB), 32 * MIB).await <= 5);
+    drop(stalled);
+    assert_eq!(greedy.round_trips(Some(32 * MIB), 32 * MIB).await, 3, "its share is returned");
+}
+
+#[tokio::test(start_paused = true)]
+async fn uploads_to_a_stalled_target_leave_a_long_upload_its_full_window() {
+    let mut stalled = Vec::new();
+    for _ in 0..50 {
+        // The socket buffers of the target take the first bytes.
+        stalled.push(Client::connect().await.stalled(2 * MIB).await);
+    }
+    assert!(growth(&stalled).abs_diff(COMMON_BUDGET) <= 2 * MIB, "{}", growth(&stalled));
+    let mut client = Client::connect().await;
+    let mut upload = client.begin(Some(1024 * MIB)).await;
+    client.upload(&mut upload, 20 * MIB).await;
+    assert!(client.upload(&mut upload, 32 * MIB).await <= 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_may_fill_its_window_and_loses_its_connection_beyond_it() {
+    let mut client = Client::connect().await;
+    let upload = client.begin(Some(MIB)).await;
+    for _ in 0..MIB / FRAME {
+        client.send(&frame(DATA, 0, upload.stream, &[0; FRAME as usize])).await.unwrap();
+    }
+    assert!(client.send(&frame(DATA, 0, upload.stream, b"x")).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_streams_that_have_not_ended_count_towards_the_limit_of_a_client() {
+    let mut client = Client::connect().await;
+    for _ in 0..5_000 {
+        let stream = client.open_stream().await.unwrap();
+        client.send(&frame(DATA, END_STREAM, stream, b"")).await.unwrap();
+    }
+    for _ in 0..4_096 {
+        client.open_stream().await.unwrap();
+    }
+    assert!(client.open_stream().await.is_err());
+}
+
+#[tokio::test]
+async fn uncopied_payloads_keep_their_place_when_the_peer_takes_few_bytes_at_a_time() {
+    let payload: Vec<u8> = (0..FRAME).map(|at| at as u8).collect();
+    let data = frame(DATA, 0, 1, &payload);
+    let head = [update(1, 6), update(0, 5), data[..9].to_vec()].concat();
+    for capacity in [5, 1_000, 1 << 16] {
+        let (near, mut far) = tokio::io::duplex(capacity);
+        let mut near = FlowControlled::from_client(near, FlowControl::of_client());
+        let writing = async {
+            for _ in 0..3 {
+                let mut slices = &mut [IoSlice::new(&head), IoSlice::new(&payload)][..];
+                while !slices.is_empty() {
+                    let written = near.write_vectored(slices).await.unwrap();
+                    IoSlice::advance_slices(&mut slices, written);
+                }
+            }
+            near.shutdown().await.unwrap();
+        };
+        let mut sent = Vec::new();
+        let ((), read) = tokio::join!(writing, far.read_to_end(&mut sent));
+        read.unwrap();
+        assert!(sent == [update(0, 5), data.clone()].concat().repeat(3), "capacity {capacity}");
     }
 }

@@ -7,6 +7,7 @@
 //! plus its reservation, and the reservations of a thread are at most its budget.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -22,6 +23,9 @@ pub(super) const BUDGET: u32 = 128 << 20;
 pub(super) const COMMON_DIVISOR: u32 = 2;
 /// Streams may reserve a quarter of the budget before their first byte. Long polls never use it.
 pub(super) const ADVANCE_DIVISOR: u32 = 4;
+/// The streams of one client's connection may reserve a quarter of the budget. Each of them may
+/// reserve half of what the others have left of that, so that a stalled upload leaves room.
+pub(super) const CLIENT_DIVISOR: u32 = 4;
 /// The smallest increment that is worth a frame, in bytes.
 const MIN_INCREMENT: u32 = 64 << 10;
 /// How many times the bytes of one round trip fit into the window.
@@ -41,10 +45,16 @@ pub(crate) fn limit_budget(bytes: u32) {
     THREAD_BUDGET.set(bytes.min(BUDGET));
 }
 
+/// The sum of the reservations of one client's connection, in bytes.
+#[derive(Default)]
+pub(super) struct ClientShare(Cell<u32>);
+
 /// The receive window of one stream. Dropping it returns its reservation to the budget.
 pub(super) struct Window {
     reserved: u32,
     max_reserved: u32,
+    /// `None` on a connection that carries the requests of many clients.
+    client: Option<Rc<ClientShare>>,
     /// Bytes that the peer was allowed to send and the reader has not consumed.
     granted: u32,
     /// Bytes consumed in total; saturates.
@@ -65,10 +75,11 @@ struct Rate {
 
 impl Window {
     /// A window that may grow by `max_reserved` bytes.
-    pub(super) fn new(max_reserved: u32) -> Window {
+    pub(super) fn new(max_reserved: u32, client: Option<Rc<ClientShare>>) -> Window {
         Window {
             reserved: 0,
             max_reserved,
+            client,
             granted: BASE_WINDOW,
             consumed: 0,
             unreturned: 0,
@@ -77,12 +88,12 @@ impl Window {
         }
     }
 
-    /// Opens the window fully before the first byte, as far as the budget allows, which saves a
-    /// large body the round trips of growing. Returns the increment for the peer, which may be
-    /// zero.
-    pub(super) fn open_in_advance(&mut self) -> u32 {
+    /// Opens the window to the `wanted` size before the first byte, as far as the budget allows,
+    /// which saves a large body the round trips of growing. Returns the increment for the peer,
+    /// which may be zero.
+    pub(super) fn open_in_advance(&mut self, wanted: u32) -> u32 {
         let budget = THREAD_BUDGET.get() / ADVANCE_DIVISOR;
-        let increment = self.reserve(u32::MAX, budget) - self.granted;
+        let increment = self.reserve(wanted, budget) - self.granted;
         self.granted += increment;
         increment
     }
@@ -115,17 +126,28 @@ impl Window {
     /// Changes the reservation for a window of the `wanted` size, and returns the possible size.
     /// The reservation grows only while the sum of the thread is below `budget`.
     fn reserve(&mut self, wanted: u32, budget: u32) -> u32 {
-        let others = RESERVED.get() - self.reserved;
-        let available = budget.saturating_sub(others).max(self.reserved);
-        self.reserved = wanted.saturating_sub(BASE_WINDOW).min(self.max_reserved).min(available);
-        RESERVED.set(others + self.reserved);
+        let mut available = budget.saturating_sub(RESERVED.get() - self.reserved);
+        if let Some(client) = &self.client {
+            let share = THREAD_BUDGET.get() / CLIENT_DIVISOR;
+            available = available.min(share.saturating_sub(client.0.get() - self.reserved) / 2);
+        }
+        let most = available.max(self.reserved).min(self.max_reserved);
+        self.set_reserved(wanted.saturating_sub(BASE_WINDOW).min(most));
         BASE_WINDOW + self.reserved
+    }
+
+    fn set_reserved(&mut self, reserved: u32) {
+        RESERVED.set(RESERVED.get() - self.reserved + reserved);
+        if let Some(client) = &self.client {
+            client.0.set(client.0.get() - self.reserved + reserved);
+        }
+        self.reserved = reserved;
     }
 }
 
 impl Drop for Window {
     fn drop(&mut self) {
-        RESERVED.set(RESERVED.get() - self.reserved);
+        self.set_reserved(0);
     }
 }
 

@@ -1,0 +1,63 @@
+//! The receiving side of a request's stream, which opens its window as it is read.
+
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use h2::RecvStream;
+use http::HeaderMap;
+
+use super::streams::{FlowControl, StreamWindow};
+
+/// What a client or another node sends on one stream after the request head.
+pub(crate) struct StreamReceiver {
+    stream: RecvStream,
+    /// `None` once all data was read, so that a slow response does not hold a part of the budget.
+    window: Option<Box<StreamWindow>>,
+}
+
+impl StreamReceiver {
+    /// Wraps a stream of this connection. `length` returns the announced length of its body.
+    pub(crate) fn new(
+        stream: RecvStream,
+        connection: &Rc<FlowControl>,
+        length: impl FnOnce() -> Option<u64>,
+    ) -> StreamReceiver {
+        let window = (!stream.is_end_stream()).then(|| {
+            Box::new(StreamWindow::of_request(connection, stream.stream_id().as_u32(), length()))
+        });
+        StreamReceiver { stream, window }
+    }
+
+    /// The next piece of data, in whose place the peer may send more.
+    pub(crate) fn poll_data(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, h2::Error>>> {
+        let next = ready!(self.stream.poll_data(cx));
+        if let Some(Ok(data)) = &next {
+            // For the window of the connection. Fails only for more than was received.
+            let _ = self.stream.flow_control().release_capacity(data.len());
+        }
+        match (&next, &self.window) {
+            (Some(Ok(data)), Some(window)) if !self.stream.is_end_stream() => {
+                window.consumed(data.len());
+            }
+            _ => self.window = None,
+        }
+        Poll::Ready(next)
+    }
+
+    /// The trailers, which follow the data.
+    pub(crate) fn poll_trailers(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<HeaderMap>, h2::Error>> {
+        self.stream.poll_trailers(cx)
+    }
+
+    /// Whether nothing is left to be read.
+    pub(crate) fn is_end_stream(&self) -> bool {
+        self.stream.is_end_stream()
+    }
+}
