@@ -84,7 +84,8 @@ const FLAGS: [(&str, &str); 12] = [
     ("Store in etcd", "store etcd-ca etcd-certificate etcd-user etcd-password-file"),
     (
         "Capacity",
-        "traffic-threads max-connections max-requests max-memory cache-memory max-request-body",
+        "traffic-threads max-connections max-idle-target-connections max-requests max-memory \
+         cache-memory max-request-body",
     ),
     ("Logs and traces", "access-log otlp otlp-ca trace-ratio"),
     ("Shutdown and upgrades", "drain-delay drain-timeout hand-over"),

@@ -108,6 +108,10 @@ pub(crate) struct TrafficArguments {
     /// open files allows]
     #[arg(long, env = "TRADEWIND_MAX_CONNECTIONS", value_name = "N")]
     max_connections: Option<u32>,
+    /// The maximum number of idle connections to all targets; the least useful ones are closed first.
+    /// 0 means no limit [default: 4096 or 256 per thread, plus the recent peak of concurrent requests]
+    #[arg(long, env = "TRADEWIND_MAX_IDLE_TARGET_CONNECTIONS", value_name = "N")]
+    max_idle_target_connections: Option<usize>,
     /// The maximum number of concurrent requests; further ones get a 503. 0 means no limit
     #[arg(
         long,
@@ -200,6 +204,9 @@ impl TrafficArguments {
         TrafficOptions {
             ceilings: NodeLimits {
                 connections: connections.and_then(|most| usize::try_from(most).ok()),
+                idle_connections: self
+                    .max_idle_target_connections
+                    .map(|most| if most == 0 { usize::MAX } else { most }),
                 requests: Some(requests),
                 memory,
                 cache,

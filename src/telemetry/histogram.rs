@@ -32,6 +32,11 @@ impl Count {
         self.0.store(self.get().wrapping_add(more), Relaxed);
     }
 
+    /// Only for the one thread that writes, and for no more than it has added.
+    pub(crate) fn subtract(&self, less: u64) {
+        self.0.store(self.get().wrapping_sub(less), Relaxed);
+    }
+
     /// The sum so far.
     pub(crate) fn get(&self) -> u64 {
         self.0.load(Relaxed)

@@ -67,6 +67,10 @@ pub(crate) struct Tally {
     pub(crate) refusals: ThreadRefusals,
     /// Responses of rules with a sticky cookie, in the order of `StickyResult`.
     pub(crate) sticky: [Count; 3],
+    /// Connections to targets that are idle now.
+    pub(crate) idle_target_connections: Count,
+    /// Idle connections to targets that were closed because there were too many.
+    pub(crate) evicted_target_connections: Count,
 }
 
 /// All rules, and which series show them.
@@ -102,6 +106,8 @@ impl Default for Tally {
             overhead: Histogram::new(&FROM_50_MICROSECONDS),
             refusals: ThreadRefusals::default(),
             sticky: Default::default(),
+            idle_target_connections: Count::default(),
+            evicted_target_connections: Count::default(),
         }
     }
 }
@@ -160,6 +166,8 @@ impl RequestMetrics {
         for tally in &*self.tallies.lock().unwrap_or_else(PoisonError::into_inner) {
             sum.by_status.iter().zip(&tally.by_status).for_each(|(sum, own)| sum.add(own.get()));
             sum.sticky.iter().zip(&tally.sticky).for_each(|(sum, own)| sum.add(own.get()));
+            sum.idle_target_connections.add(tally.idle_target_connections.get());
+            sum.evicted_target_connections.add(tally.evicted_target_connections.get());
             sum.duration.take_in(&tally.duration);
             sum.overhead.take_in(&tally.overhead);
         }
@@ -244,7 +252,9 @@ impl RequestMetrics {
         cache_counters::write_results(name, "_other", &other.cache, out);
         self.unstored.write(out);
         self.collected_refusals().write(out);
-        let Tally { duration, overhead, sticky, .. } = self.together();
+        let together = self.together();
+        write_target_connections(&together, out);
+        let Tally { duration, overhead, sticky, .. } = together;
         write_sticky(&sticky, out);
         let help = "From the request's head to the response's last byte.";
         histogram::write("tradewind_request_duration_seconds", help, &[("", &duration)], out);
@@ -304,6 +314,14 @@ impl RequestMetrics {
             metric_text::value(name, "counter", help, counter.load(Relaxed), out);
         }
     }
+}
+
+fn write_target_connections(sum: &Tally, out: &mut String) {
+    let (name, help) = ("tradewind_target_connections_idle", "Idle connections to targets.");
+    metric_text::value(name, "gauge", help, sum.idle_target_connections.get(), out);
+    let name = "tradewind_target_connections_evicted_total";
+    let help = "Idle connections to targets that were closed because there were too many.";
+    metric_text::value(name, "counter", help, sum.evicted_target_connections.get(), out);
 }
 
 fn write_sticky(counts: &[Count; 3], out: &mut String) {

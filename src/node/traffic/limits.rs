@@ -15,9 +15,10 @@ use tokio::sync::watch;
 use super::memory_pressure::MemoryPressure;
 use crate::dns;
 use crate::model::limits::REGEX_NODE_BYTES;
-use crate::proxy::exchange::bounds::{Bounds, KEEP_ALIVE};
+use crate::proxy::exchange::bounds::{Bounds, IDLE_CONNECTIONS, KEEP_ALIVE};
 use crate::proxy::exchange::shedding::{self, Shedding};
 use crate::proxy::transport::buffers::Buffers;
+use crate::proxy::upstream::idle_budget::MaxIdle;
 use crate::telemetry::clock::Clock;
 
 /// NodeLimits set by the operator; `None` derives the limit from the machine.
@@ -25,6 +26,8 @@ use crate::telemetry::clock::Clock;
 pub(crate) struct NodeLimits {
     /// Client connections, over all traffic threads.
     pub(crate) connections: Option<usize>,
+    /// Idle connections to targets, over all traffic threads.
+    pub(crate) idle_connections: Option<usize>,
     /// Concurrent requests, over all traffic threads.
     pub(crate) requests: Option<u32>,
     /// Memory of the process, in bytes.
@@ -50,7 +53,26 @@ impl NodeLimits {
         let descriptors = RawFd::try_from(limit - reserved / 2).unwrap_or(RawFd::MAX);
         let share = self.memory_limit().unwrap_or(u64::MAX) / WINDOWED / threads as u64;
         let windows = u32::try_from(share).unwrap_or(u32::MAX);
-        Bounds { connections, descriptors, body, head, windows, ..Bounds::default() }
+        let idle_connections = self.max_idle(threads, limit);
+        Bounds {
+            connections,
+            descriptors,
+            idle_connections,
+            body,
+            head,
+            windows,
+            ..Bounds::default()
+        }
+    }
+
+    /// The idle connections to targets of each of `threads` threads, in a process that may have so
+    /// many descriptors.
+    fn max_idle(&self, threads: usize, descriptors: usize) -> MaxIdle {
+        if let Some(limit) = self.idle_connections {
+            return MaxIdle::Fixed((limit / threads).max(1));
+        }
+        let default = IDLE_CONNECTIONS.max(IDLE_CONNECTIONS_PER_THREAD * threads);
+        MaxIdle::AbovePeak(default.min(descriptors / 4) / threads)
     }
 
     /// Load shedding, shared by all traffic threads.
@@ -200,6 +222,9 @@ fn kib(text: &str, name: &str) -> Option<u64> {
 
 /// Descriptors reserved for the control side: peers, streams, files.
 const RESERVED: usize = 512;
+/// The idle connections to targets that each of very many threads keeps by default. Threads share no
+/// connections, so each needs its own for every busy target.
+const IDLE_CONNECTIONS_PER_THREAD: usize = 256;
 /// The part of the memory that buffered bodies may use.
 const BUFFERED: u64 = 8;
 /// The part of the memory by which the flow control windows of HTTP/2 streams may grow.
@@ -244,6 +269,17 @@ mod tests {
         let with = |memory| NodeLimits { memory: Some(memory), ..NodeLimits::default() };
         assert_eq!(with(256 << 20).bounds(2).windows, 16 << 20);
         assert_eq!(with(u64::MAX).bounds(2).windows, u32::MAX);
+    }
+
+    #[test]
+    fn the_threads_share_the_idle_connections_and_leave_most_descriptors() {
+        let default = NodeLimits::default();
+        assert_eq!(default.max_idle(2, 1 << 20), MaxIdle::AbovePeak(2_048));
+        assert_eq!(default.max_idle(64, 1 << 20), MaxIdle::AbovePeak(256));
+        assert_eq!(default.max_idle(4, 1_024), MaxIdle::AbovePeak(64));
+        let configured = NodeLimits { idle_connections: Some(1_000), ..default };
+        assert_eq!(configured.max_idle(16, 1_024), MaxIdle::Fixed(62));
+        assert_eq!(configured.max_idle(2_000, 1_024), MaxIdle::Fixed(1));
     }
 
     #[test]

@@ -3,6 +3,8 @@
 use std::os::fd::RawFd;
 use std::time::Duration;
 
+use crate::proxy::upstream::idle_budget::MaxIdle;
+
 /// Limits for the clients of one traffic thread.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
@@ -10,6 +12,8 @@ pub(crate) struct Bounds {
     pub(crate) connections: usize,
     /// File descriptors of the process for clients and targets.
     pub(crate) descriptors: RawFd,
+    /// Idle connections to targets.
+    pub(crate) idle_connections: MaxIdle,
     /// Bytes of a request body, where its rule does not allow less.
     pub(crate) body: u64,
     /// Bytes by which the flow control windows of HTTP/2 streams may grow together.
@@ -39,11 +43,15 @@ pub(crate) struct Bounds {
 /// requests has to close first, or a request may arrive at a closed connection.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(75);
 
+/// The default for the idle connections of a node to targets, unless it has very many threads.
+pub(crate) const IDLE_CONNECTIONS: usize = 4_096;
+
 impl Default for Bounds {
     fn default() -> Self {
         Bounds {
             connections: 50_000,
             descriptors: RawFd::MAX,
+            idle_connections: MaxIdle::AbovePeak(IDLE_CONNECTIONS),
             body: u64::MAX,
             windows: u32::MAX,
             head: KEEP_ALIVE,

@@ -44,13 +44,14 @@ use crate::proxy::pipeline::Pipeline;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::transport::flow_control::window;
 use crate::proxy::upstream::dial::{Dialer, Distance};
+use crate::proxy::upstream::idle_budget::IdleBudget;
 use crate::proxy::upstream::pool::Pool;
 use crate::proxy::upstream::relays::Relaying;
 use crate::proxy::upstream::resolve::{AddressPolicy, Resolver};
 use crate::proxy::upstream::tls::TargetTls;
 use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::clock::Clock;
-use crate::telemetry::request_metrics::RequestMetrics;
+use crate::telemetry::request_metrics::{RequestMetrics, Tally};
 use crate::telemetry::tracer::Tracer;
 use crate::tls::store::Certificates;
 
@@ -304,6 +305,7 @@ pub(crate) fn pipeline(
         HeaderValue::from_str(&format!("{version} {own}"))
             .unwrap_or(HeaderValue::from_static(without_name))
     };
+    let tally = config.metrics.tally();
     let worker = Rc::new(Worker {
         node: config.node.clone(),
         via: [
@@ -315,19 +317,11 @@ pub(crate) fn pipeline(
         own: HeaderValue::from_str(&own).unwrap_or(HeaderValue::from_static("tradewind")),
         routes: config.routes.clone(),
         readiness: config.routes.load().readiness.clone(),
-        pool: Pool::new(Dialer {
-            resolver: Resolver::new(config.policy.clone()),
-            distance: config.distance.clone(),
-            tls: config.target_tls.clone(),
-            descriptors: config.bounds.descriptors,
-            room: config.shedding.room.clone(),
-            clock: config.clock,
-            relaying: config.relaying.clone(),
-        }),
+        pool: pool(config, tally.clone()),
         rng: RefCell::new(SmallRng::from_rng(&mut rand::rng())),
         clock: config.clock,
         metrics: config.metrics.clone(),
-        tally: config.metrics.tally(),
+        tally,
         access_log: config.access_log.as_ref().map(|log| Rc::new(log.log_sender(config.clock))),
         tracer: config.tracer.clone(),
         bounds: config.bounds,
@@ -348,6 +342,19 @@ pub(crate) fn pipeline(
         https_port: config.tls.as_ref().and_then(|tls| tls.redirect_port),
         alt_svc: config.http3.as_ref().map(|_| AltSvc::default()),
     })
+}
+
+fn pool(config: &ProxyConfig, tally: Arc<Tally>) -> Rc<Pool> {
+    let dialer = Dialer {
+        resolver: Resolver::new(config.policy.clone()),
+        distance: config.distance.clone(),
+        tls: config.target_tls.clone(),
+        descriptors: config.bounds.descriptors,
+        room: config.shedding.room.clone(),
+        clock: config.clock,
+        relaying: config.relaying.clone(),
+    };
+    Pool::new(dialer, IdleBudget::new(config.bounds.idle_connections, tally))
 }
 
 /// A listening socket, and what it serves.

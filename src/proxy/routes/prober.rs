@@ -33,6 +33,7 @@ use crate::proxy::upstream::dial::{Dialer, Distance};
 use crate::proxy::upstream::endpoint::Endpoint;
 use crate::proxy::upstream::http1::request::{self, BodyFraming};
 use crate::proxy::upstream::http2;
+use crate::proxy::upstream::idle_budget::IdleBudget;
 use crate::proxy::upstream::pool::{Lease, Pool};
 use crate::proxy::upstream::relays::Relaying;
 use crate::proxy::upstream::resolve::{AddressPolicy, Resolver};
@@ -63,7 +64,7 @@ impl Prober {
     }
 
     async fn run(self, mut last_served: watch::Receiver<()>) {
-        let pool = Pool::new(Dialer {
+        let dialer = Dialer {
             resolver: Resolver::new(self.policy),
             distance: self.distance,
             tls: self.target_tls,
@@ -72,7 +73,8 @@ impl Prober {
             room: Arc::default(),
             clock: self.clock,
             relaying: self.relaying.clone(),
-        });
+        };
+        let pool = Pool::new(dialer, IdleBudget::unlimited());
         tokio::task::spawn_local(pool.clone().keep());
         tokio::task::spawn_local(measure_unvisited(self.routes.clone(), pool.clone(), self.clock));
         let routes = || self.routes.lock().unwrap_or_else(PoisonError::into_inner);

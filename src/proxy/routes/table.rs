@@ -9,6 +9,7 @@ mod pools;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -212,7 +213,7 @@ impl RoutesState {
             let alternatives = vec![Alternative::default()];
             let bare = Arc::new(Rule { alternatives, filters: Vec::new(), ..rule.clone() });
             let stats: Arc<RuleStats> = Arc::default();
-            let upstreams = self.upstreams(rule, &stats);
+            let upstreams = self.upstreams(id, rule, &stats);
             let policy = self.policies.of(id, &bare, &self.auth_sources);
             let payload = ActiveRule { upstreams, stats, policy, version };
             Route::compile(id.clone(), bare, WallTime(0), |_| payload).ok().map(Arc::new)
@@ -288,7 +289,7 @@ impl RoutesState {
             self.metrics.count(id.clone(), stats.clone());
             stats
         });
-        let upstreams = self.upstreams(rule, &stats);
+        let upstreams = self.upstreams(id, rule, &stats);
         let policy = self.policies.of(id, rule, &self.auth_sources);
         if let Some(replaced) = self.table.route(id) {
             policy.filters.limits.succeed(&replaced.payload.policy.filters.limits);
@@ -296,7 +297,7 @@ impl RoutesState {
         ActiveRule { upstreams, stats, policy, version }
     }
 
-    fn upstreams(&mut self, rule: &Rule, stats: &RuleStats) -> Upstreams {
+    fn upstreams(&mut self, id: &RuleId, rule: &Rule, stats: &RuleStats) -> Upstreams {
         let steering = RuleSteering::of(rule, &self.region, &self.cookie_key);
         let weights = steering.as_ref().map(|it| levels::weights(rule, &it.placed));
         // A relay also checks the targets that only other nodes use, and reports the results.
@@ -306,12 +307,14 @@ impl RoutesState {
         if sets.iter().any(Option::is_some) {
             stats.selector.start_at(rand::random());
         }
+        let rule_hash = hash::identity(id.as_str().as_bytes());
         let mut upstreams = Vec::with_capacity(sets.len());
         for (index, (target, set)) in rule.targets().iter().zip(sets).enumerate() {
             let is_used = steering.as_ref().is_none_or(|it| it.placed[index].is_ok());
             let is_relayed = serves_others && target.address.via.as_ref() == Some(&self.region);
             let (known, check) = if is_used || is_relayed {
                 let known = self.known(target);
+                known.endpoint.learned.rule.store(rule_hash, Relaxed);
                 let check = self.checks.of_rule(rule, target, &known.endpoint);
                 (known, check)
             } else {

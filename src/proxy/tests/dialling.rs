@@ -16,6 +16,7 @@ use crate::model::rule::{Scheme, TargetAddress};
 use crate::proxy::routes::prober::visit;
 use crate::proxy::upstream::dial::{Dialer, Opened};
 use crate::proxy::upstream::happy_eyeballs::STAGGER;
+use crate::proxy::upstream::idle_budget::IdleBudget;
 use crate::proxy::upstream::pool::{Endpoint, Pool};
 use crate::proxy::upstream::relays::Relaying;
 use crate::proxy::upstream::resolve::{AddressPolicy, Resolver};
@@ -65,7 +66,7 @@ fn a_target_that_nobody_goes_to_is_visited_before_it_is_forgotten() {
     assert_eq!(bed.state.import(&[(target, prior)].into(), now), 1);
     let state = Mutex::new(bed.state);
     let (_, dialer) = named(Scheme::Http, 1, &[]);
-    let pool = Pool::new(dialer);
+    let pool = Pool::new(dialer, IdleBudget::unlimited());
     let net_at = |now| {
         block_on(LocalSet::new().run_until(visit(&state, &pool, now)));
         state.lock().unwrap().latency_rows(now)[0].net_ms

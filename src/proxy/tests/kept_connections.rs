@@ -24,6 +24,7 @@ use crate::model::rule::{Scheme, TargetAddress};
 use crate::proxy::transport::body::{Progress, RequestBody};
 use crate::proxy::upstream::dial::Dialer;
 use crate::proxy::upstream::http1::request::BodyFraming;
+use crate::proxy::upstream::idle_budget::IdleBudget;
 use crate::proxy::upstream::pool::{Endpoint, Lease, Pool};
 use crate::proxy::upstream::relays::Relaying;
 use crate::proxy::upstream::resolve::{AddressPolicy, Resolver};
@@ -48,7 +49,7 @@ fn pool(scheme: Scheme, port: u16) -> (Rc<Pool>, Endpoint) {
         let away = || std::io::ErrorKind::TimedOut.into();
         Box::pin(async move { if found.is_empty() { Err(away()) } else { Ok(found) } })
     });
-    let pool = Pool::new(Dialer {
+    let dialer = Dialer {
         resolver,
         distance: None,
         tls: Arc::new(TargetTls::new(&[], None).unwrap()),
@@ -56,7 +57,8 @@ fn pool(scheme: Scheme, port: u16) -> (Rc<Pool>, Endpoint) {
         room: Arc::default(),
         clock: Clock::new(),
         relaying: Relaying::default(),
-    });
+    };
+    let pool = Pool::new(dialer, IdleBudget::unlimited());
     spawn_local(pool.clone().keep());
     let address = TargetAddress { scheme, host: "shop.test".to_string(), port, via: None };
     (pool, Endpoint::new(Arc::new(address), None, false))
@@ -249,5 +251,26 @@ fn a_request_that_cannot_be_repeated_waits_for_proof_that_the_target_keeps_conne
             pool.kept(&to, false, false, after(400)).is_some(),
             "but it has survived for longer than this"
         );
+    });
+}
+
+#[test]
+fn most_connections_of_a_burst_are_closed_once_they_go_unused() {
+    run(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        leads_to(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);
+        let (pool, to) = pool(Scheme::Http, port(&listener));
+        let (mut leases, mut accepted) = (Vec::new(), Vec::new());
+        for _ in 0..140 {
+            leases.push(open(&pool, &to).await);
+            accepted.push(listener.accept().await.unwrap());
+        }
+        for (idle, expected) in [(Duration::ZERO, 140), (Duration::from_secs(20), 128)] {
+            let now = Instant::now() + idle;
+            leases.iter_mut().for_each(|lease| drop(lease.give_back()));
+            pool.sweep(now);
+            leases = std::iter::from_fn(|| pool.kept(&to, false, true, now)).collect();
+            assert_eq!(leases.len(), expected, "after {idle:?}");
+        }
     });
 }

@@ -32,6 +32,7 @@ mod http3;
 mod http3_limits;
 mod http3_moves;
 mod identity_headers;
+mod idle_budget;
 mod idle_connections;
 mod kept_connections;
 mod limits;

@@ -35,6 +35,9 @@ pub(crate) struct Endpoint {
 pub(crate) struct Learned {
     pub(crate) addresses: KnownAddresses,
     pub(crate) idle_limit: IdleLimit,
+    /// The hash of the id of the rule to which the target's idle connections are attributed: the
+    /// last one that was activated with it.
+    pub(crate) rule: AtomicU64,
     pub(crate) relay_outcome: RelayOutcome,
     pub(crate) behind_relay: BehindRelay,
     /// Present if the endpoint is a parent of the cache.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::proxy::upstream::http1::connection::Connection;
+use crate::proxy::upstream::idle_budget::IdleGuard;
 use crate::proxy::upstream::idle_limit::IdleLimit;
 
 /// How long a connection may be idle: less than the keep-alive timeout of common servers.
@@ -12,11 +13,12 @@ pub(super) const IDLE_AGE: Duration = Duration::from_secs(55);
 pub(super) struct IdleConnection {
     pub(super) connection: Box<Connection>,
     since: Instant,
+    _counted: IdleGuard,
 }
 
 impl IdleConnection {
-    pub(super) fn new(connection: Box<Connection>) -> IdleConnection {
-        IdleConnection { connection, since: Instant::now() }
+    pub(super) fn new(connection: Box<Connection>, counted: IdleGuard) -> IdleConnection {
+        IdleConnection { connection, since: Instant::now(), _counted: counted }
     }
 
     /// For how long it has been idle.

@@ -9,6 +9,7 @@ pub(in crate::proxy) mod endpoint;
 pub(crate) mod happy_eyeballs;
 pub(in crate::proxy) mod http1;
 pub(in crate::proxy) mod http2;
+pub(crate) mod idle_budget;
 mod idle_connection;
 pub(crate) mod idle_limit;
 pub(crate) mod known_addresses;

@@ -1,14 +1,15 @@
 //! The connection pool of a traffic thread: last in, first out.
 //!
 //! Threads share no connections. Those that a client may be authenticated on are in `connection_auth`.
-//! Invariants: an HTTP/1.1 connection with unread or unsent bytes is never reused; at most
-//! `IDLE_MAX` of them are kept per target, none longer than `IDLE_AGE` or than the target
+//! Invariants: an HTTP/1.1 connection with unread or unsent bytes is never reused; idle
+//! connections stay within the `idle_budget`, none longer than `IDLE_AGE` or than the target
 //! announces; no request uses a connection to an address that the target's name no longer has
 //! (`addresses`). An HTTP/2 connection carries as many exchanges as the target allows. Only one is
 //! opened at a time, so that a burst does not open one per request. Connections to relays are
 //! opened in `background`.
 
 mod background;
+mod upkeep;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -38,7 +39,8 @@ use crate::proxy::upstream::http1::connection::Connection;
 use crate::proxy::upstream::http1::request::BodyFraming;
 use crate::proxy::upstream::http1::upload::Upload;
 use crate::proxy::upstream::http2::connection::{Exchange, Multiplexed};
-use crate::proxy::upstream::idle_connection::{IDLE_AGE, IdleConnection};
+use crate::proxy::upstream::idle_budget::IdleBudget;
+use crate::proxy::upstream::idle_connection::IdleConnection;
 use crate::proxy::upstream::known_addresses::KnownAddress;
 use crate::proxy::upstream::stream::Stream;
 
@@ -48,6 +50,7 @@ pub(crate) struct Pool {
     /// Connections of targets that may speak HTTP/2.
     shared: RefCell<ByEndpoint<SharedState>>,
     dialer: Dialer,
+    budget: Rc<IdleBudget>,
 }
 
 /// The state of a target that may speak HTTP/2.
@@ -86,8 +89,8 @@ pub(crate) enum Carrier {
 }
 
 impl Pool {
-    pub(crate) fn new(dialer: Dialer) -> Rc<Pool> {
-        Rc::new(Pool { idle: RefCell::default(), shared: RefCell::default(), dialer })
+    pub(crate) fn new(dialer: Dialer, budget: Rc<IdleBudget>) -> Rc<Pool> {
+        Rc::new(Pool { idle: RefCell::default(), shared: RefCell::default(), dialer, budget })
     }
 
     /// Returns the most recently used connection to the target that can be reused, if there is one.
@@ -257,7 +260,11 @@ impl Pool {
         failed.is_some_and(|known| to.learned.addresses.leave_out(known, self.dialer.clock.now()))
     }
 
-    fn share(&self, to: &Endpoint, connection: Multiplexed) -> Rc<Multiplexed> {
+    fn share(&self, to: &Endpoint, mut connection: Multiplexed) -> Rc<Multiplexed> {
+        // Connections to relays are few, and a new one takes several round trips between regions.
+        if !to.is_relay {
+            connection.count_in(self.budget.clone());
+        }
         let connection = Rc::new(connection);
         let mut shared = self.shared.borrow_mut();
         let known = shared.entry(to.clone()).or_default();
@@ -316,39 +323,17 @@ impl Pool {
     }
 
     fn lease(self: &Rc<Self>, carrier: Carrier, reused: bool, to: &Endpoint) -> Lease {
+        self.budget.exchange_begun();
         let (endpoint, pool) = (to.clone(), self.clone());
         Lease { carrier, reused, idle: Duration::ZERO, spoilt: false, endpoint, pool, owner: None }
     }
 
     fn put(&self, to: &Endpoint, connection: Box<Connection>) {
         let mut idle = self.idle.borrow_mut();
-        let new = IdleConnection::new(connection);
+        let new = IdleConnection::new(connection, self.budget.guard());
         match idle.get_mut(to) {
-            Some(kept) if kept.len() < IDLE_MAX => kept.push(new),
-            Some(_) => {}
+            Some(kept) => kept.push(new),
             None => drop(idle.insert(to.clone(), vec![new])),
-        }
-    }
-
-    /// Closes connections that were idle for too long, that the target has closed, or whose address
-    /// was removed; runs as long as the thread.
-    pub(crate) async fn keep(self: Rc<Self>) {
-        loop {
-            tokio::select! {
-                () = tokio::time::sleep(SWEEP) => {}
-                () = self.dialer.room.notified() => drop(self.idle.take()),
-            }
-            self.dialer.resolver.refresh();
-            let now = Instant::now();
-            self.idle.borrow_mut().retain(|to, kept| {
-                kept.retain_mut(|idle| idle.check(&to.learned.idle_limit, now));
-                !kept.is_empty()
-            });
-            self.shared.borrow_mut().retain(|to, known| {
-                let longest = if to.is_relay { RELAY_IDLE_AGE } else { IDLE_AGE };
-                known.connections.retain(|it| it.is_good() && it.idle() < longest);
-                !known.connections.is_empty() || Arc::strong_count(&known.opening) > 1
-            });
         }
     }
 }
@@ -569,13 +554,16 @@ impl Lease {
     }
 }
 
-/// Idle connections per target and thread.
-const IDLE_MAX: usize = 128;
+impl Drop for Lease {
+    fn drop(&mut self) {
+        // An HTTP/2 connection becomes idle with the end of its last exchange.
+        drop(self.take());
+        self.pool.budget.exchange_ended();
+        self.pool.enforce_budget();
+    }
+}
+
 /// How long a burst waits for a target's settings before it opens more connections.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a connection to a relay may be idle; relays keep it for a little longer.
-const RELAY_IDLE_AGE: Duration = Duration::from_secs(570);
 /// Time for other threads to close their idle connections.
 const CLOSE_WAIT: Duration = Duration::from_millis(10);
-/// Time between checks of the idle connections.
-const SWEEP: Duration = Duration::from_secs(5);

@@ -116,7 +116,7 @@ impl RoutesState {
             }
             let ActiveRule { stats, policy, version, .. } = &held.payload;
             let payload = ActiveRule {
-                upstreams: self.upstreams(&rule, stats),
+                upstreams: self.upstreams(&id, &rule, stats),
                 stats: stats.clone(),
                 policy: policy.clone(),
                 version: *version,

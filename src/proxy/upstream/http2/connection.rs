@@ -36,6 +36,7 @@ use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::headers::{self, RESPONSE_HEAD_BYTES};
 use crate::proxy::transport::relay_headers::RelayFailure;
 use crate::proxy::upstream::addresses::Remote;
+use crate::proxy::upstream::idle_budget::{IdleBudget, IdleGuard};
 use crate::proxy::upstream::stream::Stream;
 
 /// An HTTP/2 connection.
@@ -49,6 +50,9 @@ pub(crate) struct Multiplexed {
     opened: Instant,
     /// When the last exchange ended.
     idle_since: Cell<Instant>,
+    /// The budget that counts the connection while it is idle, if there is one.
+    budget: Option<Rc<IdleBudget>>,
+    counted: RefCell<Option<IdleGuard>>,
     /// Whether the connection must not be reused.
     spoilt: Cell<bool>,
     pub(crate) remote: Remote,
@@ -121,6 +125,8 @@ impl Multiplexed {
             exchanges,
             opened,
             idle_since,
+            budget: None,
+            counted: RefCell::default(),
             spoilt,
             remote,
         })
@@ -157,6 +163,16 @@ impl Multiplexed {
         self.opened.elapsed()
     }
 
+    /// Counts the connection in this budget whenever its last exchange has ended.
+    pub(in crate::proxy::upstream) fn count_in(&mut self, budget: Rc<IdleBudget>) {
+        self.budget = Some(budget);
+    }
+
+    /// Whether a budget counts the connection now.
+    pub(in crate::proxy::upstream) fn counts_as_idle(&self) -> bool {
+        self.counted.borrow().is_some()
+    }
+
     /// For how long the connection has carried no exchange.
     pub(crate) fn idle(&self) -> Duration {
         if self.exchanges.get() > 0 { Duration::ZERO } else { self.idle_since.get().elapsed() }
@@ -167,6 +183,7 @@ impl Exchange {
     /// Begins an exchange over this connection.
     pub(crate) fn begin(connection: Rc<Multiplexed>) -> Exchange {
         connection.exchanges.set(connection.exchanges.get() + 1);
+        connection.counted.take();
         let reads_before = connection.settings.reads();
         let window = Rc::new(StreamWindow::of_response(&connection.flow_control));
         Exchange {
@@ -355,6 +372,9 @@ impl Drop for Exchange {
         }
         self.connection.exchanges.set(self.connection.exchanges.get() - 1);
         self.connection.idle_since.set(Instant::now());
+        if self.connection.exchanges.get() == 0 {
+            self.connection.counted.replace(self.connection.budget.as_ref().map(IdleBudget::guard));
+        }
     }
 }
 

@@ -1,0 +1,183 @@
+//! How many idle connections to targets a traffic thread keeps, and which of them it closes first.
+//!
+//! Each thread has an equal share of the node's limit, so that threads need no coordination. Cost: a
+//! few additions per request on counters that only this thread writes. A thread that is over its
+//! share looks through its idle connections once, and closes a batch of them.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::telemetry::request_metrics::Tally;
+
+/// The most connections that are closed in addition to those over the limit, so that the next ones
+/// need no search. Closing them delays the requests of the thread by less than a millisecond.
+const MAX_BATCH: usize = 32;
+
+/// The most idle connections of one thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MaxIdle {
+    /// So many, whatever the load is.
+    Fixed(usize),
+    /// So many more than the thread has had concurrent exchanges lately. The connections of a busy
+    /// target are needed again soon, however many they are.
+    AbovePeak(usize),
+}
+
+/// Counts the idle connections and the exchanges of one thread.
+pub(crate) struct IdleBudget {
+    max: MaxIdle,
+    /// Holds the number of idle connections.
+    tally: Arc<Tally>,
+    exchanges: Cell<usize>,
+    /// The most concurrent exchanges in the current period, and in that and the one before it.
+    period_peak: Cell<usize>,
+    peak: Cell<usize>,
+}
+
+/// Counts a connection as idle until it is dropped.
+pub(super) struct IdleGuard(Rc<IdleBudget>);
+
+/// An idle connection that could be closed.
+pub(super) struct Candidate {
+    /// Identifies the rule that uses its target.
+    pub(super) rule: u64,
+    pub(super) idle: Duration,
+}
+
+impl IdleBudget {
+    /// The budget of the thread that writes to this tally.
+    pub(crate) fn new(max: MaxIdle, tally: Arc<Tally>) -> Rc<IdleBudget> {
+        let zero = Cell::default;
+        Rc::new(IdleBudget { max, tally, exchanges: zero(), period_peak: zero(), peak: zero() })
+    }
+
+    /// A budget without a limit, which no metric shows.
+    pub(crate) fn unlimited() -> Rc<IdleBudget> {
+        IdleBudget::new(MaxIdle::Fixed(usize::MAX), Arc::default())
+    }
+
+    /// Counts one more idle connection.
+    pub(super) fn guard(self: &Rc<Self>) -> IdleGuard {
+        self.tally.idle_target_connections.add(1);
+        IdleGuard(self.clone())
+    }
+
+    pub(super) fn exchange_begun(&self) {
+        let exchanges = self.exchanges.get() + 1;
+        self.exchanges.set(exchanges);
+        if exchanges > self.period_peak.get() {
+            self.period_peak.set(exchanges);
+            self.peak.set(self.peak.get().max(exchanges));
+        }
+    }
+
+    pub(super) fn exchange_ended(&self) {
+        self.exchanges.set(self.exchanges.get() - 1);
+    }
+
+    /// Forgets the peak of the period before the one that ends now.
+    pub(super) fn begin_period(&self) {
+        self.peak.set(self.period_peak.replace(self.exchanges.get()));
+    }
+
+    /// Whether there are too many idle connections.
+    pub(super) fn is_exceeded(&self) -> bool {
+        self.tally.idle_target_connections.get() > self.limit() as u64
+    }
+
+    /// Decides for each of the thread's idle connections whether it is closed, and counts those.
+    ///
+    /// The least useful connection is the one with the largest product of its idle time and the
+    /// number of its rule's idle connections. By idle time alone, a rule with very many targets would
+    /// displace all others. By number alone, unused connections would displace those of a busy rule.
+    pub(super) fn choose_evicted(&self, candidates: &[Candidate]) -> Vec<bool> {
+        let mut evicted = vec![false; candidates.len()];
+        let limit = self.limit();
+        if candidates.len() <= limit {
+            return evicted;
+        }
+        let mut of_rule = HashMap::<u64, u128>::new();
+        for candidate in candidates {
+            *of_rule.entry(candidate.rule).or_default() += 1;
+        }
+        let cost = |candidate: &Candidate| candidate.idle.as_nanos() * of_rule[&candidate.rule];
+        let mut costs: Vec<(u128, usize)> = candidates.iter().map(cost).zip(0..).collect();
+        let kept = limit - (limit / 8).min(MAX_BATCH);
+        costs.select_nth_unstable(kept);
+        for (_, index) in &costs[kept..] {
+            evicted[*index] = true;
+        }
+        self.tally.evicted_target_connections.add((costs.len() - kept) as u64);
+        evicted
+    }
+
+    fn limit(&self) -> usize {
+        match self.max {
+            MaxIdle::Fixed(limit) => limit,
+            MaxIdle::AbovePeak(limit) => limit + self.peak.get(),
+        }
+    }
+}
+
+impl Drop for IdleGuard {
+    fn drop(&mut self) {
+        self.0.tally.idle_target_connections.subtract(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// So many connections of each rule, whose idle times rise in steps of so many milliseconds.
+    /// Returns how many of each rule a limit of 100 keeps.
+    fn kept(rules: &[(u64, u64)]) -> Vec<usize> {
+        let mut candidates = Vec::new();
+        for (rule, &(count, step)) in (0..).zip(rules) {
+            let idle = |rank| Duration::from_millis(rank * step);
+            candidates.extend((1..=count).map(|rank| Candidate { rule, idle: idle(rank) }));
+        }
+        let budget = IdleBudget::new(MaxIdle::Fixed(100), Arc::default());
+        let mut kept = vec![0; rules.len()];
+        for (candidate, evicted) in candidates.iter().zip(budget.choose_evicted(&candidates)) {
+            kept[candidate.rule as usize] += usize::from(!evicted);
+        }
+        kept
+    }
+
+    #[test]
+    fn nothing_is_closed_at_the_limit_and_a_batch_beyond_it() {
+        assert_eq!(kept(&[(100, 1)]), [100]);
+        assert_eq!(kept(&[(101, 1)]), [88]);
+    }
+
+    #[test]
+    fn a_rule_with_many_targets_does_not_displace_a_quiet_rule() {
+        assert_eq!(kept(&[(100, 10), (2, 5_000)]), [86, 2]);
+    }
+
+    #[test]
+    fn unused_connections_do_not_displace_those_of_a_busy_rule() {
+        let rules = [vec![(50, 1)], vec![(1, 10_000); 60]].concat();
+        assert_eq!(kept(&rules)[0], 50);
+    }
+
+    #[test]
+    fn a_peak_raises_the_default_limit_for_two_periods_and_a_fixed_limit_never() {
+        let after_peak = |max| {
+            let budget = IdleBudget::new(max, Arc::default());
+            (0..5_000).for_each(|_| budget.exchange_begun());
+            (0..4_990).for_each(|_| budget.exchange_ended());
+            [(); 3].map(|()| {
+                let limit = budget.limit();
+                budget.begin_period();
+                limit
+            })
+        };
+        assert_eq!(after_peak(MaxIdle::AbovePeak(100)), [5_100, 5_100, 110]);
+        assert_eq!(after_peak(MaxIdle::Fixed(100)), [100; 3]);
+    }
+}

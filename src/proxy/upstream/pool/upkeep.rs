@@ -1,0 +1,82 @@
+//! Closes the idle connections of a pool: those that are old or broken, and those over its budget.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use super::Pool;
+use crate::proxy::upstream::idle_budget::Candidate;
+use crate::proxy::upstream::idle_connection::IDLE_AGE;
+
+/// Time between checks of the idle connections.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// Connections per target and thread that may be idle for longer than `SWEEP_INTERVAL`.
+const MAX_SPARE: usize = 128;
+/// How long a connection to a relay may be idle; relays keep it for a little longer.
+const RELAY_IDLE_AGE: Duration = Duration::from_secs(570);
+
+impl Pool {
+    /// Closes connections that were idle for too long, that the target has closed, or whose address
+    /// was removed; runs as long as the thread.
+    pub(crate) async fn keep(self: Rc<Self>) {
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(SWEEP_INTERVAL) => {}
+                () = self.dialer.room.notified() => drop(self.idle.take()),
+            }
+            self.dialer.resolver.refresh();
+            self.sweep(Instant::now());
+        }
+    }
+
+    /// Closes what `keep` closes, once.
+    pub(in crate::proxy) fn sweep(&self, now: Instant) {
+        self.idle.borrow_mut().retain(|to, kept| {
+            kept.retain_mut(|idle| idle.check(&to.learned.idle_limit, now));
+            let unused = kept.partition_point(|idle| idle.idle_time(now) > SWEEP_INTERVAL);
+            kept.drain(..unused.saturating_sub(MAX_SPARE));
+            !kept.is_empty()
+        });
+        self.shared.borrow_mut().retain(|to, known| {
+            let longest = if to.is_relay { RELAY_IDLE_AGE } else { IDLE_AGE };
+            known.connections.retain(|it| it.is_good() && it.idle() < longest);
+            !known.connections.is_empty() || Arc::strong_count(&known.opening) > 1
+        });
+        self.budget.begin_period();
+        self.enforce_budget();
+    }
+
+    /// Closes the least useful idle connections if there are too many.
+    #[inline]
+    pub(super) fn enforce_budget(&self) {
+        if self.budget.is_exceeded() {
+            self.evict(Instant::now());
+        }
+    }
+
+    #[cold]
+    fn evict(&self, now: Instant) {
+        let (mut http1, mut http2) = (self.idle.borrow_mut(), self.shared.borrow_mut());
+        let mut candidates = Vec::new();
+        for (to, kept) in http1.iter() {
+            let rule = to.learned.rule.load(Relaxed);
+            candidates.extend(kept.iter().map(|it| Candidate { rule, idle: it.idle_time(now) }));
+        }
+        for (to, known) in http2.iter() {
+            let rule = to.learned.rule.load(Relaxed);
+            let idle = known.connections.iter().filter(|it| it.counts_as_idle());
+            candidates.extend(idle.map(|it| Candidate { rule, idle: it.idle() }));
+        }
+        // The maps have not changed, so they are visited in the same order again.
+        let mut evicted = self.budget.choose_evicted(&candidates).into_iter();
+        let mut keeps_next = || evicted.next() != Some(true);
+        for kept in http1.values_mut() {
+            kept.retain(|_| keeps_next());
+        }
+        for known in http2.values_mut() {
+            known.connections.retain(|it| !it.counts_as_idle() || keeps_next());
+        }
+        http1.retain(|_, kept| !kept.is_empty());
+    }
+}
