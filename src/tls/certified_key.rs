@@ -236,7 +236,7 @@ impl std::fmt::Display for CertificateError {
             CertificateError::UnsupportedKey(path, curve) => write!(
                 f,
                 "has a private key in {} that TLS here does not support ({}): use RSA of 2048 to \
-                 4096 bits, P-256, P-384 or Ed25519",
+                 8192 bits, P-256, P-384, P-521 or Ed25519",
                 path.display(),
                 curve.unwrap_or("unknown or damaged")
             ),
@@ -252,7 +252,7 @@ impl std::fmt::Display for CertificateError {
             CertificateError::UnsupportedAuthority(curve) => write!(
                 f,
                 "has only CAs with keys on the curve {curve}, which TLS here cannot \
-                 verify: use a CA with RSA, P-256, P-384 or Ed25519"
+                 verify: use a CA with RSA, P-256, P-384, P-521 or Ed25519"
             ),
             CertificateError::NoNames => f.write_str(
                 "has no DNS name among its subject alternative names, and clients ignore the common \
@@ -333,20 +333,27 @@ mod tests {
     }
 
     #[test]
+    fn a_key_on_p521_is_accepted_for_a_server_and_for_a_ca() {
+        let path = Path::new("tests/data/certificates/p521.pem");
+        read(path).unwrap();
+        assert!(crate::tls::client::Trust::read(Some(path)).is_ok());
+    }
+
+    #[test]
     fn what_cannot_be_used_is_refused_with_the_cause() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("site.pem");
         let (all, [key, middle, _]) = chain();
         let [other, ..] = chain().1;
         let encrypted = key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
-        let unsupported = include_str!("../../tests/data/certificates/p521.pem");
+        let unsupported = include_str!("../../tests/data/certificates/secp256k1.pem");
         for (text, cause) in [
             (format!("{}{other}", all[0]), "does not match the private key in"),
             (format!("{}{}{middle}", all[0], all[1]), "does not match the private key in"),
             (format!("{}{encrypted}", all[0]), "openssl pkey -in"),
             (all[0].clone(), "has no private key"),
             (key.clone(), "contains no certificate"),
-            (unsupported.to_string(), "does not support (P-521)"),
+            (unsupported.to_string(), "does not support (secp256k1)"),
             (key.replace("PRIVATE KEY", "PUBLIC KEY"), "contains no certificate, only: PUBLIC KEY"),
         ] {
             std::fs::write(&path, text).unwrap();

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::CertificateDer;
@@ -11,6 +12,7 @@ use rustls::{ClientConfig, RootCertStore};
 
 use super::certified_key::{CertificateError, UnusableFile};
 use super::pem::Pem;
+use super::sessions::Sessions;
 use super::verifier::PrivateCaVerifier;
 use super::x509::X509;
 
@@ -98,8 +100,10 @@ pub(crate) fn config(
             builder.dangerous().with_custom_certificate_verifier(verifier)
         }
     };
-    Ok(match identity {
+    let mut config = match identity {
         None => builder.with_no_client_auth(),
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
-    })
+    };
+    config.resumption = Resumption::store(Arc::new(Sessions::default()));
+    Ok(config)
 }

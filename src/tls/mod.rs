@@ -3,6 +3,7 @@
 //! `pem` and `x509` read the formats, `files` finds certificate files, `file_watch` detects their
 //! changes, and `certified_key` pairs a chain with its key. `client` and `server` build the
 //! configurations, and `verifier` and `pinned` check servers against what the operator has configured.
+//! `sessions` is what a client remembers of servers.
 //! `store` and `on_demand` hold the certificates of traffic ports, and `upload` checks those that
 //! are sent to an orchestrator.
 
@@ -14,6 +15,7 @@ pub(crate) mod on_demand;
 pub(crate) mod pem;
 mod pinned;
 pub(crate) mod server;
+mod sessions;
 pub(crate) mod store;
 pub(crate) mod upload;
 pub(crate) mod verifier;

@@ -70,8 +70,8 @@ impl<'a> X509<'a> {
     }
 }
 
-/// The curve of a private key, if the TLS library does not support it. PKCS #8 and SEC 1 both name the curve
-/// inside a constructed field of the key.
+/// The curve of a private key, if the TLS library does not support it. PKCS #8 and SEC 1 both
+/// name the curve inside a constructed field of the key.
 pub(crate) fn unsupported_key_curve(key: &PrivateKeyDer<'_>) -> Option<&'static str> {
     let fields = elements(elements(key.secret_der()).next()?.data);
     let constructed = fields.filter(|field| field.header.is_constructed());
@@ -81,8 +81,8 @@ pub(crate) fn unsupported_key_curve(key: &PrivateKeyDer<'_>) -> Option<&'static 
 /// The identifiers are those of SEC 2, appendix A.2.1.
 fn unsupported_curve(parameters: &Any<'_>) -> Option<&'static str> {
     match parameters.as_oid().ok()?.to_id_string().as_str() {
-        "1.3.132.0.35" => Some("P-521"),
         "1.3.132.0.10" => Some("secp256k1"),
+        "1.3.132.0.33" => Some("P-224"),
         _ => None,
     }
 }
@@ -141,9 +141,12 @@ mod tests {
 
     #[test]
     fn unsupported_curves_are_named_for_certificates_and_keys() {
-        let pem = Pem::read(include_bytes!("../../tests/data/certificates/p521.pem")).unwrap();
-        assert_eq!(X509::parse(&pem.certificates[0]).unwrap().unsupported_curve(), Some("P-521"));
-        assert_eq!(unsupported_key_curve(&pem.keys[0]), Some("P-521"));
+        let pem = Pem::read(include_bytes!("../../tests/data/certificates/secp256k1.pem")).unwrap();
+        assert_eq!(
+            X509::parse(&pem.certificates[0]).unwrap().unsupported_curve(),
+            Some("secp256k1")
+        );
+        assert_eq!(unsupported_key_curve(&pem.keys[0]), Some("secp256k1"));
         let sec1 = b"\x30\x0f\x02\x01\x01\x04\x01\x01\xa0\x07\x06\x05\x2b\x81\x04\x00\x0a";
         assert_eq!(unsupported_key_curve(&PrivateKeyDer::Sec1(sec1[..].into())), Some("secp256k1"));
         let supported = signed(&CertificateParams::default());

@@ -35,6 +35,7 @@ mod identity_headers;
 mod idle_budget;
 mod idle_connections;
 mod kept_connections;
+mod key_exchange;
 mod limits;
 mod lingering;
 mod local_responses;
