@@ -1,9 +1,10 @@
-//! The fleet's document as this orchestrator knows it, made at most twice a second and only while
-//! somebody reads it.
+//! The fleet's document as this orchestrator knows it, made only while somebody reads it: for each
+//! command, and at most twice a second for all dashboards.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::fleet::document_cache::Reader;
 use super::inventory;
 use super::problems::problems_with;
 use super::shared::Shared;
@@ -21,8 +22,8 @@ use crate::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use crate::wire::readiness_document::add_readiness;
 
 /// The document as JSON text.
-pub(crate) fn text(shared: &Shared) -> Bytes {
-    shared.fleet.document.text(shared.clock, |now| make(shared, now))
+pub(crate) fn text(shared: &Shared, reader: Reader) -> Bytes {
+    shared.fleet.document.text(shared.clock, reader, |now| make(shared, now))
 }
 
 fn make(shared: &Shared, now: Moment) -> Value {

@@ -16,7 +16,7 @@ use crate::telemetry::clock::Clock;
 use crate::wire::fleet_document::RULES;
 use crate::wire::rules::document::decode_rule_data;
 
-/// How long a document serves all readers at least.
+/// How long a document serves the dashboard at least.
 const MIN_LIFETIME: Duration = Duration::from_millis(450);
 /// A document is kept this many times as long as it took to make: the dashboard of a very large
 /// fleet takes a twentieth of a core, and is renewed less often.
@@ -25,26 +25,51 @@ const LIFETIME_FACTOR: u32 = 20;
 /// The last document, and what the next one is made with.
 #[derive(Default)]
 pub(crate) struct DocumentCache {
-    /// The text, with the time until which it serves all readers.
-    last: Mutex<Option<(Moment, Bytes)>>,
+    last: Mutex<Option<Document>>,
     /// The listed rules: decoding them anew each second would cost more than the rest.
     rules: Mutex<Rules>,
 }
 
+struct Document {
+    text: Bytes,
+    /// When its facts were read.
+    made_at: Moment,
+    /// Until when it serves the dashboard.
+    expires_at: Moment,
+}
+
+/// Who reads a document, which decides how old it may be.
+#[derive(Clone, Copy)]
+pub(crate) enum Reader {
+    /// Dashboards read again every second, and any number of them may be open.
+    Dashboard,
+    /// A command has to see what the command before it has changed.
+    Command,
+}
+
 impl DocumentCache {
-    /// The last document as JSON text, or a new one from `make` if the last one is too old.
-    pub(crate) fn text(&self, clock: Clock, make: impl FnOnce(Moment) -> Value) -> Bytes {
+    /// The last document as JSON text, or a new one from `make` if the last one is too old for this
+    /// reader. Commands that wait at the same time share one document.
+    pub(crate) fn text(
+        &self,
+        clock: Clock,
+        reader: Reader,
+        make: impl FnOnce(Moment) -> Value,
+    ) -> Bytes {
+        let asked_at = clock.now();
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let now = clock.now();
-        match &*last {
-            Some((until, text)) if now < *until => text.clone(),
-            _ => {
-                let text = Bytes::from(make(now).to_string());
-                let took = clock.now().since(now);
-                *last = Some((now + MIN_LIFETIME.max(took * LIFETIME_FACTOR), text.clone()));
-                text
-            }
+        let usable = last.as_ref().filter(|last| match reader {
+            Reader::Dashboard => now < last.expires_at,
+            Reader::Command => asked_at < last.made_at,
+        });
+        if let Some(last) = usable {
+            return last.text.clone();
         }
+        let text = Bytes::from(make(now).to_string());
+        let expires_at = now + MIN_LIFETIME.max(clock.now().since(now) * LIFETIME_FACTOR);
+        *last = Some(Document { text: text.clone(), made_at: now, expires_at });
+        text
     }
 
     pub(super) fn rules(&self) -> MutexGuard<'_, Rules> {
@@ -72,4 +97,24 @@ pub(super) fn choose_rules(
         Some((id.clone(), (record.version, rule)))
     };
     chosen.into_iter().filter_map(current).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_command_gets_a_new_document_and_a_dashboard_shares_the_last_one() {
+        let (cache, clock) = (DocumentCache::default(), Clock::new());
+        let read = |reader, revision: u32| cache.text(clock, reader, |_| json!(revision));
+        assert_eq!(read(Reader::Dashboard, 1), "1");
+        // However slowly this test runs, the document does not expire.
+        cache.last.lock().unwrap().as_mut().unwrap().expires_at =
+            clock.now() + Duration::from_secs(3_600);
+        assert_eq!(read(Reader::Dashboard, 2), "1");
+        assert_eq!(read(Reader::Command, 2), "2");
+        assert_eq!(read(Reader::Command, 3), "3");
+    }
 }

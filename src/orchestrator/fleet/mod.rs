@@ -1,6 +1,6 @@
 //! What an orchestrator keeps in memory about its nodes and about the other orchestrators.
 
-mod document_cache;
+pub(super) mod document_cache;
 pub(super) mod fetches;
 pub(super) mod groups;
 pub(super) mod heartbeats;

@@ -22,6 +22,7 @@ use super::purges;
 use crate::control_port::access::{Access, refused};
 use crate::control_port::caller::{Caller, Port};
 use crate::control_port::{exposition, page, problem};
+use crate::orchestrator::fleet::document_cache::Reader;
 use crate::orchestrator::fleet_document;
 use crate::orchestrator::service::fleet;
 use crate::orchestrator::shared::Shared;
@@ -39,7 +40,10 @@ struct Site {
 /// All endpoints of the HTTP port.
 pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
     let documented = shared.clone();
-    let page = page::router(access.clone(), Arc::new(move || fleet_document::text(&documented)));
+    let page = page::router(
+        access.clone(),
+        Arc::new(move || fleet_document::text(&documented, Reader::Dashboard)),
+    );
     let explainer = Explainer::new(shared.records.clone(), shared.fleet.clone());
     let actions = dashboard_actions::router(shared.clone());
     let site = Site { shared, access };

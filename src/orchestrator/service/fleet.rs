@@ -21,6 +21,7 @@ use crate::model::exchange::FromOrchestrator;
 use crate::model::head::Position;
 use crate::model::ids::{NodeId, Revision};
 use crate::orchestrator::command::Command;
+use crate::orchestrator::fleet::document_cache::Reader;
 use crate::orchestrator::fleet::groups::forget_all;
 use crate::orchestrator::fleet::state::FleetState;
 use crate::orchestrator::fleet_document;
@@ -51,7 +52,9 @@ impl FleetService for Fleet {
 
     async fn get_fleet(&self, _: Request<GetFleetRequest>) -> Reply<GetFleetResponse> {
         let shared = self.shared.clone();
-        let made = tokio::task::spawn_blocking(move || fleet_document::text(&shared)).await;
+        let made =
+            tokio::task::spawn_blocking(move || fleet_document::text(&shared, Reader::Command))
+                .await;
         let made = made.map_err(|_| Status::internal("the document cannot be made"))?;
         // It is JSON, and so it is UTF-8.
         let document = String::from_utf8_lossy(&made).into_owned();

@@ -11,6 +11,7 @@ use crate::model::ledger::Ledger;
 use crate::model::moment::WallTime;
 use crate::model::overrides::Override;
 use crate::model::record::Body;
+use crate::orchestrator::fleet::document_cache::Reader;
 use crate::orchestrator::fleet_document;
 use crate::wire::proto::fleet_service_client::FleetServiceClient;
 use crate::wire::proto::{
@@ -230,7 +231,8 @@ async fn a_node_that_rejects_a_commit_is_not_counted_as_reached() {
     nodes[1].report_rejecting(rejected(2)).await;
     settles(3, (0, 1, 2)).await;
     let document: serde_json::Value =
-        serde_json::from_slice(&fleet_document::text(orchestrator.shared())).unwrap();
+        serde_json::from_slice(&fleet_document::text(orchestrator.shared(), Reader::Command))
+            .unwrap();
     let change = &document["changes"][0];
     assert_eq!((&change["reached"], &change["rejected"]), (&0.into(), &1.into()), "{change}");
     nodes[1].report().await;
