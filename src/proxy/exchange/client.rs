@@ -55,14 +55,11 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(address: IpAddr, identity: Option<Identity>, gateway: Gateway) -> Client {
-        let text = HeaderValue::try_from(address.to_canonical().to_string());
-        // An address is always visible ASCII.
-        let text = text.unwrap_or(HeaderValue::from_static("unknown"));
         let activity = Rc::new(Activity::new());
         let is_known = gateway.announces || gateway.is_trusted;
         Client {
             address,
-            text,
+            text: address_text(address),
             gateway,
             may_be_gateway: is_known || network::is_private(address),
             uses_tls: identity.is_some() || gateway.ended_tls,
@@ -140,5 +137,43 @@ impl Client {
 
     pub(crate) fn text(&self) -> &HeaderValue {
         &self.text
+    }
+}
+
+/// An address as text. The formatting of the standard library would take a twentieth of the
+/// instructions of a connection with one request.
+fn address_text(address: IpAddr) -> HeaderValue {
+    let text = match address.to_canonical() {
+        IpAddr::V4(address) => {
+            let mut text = Vec::with_capacity("255.255.255.255.".len());
+            for octet in address.octets() {
+                let digits = [octet / 100, octet / 10 % 10, octet % 10].map(|digit| b'0' + digit);
+                let zeros = usize::from(octet < 100) + usize::from(octet < 10);
+                text.extend(digits.into_iter().skip(zeros));
+                text.push(b'.');
+            }
+            text.pop();
+            HeaderValue::from_bytes(&text)
+        }
+        IpAddr::V6(address) => HeaderValue::try_from(address.to_string()),
+    };
+    // An address is always visible ASCII.
+    text.unwrap_or(HeaderValue::from_static("unknown"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    #[test]
+    fn addresses_are_written_as_the_standard_library_writes_them() {
+        for octet in 0..=255 {
+            let address = Ipv4Addr::new(octet, 0, 255 - octet, octet);
+            assert_eq!(address_text(address.into()), address.to_string());
+            assert_eq!(address_text(address.to_ipv6_mapped().into()), address.to_string());
+        }
+        assert_eq!(address_text("2001:db8:0::1".parse().unwrap()), "2001:db8::1");
     }
 }

@@ -4,6 +4,7 @@
 mod connection;
 pub(in crate::proxy) mod proxy_protocol;
 pub(crate) mod quic;
+mod reactor;
 mod relay_probes;
 pub(crate) mod sockets;
 pub(crate) mod threads;

@@ -18,7 +18,6 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::model::network::Network;
@@ -34,6 +33,7 @@ use crate::proxy::exchange::worker::Worker;
 use crate::proxy::listener::connection::{self, Port};
 use crate::proxy::listener::quic::endpoint::{self, EndpointSettings, ThreadSockets};
 use crate::proxy::listener::quic::sockets::{Http3Sockets, RunningSockets};
+use crate::proxy::listener::reactor::{PreparedThread, Reactor};
 pub(crate) use crate::proxy::listener::sockets::ListenError;
 use crate::proxy::listener::sockets::Sockets;
 use crate::proxy::phases::acme::Challenges;
@@ -140,22 +140,18 @@ impl ProxyHandle {
         let tracer = config.tracer.clone();
         let cache = Arc::new(Cache::new(config.cache_store.clone()));
         let config = Arc::new(config);
-        // All runtimes exist before the first thread starts: a socket from which no thread accepts
-        // would still get its share of the connections.
-        let reactors: Vec<Reactor> =
-            rows.into_iter().map(Reactor::new).collect::<Result<_, _>>().map_err(fail)?;
         let endpoints = config.endpoints().map_err(fail)?;
-        let threads = reactors
-            .into_iter()
-            .map(|mut reactor| {
-                let (config, watched) = (config.clone(), watched.clone());
-                let cache = cache.clone();
-                let row = datagrams.as_mut().and_then(Vec::pop);
-                reactor.http3 = endpoints.clone().zip(row).map(ThreadSockets::new);
-                let thread = std::thread::Builder::new().name("traffic".to_string());
-                thread.spawn(move || run(&config, cache, reactor, watched)).map_err(fail)
-            })
-            .collect::<Result<_, _>>()?;
+        let mut prepared = Vec::new();
+        for sockets in rows {
+            let (config, cache, watched) = (config.clone(), cache.clone(), watched.clone());
+            let row = datagrams.as_mut().and_then(Vec::pop);
+            let http3 = endpoints.clone().zip(row).map(ThreadSockets::new);
+            let serve = move |reactor| run(&config, cache, reactor, http3, watched);
+            prepared.push(PreparedThread::new(sockets, serve).map_err(fail)?);
+        }
+        // No thread serves before all can: a socket from which no thread accepts would still get its
+        // share of the connections.
+        let threads = prepared.into_iter().map(PreparedThread::start).collect();
         Ok(ProxyHandle { addresses, sockets, http3, phase, threads, tracer })
     }
 
@@ -208,50 +204,18 @@ impl Drop for ProxyHandle {
     }
 }
 
-/// The runtime of a traffic thread, and the sockets from which it accepts.
-struct Reactor {
-    /// `None` once the thread runs.
-    runtime: Option<tokio::runtime::Runtime>,
-    listeners: Vec<TcpListener>,
-    http3: Option<ThreadSockets>,
-}
-
-impl Reactor {
-    fn new(sockets: Vec<std::net::TcpListener>) -> std::io::Result<Reactor> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut reactor = Reactor { runtime: Some(runtime), listeners: Vec::new(), http3: None };
-        let context = reactor.runtime.as_ref().map(tokio::runtime::Runtime::enter);
-        let listeners = sockets.into_iter().map(TcpListener::from_std).collect::<Result<_, _>>();
-        drop(context);
-        reactor.listeners = listeners?;
-        Ok(reactor)
-    }
-}
-
-impl Drop for Reactor {
-    fn drop(&mut self) {
-        // Dropping a runtime blocks, which panics within another runtime.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-    }
-}
-
 fn run(
     config: &ProxyConfig,
     cache: Arc<Cache>,
-    mut reactor: Reactor,
+    Reactor { runtime, listeners }: Reactor,
+    http3: Option<ThreadSockets>,
     phase: watch::Receiver<Phase>,
 ) {
-    let Some(runtime) = reactor.runtime.take() else { return };
-    let listeners = std::mem::take(&mut reactor.listeners);
-    let http3 = reactor.http3.take();
     let bounds = config.bounds;
     window::limit_budget(bounds.windows);
-    let local = LocalSet::new();
     let connections = Arc::new(Semaphore::new(bounds.connections));
     let pipeline = pipeline(config, cache, connections.clone());
-    local.block_on(&runtime, async {
+    runtime.block_on(async {
         tokio::task::spawn_local(pipeline.worker.pool.clone().keep());
         if let Some(log_sender) = pipeline.worker.access_log.clone() {
             tokio::task::spawn_local(log_sender.keep());
@@ -288,8 +252,7 @@ fn run(
             endpoint::close(endpoint).await;
         }
     });
-    drop(local);
-    // Does not wait for blocking tasks, whose results are not needed any more.
+    // Drops the remaining tasks. Does not wait for blocking tasks, whose results are not needed any more.
     runtime.shutdown_background();
 }
 
