@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use http::{Response, request};
+use http::{Response, Version, request};
 
 use crate::proxy::cache::{self, Cache};
 use crate::proxy::exchange::Exchange;
@@ -59,7 +59,11 @@ impl Pipeline {
         }
         observe::begin(exchange);
 
-        let result = match self.before_target(exchange).await {
+        let admitted = self.before_target(exchange).await;
+        // With HTTP/2 and HTTP/3 another task writes. A local reply is written at once, so that a
+        // health check that has closed its sending direction still gets it.
+        let joins_batch = admitted.is_ok() && exchange.parts.version < Version::HTTP_2;
+        let result = match admitted {
             // The cache forwards what it cannot answer.
             Ok(()) if cache::phase::is_configured(exchange) => {
                 cache::phase::serve(&self.cache, exchange).await
@@ -74,6 +78,9 @@ impl Pipeline {
         let is_local = failure.is_some() || exchange.body.is_some();
         keep_alive::discard_body(exchange, failure).await;
         keep_alive::decide(exchange, &mut response, failure, is_local);
+        if joins_batch {
+            self.worker.write_batch.join().await;
+        }
         response
     }
 

@@ -6,10 +6,10 @@
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::{Poll, ready};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use http::{HeaderMap, Method, StatusCode, Version};
+use http::{HeaderMap, Method, Response, StatusCode, Version};
 use tokio::time::{Instant, timeout_at};
 
 use crate::model::rule::Timeouts;
@@ -58,7 +58,7 @@ impl TargetAttempt<'_> {
         let since = if waited.is_zero() { exchange.begun() } else { Instant::now() };
         let mut resent = Resent::default();
         loop {
-            let (mut lease, begun) =
+            let (mut lease, mut begun) =
                 match self.connect(exchange, resent.fresh, retries.may_repeat(), waited).await {
                     Ok(connected) => connected,
                     Err(failure) => {
@@ -80,23 +80,17 @@ impl TargetAttempt<'_> {
                     refused: false,
                 })?;
             }
+            self.begin_exchange(&mut lease, exchange, body);
+            // The wait for other requests does not count as latency of the target.
+            if !lease.is_http2() && self.worker.write_batch.join().await {
+                begun = Instant::now();
+            }
             let sent = self.worker.clock.at(begun.into_std());
             self.reach(lease.address(), sent);
-            self.begin_exchange(&mut lease, exchange, body);
             self.sent(sent);
             let deadlines = Deadlines { per_try, idle, exchange, begun, progress };
             let result = {
-                let elsewhere = lease.is_http2();
-                let response = poll_fn(|cx| {
-                    let polled = lease.poll_head(cx);
-                    if polled.is_pending() {
-                        self.expect_response(elsewhere, cx);
-                        if let Some(hints) = lease.take_hints() {
-                            pass_hints(exchange, *hints);
-                        }
-                    }
-                    polled
-                });
+                let response = poll_fn(|cx| self.poll_head(&mut lease, exchange, cx));
                 deadlines.hold(pin!(response), exchange.client.timer.take()).await
             };
             let ended = Instant::now();
@@ -120,6 +114,23 @@ impl TargetAttempt<'_> {
                 }
             }
         }
+    }
+
+    /// Polls for the head of the response, and passes on early hints meanwhile.
+    fn poll_head(
+        &mut self,
+        lease: &mut Lease,
+        exchange: &Exchange,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
+        let polled = lease.poll_head(cx);
+        if polled.is_pending() {
+            self.expect_response(lease.is_http2(), cx);
+            if let Some(hints) = lease.take_hints() {
+                pass_hints(exchange, *hints);
+            }
+        }
+        polled
     }
 
     /// Makes another attempt of the rule at the same target, if the rule grants one.

@@ -24,3 +24,4 @@ pub(in crate::proxy) mod reused_timer;
 pub(crate) mod stall;
 pub(in crate::proxy) mod tcp;
 pub(in crate::proxy) mod unused_body;
+pub(in crate::proxy) mod write_batch;

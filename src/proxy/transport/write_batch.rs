@@ -1,0 +1,109 @@
+//! Lets the requests of a busy thread write one after the other.
+//!
+//! A write runs through much of the kernel's network stack, which displaces the proxy's code from the
+//! processor's caches and branch predictors. A request therefore yields before its first write. The
+//! other requests that are ready then do the same work while its code is still cached, and their
+//! writes follow each other. No request waits for a timer, or for one that is not ready.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::task::Poll;
+
+/// The batch of writes of one traffic thread.
+#[derive(Debug, Default)]
+pub(crate) struct WriteBatch {
+    /// Counts the requests that have yielded or resumed, so that one can tell whether it was alone.
+    turns: Cell<u32>,
+    /// How many requests in a row have yielded in vain.
+    alone: Cell<u32>,
+    /// How many more requests write at once, because the thread has little to do.
+    skipped: Cell<u32>,
+}
+
+impl WriteBatch {
+    /// Lets the tasks that are ready run first, unless there were none lately. Returns whether it
+    /// has yielded.
+    pub(crate) async fn join(&self) -> bool {
+        if let Some(skipped) = self.skipped.get().checked_sub(1) {
+            self.skipped.set(skipped);
+            return false;
+        }
+        let turn = self.next_turn();
+        let mut has_yielded = false;
+        // `tokio::task::yield_now` would also poll the sockets, which is a system call.
+        poll_fn(|cx| {
+            if std::mem::replace(&mut has_yielded, true) {
+                return Poll::Ready(());
+            }
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+        let was_alone = self.next_turn() == turn.wrapping_add(1);
+        self.alone.set(if was_alone { self.alone.get().saturating_add(1) } else { 0 });
+        if self.alone.get() >= ALONE_MAX {
+            self.skipped.set(SKIPPED);
+        }
+        true
+    }
+
+    fn next_turn(&self) -> u32 {
+        self.turns.set(self.turns.get().wrapping_add(1));
+        self.turns.get()
+    }
+}
+
+/// After so many requests in a row that were alone, the thread counts as having little to do.
+const ALONE_MAX: u32 = 4;
+/// The requests that do not yield then, before one tries again.
+const SKIPPED: u32 = 32;
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::rc::Rc;
+
+    use tokio::task::{JoinSet, LocalSet};
+
+    use super::*;
+
+    /// Runs so many requests that are ready at once. Returns their steps: `p` is the preparation of a
+    /// request, and `w` its write.
+    async fn steps(batch: &Rc<WriteBatch>, requests: usize) -> String {
+        let (steps, mut tasks) = (Rc::new(RefCell::new(String::new())), JoinSet::new());
+        let local = LocalSet::new();
+        for _ in 0..requests {
+            let (batch, steps) = (batch.clone(), steps.clone());
+            let request = async move {
+                steps.borrow_mut().push('p');
+                batch.join().await;
+                steps.borrow_mut().push('w');
+            };
+            tasks.spawn_local_on(request, &local);
+        }
+        local.run_until(tasks.join_all()).await;
+        steps.take()
+    }
+
+    #[tokio::test]
+    async fn requests_that_are_ready_together_write_together() {
+        let batch = Rc::default();
+        for _ in 0..100 {
+            assert_eq!(steps(&batch, 3).await, "pppwww");
+            // A single request between batches does not turn batching off.
+            assert_eq!(steps(&batch, 1).await, "pw");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_quiet_thread_rarely_yields_and_batches_again_when_it_gets_busy() {
+        let batch = Rc::new(WriteBatch::default());
+        let mut yields = 0;
+        for _ in 0..1_000 {
+            yields += u32::from(batch.join().await);
+        }
+        assert!((1..40).contains(&yields), "{yields}");
+        steps(&batch, SKIPPED as usize + 2).await;
+        assert_eq!(steps(&batch, 3).await, "pppwww");
+    }
+}
