@@ -14,6 +14,7 @@ use http::{Response, Version, request};
 use crate::proxy::cache::{self, Cache};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::body::response::ProxyBody;
+use crate::proxy::exchange::body::spliced;
 use crate::proxy::exchange::client::Client;
 use crate::proxy::exchange::reply::{self, Reply};
 use crate::proxy::exchange::worker::Worker;
@@ -78,6 +79,7 @@ impl Pipeline {
         let is_local = failure.is_some() || exchange.body.is_some();
         keep_alive::discard_body(exchange, failure).await;
         keep_alive::decide(exchange, &mut response, failure, is_local);
+        spliced::download(exchange, &mut response);
         if joins_batch {
             self.worker.write_batch.join().await;
         }

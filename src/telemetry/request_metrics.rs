@@ -37,6 +37,8 @@ pub(crate) struct RequestMetrics {
     pub(crate) spans_dropped: Arc<AtomicU64>,
     /// Connections of load balancers that sent no PROXY header.
     pub(crate) unannounced: AtomicU64,
+    /// Bytes of bodies that were spliced.
+    pub(crate) spliced_bytes: AtomicU64,
     /// Failed TLS handshakes.
     pub(crate) unsecured: AtomicU64,
     /// Requests of other nodes, which count them.
@@ -289,6 +291,7 @@ impl RequestMetrics {
                 &self.unannounced,
                 "Connections of load balancers without a PROXY header.",
             ),
+            ("tradewind_spliced_bytes_total", &self.spliced_bytes, "Bytes of spliced bodies."),
             (
                 "tradewind_tls_handshakes_failed_total",
                 &self.unsecured,

@@ -53,11 +53,13 @@ impl NodeLimits {
         let descriptors = RawFd::try_from(limit - reserved / 2).unwrap_or(RawFd::MAX);
         let share = self.memory_limit().unwrap_or(u64::MAX) / WINDOWED / threads as u64;
         let windows = u32::try_from(share).unwrap_or(u32::MAX);
+        let pipes = MAX_PIPES.min(limit / DESCRIPTORS_PER_PIPE).div_ceil(threads);
         let idle_connections = self.max_idle(threads, limit);
         Bounds {
             connections,
             descriptors,
             idle_connections,
+            pipes,
             body,
             head,
             windows,
@@ -225,6 +227,11 @@ const RESERVED: usize = 512;
 /// The idle connections to targets that each of very many threads keeps by default. Threads share no
 /// connections, so each needs its own for every busy target.
 const IDLE_CONNECTIONS_PER_THREAD: usize = 256;
+/// Pipes for splicing, over all threads: half of what Linux allows a user by default
+/// (`fs.pipe-user-pages-soft`).
+const MAX_PIPES: usize = 128;
+/// A process with a low descriptor limit has one pipe for so many descriptors.
+const DESCRIPTORS_PER_PIPE: usize = 128;
 /// The part of the memory that buffered bodies may use.
 const BUFFERED: u64 = 8;
 /// The part of the memory by which the flow control windows of HTTP/2 streams may grow.

@@ -12,5 +12,6 @@ pub(super) mod http2;
 pub(super) mod http3;
 pub(super) mod lingering;
 pub(super) mod service;
+pub(super) mod splicing_stream;
 mod streams;
 mod unread_upload;

@@ -14,6 +14,8 @@ pub(crate) struct Bounds {
     pub(crate) descriptors: RawFd,
     /// Idle connections to targets.
     pub(crate) idle_connections: MaxIdle,
+    /// Pipes for splicing large bodies; further bodies are copied.
+    pub(crate) pipes: usize,
     /// Bytes of a request body, where its rule does not allow less.
     pub(crate) body: u64,
     /// Bytes by which the flow control windows of HTTP/2 streams may grow together.
@@ -52,6 +54,7 @@ impl Default for Bounds {
             connections: 50_000,
             descriptors: RawFd::MAX,
             idle_connections: MaxIdle::AbovePeak(IDLE_CONNECTIONS),
+            pipes: 16,
             body: u64::MAX,
             windows: u32::MAX,
             head: KEEP_ALIVE,

@@ -13,6 +13,7 @@ use crate::proxy::exchange::body::tunnel::Tunnel;
 use crate::proxy::transport::activity::Activity;
 use crate::proxy::transport::node_identity::NodePeer;
 use crate::proxy::transport::reused_timer::TimerSlot;
+use crate::proxy::transport::splice::connection::Splicing;
 use crate::proxy::upstream::connection_auth::BoundConnections;
 use crate::tls::store::Identity;
 
@@ -47,6 +48,10 @@ pub(crate) struct Client {
     pub(crate) timer: TimerSlot,
     /// What the connection becomes once the 101 response is written.
     pub(crate) tunnel: RefCell<Option<Tunnel>>,
+    /// Whether its socket is a `SplicingStream`.
+    pub(crate) can_splice: Cell<bool>,
+    /// What that socket shares with large bodies; most clients never have any.
+    pub(crate) splicing: OnceCell<Rc<Splicing>>,
     /// Connections to targets that it may be authenticated on; most clients never have any.
     bound: OnceCell<Rc<BoundConnections>>,
     /// Another node, which relays requests.
@@ -68,6 +73,8 @@ impl Client {
             activity,
             timer: TimerSlot::default(),
             tunnel: RefCell::default(),
+            can_splice: Cell::new(false),
+            splicing: OnceCell::new(),
             bound: OnceCell::new(),
             node: None,
         }

@@ -15,6 +15,7 @@ use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::exchange::shedding::Shedding;
 use crate::proxy::routes::readiness_state::Readiness;
 use crate::proxy::routes::sites::Routes;
+use crate::proxy::transport::splice::pipe::Pipes;
 use crate::proxy::transport::write_batch::WriteBatch;
 use crate::proxy::upstream::pool::Pool;
 use crate::proxy::upstream::relays::Relaying;
@@ -34,6 +35,7 @@ pub(crate) struct Worker {
     /// That of `routes`, which each response reads without loading a snapshot.
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) pool: Rc<Pool>,
+    pub(crate) pipes: Rc<Pipes>,
     pub(crate) write_batch: WriteBatch,
     pub(crate) rng: RefCell<SmallRng>,
     pub(crate) clock: Clock,

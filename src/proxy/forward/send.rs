@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::model::rule::Timeouts;
 use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::body::spliced;
 use crate::proxy::exchange::grpc;
 use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::proxy::forward::retry::Retries;
@@ -246,7 +247,11 @@ impl TargetAttempt<'_> {
             framing = BodyFraming::Length(0);
         }
         let to_head = *method == Method::HEAD;
+        let upload = spliced::upload(exchange, &body);
         lease.begin_http1(|out| self.write_head(exchange, out), to_head, framing, body);
+        if let Some(upload) = upload {
+            lease.splice_request(upload);
+        }
     }
 }
 

@@ -21,6 +21,7 @@ use crate::proxy::downstream::http1;
 use crate::proxy::downstream::http2;
 use crate::proxy::downstream::lingering::linger;
 use crate::proxy::downstream::service::ConnectionService;
+use crate::proxy::downstream::splicing_stream::SplicingStream;
 use crate::proxy::exchange::client::{Client, Gateway};
 use crate::proxy::listener::{proxy_protocol, relay_probes};
 use crate::proxy::pipeline::Pipeline;
@@ -78,12 +79,14 @@ pub(crate) async fn serve(
             }
         }
     }
-    let stream = WriteTimeout::new(stream, pipeline.worker.bounds.stalled);
+    let stalled = pipeline.worker.bounds.stalled;
     let client = |identity| Rc::new(Client::new(address, identity, gateway));
     if port.certificates.is_none() && !port.serves_nodes {
         let client = client(None);
+        let stream = WriteTimeout::new(SplicingStream::new(stream, client.clone()), stalled);
         http1::serve(stream, ConnectionService { pipeline, client }, phase).await;
     } else {
+        let stream = WriteTimeout::new(stream, stalled);
         Box::pin(serve_tls(stream, client, &port, pipeline, phase)).await;
     }
 }

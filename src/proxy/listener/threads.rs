@@ -43,6 +43,7 @@ use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::proxy::pipeline::Pipeline;
 use crate::proxy::routes::sites::Routes;
 use crate::proxy::transport::flow_control::window;
+use crate::proxy::transport::splice::pipe::Pipes;
 use crate::proxy::transport::write_batch::WriteBatch;
 use crate::proxy::upstream::dial::{Dialer, Distance};
 use crate::proxy::upstream::idle_budget::IdleBudget;
@@ -282,6 +283,7 @@ pub(crate) fn pipeline(
         routes: config.routes.clone(),
         readiness: config.routes.load().readiness.clone(),
         pool: pool(config, tally.clone()),
+        pipes: Pipes::new(config.bounds.pipes, config.metrics.clone()),
         write_batch: WriteBatch::default(),
         rng: RefCell::new(SmallRng::from_rng(&mut rand::rng())),
         clock: config.clock,

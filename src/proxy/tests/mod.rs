@@ -63,6 +63,8 @@ mod retries;
 mod rule_changes;
 mod sites;
 mod spellings;
+#[cfg(target_os = "linux")]
+mod splicing;
 mod steering;
 mod target_outcomes;
 mod targets;

@@ -237,6 +237,11 @@ impl RequestBody {
         RequestBody { replay: Some(Box::new(copy)), ..RequestBody::empty(progress) }
     }
 
+    /// Whether its rest is read from the client.
+    pub(crate) fn is_from_client(&self) -> bool {
+        matches!(self.source, Source::Client(_))
+    }
+
     /// The progress of its exchange.
     pub(crate) fn progress(&self) -> &Rc<Progress> {
         &self.progress

@@ -21,6 +21,7 @@ pub(in crate::proxy) mod received_stream;
 pub(in crate::proxy) mod relay_headers;
 pub(in crate::proxy) mod replay;
 pub(in crate::proxy) mod reused_timer;
+pub(in crate::proxy) mod splice;
 pub(crate) mod stall;
 pub(in crate::proxy) mod tcp;
 pub(in crate::proxy) mod unused_body;

@@ -9,6 +9,7 @@
 //! opened in `background`.
 
 mod background;
+mod splicing;
 mod upkeep;
 
 use std::cell::RefCell;

@@ -18,6 +18,7 @@ use crate::proxy::routes::active::TargetState;
 use crate::proxy::transport::body::{BodyError, BodyTimeouts, Progress, Watch, ends};
 use crate::proxy::transport::buffers::Buffers;
 use crate::proxy::transport::exchange_error::ExchangeError;
+use crate::proxy::transport::splice::connection::Splicing;
 use crate::proxy::upstream::pool::Lease;
 use crate::telemetry::request_record::Outcome;
 
@@ -48,6 +49,8 @@ pub(crate) struct ResponseBody {
     progress: Rc<Progress>,
     /// Its bytes are not those that the client gets.
     pub(crate) is_counted_elsewhere: bool,
+    /// Present where its frames go straight to hyper, so that they may be placeholders.
+    pub(super) splicing: Option<Rc<Splicing>>,
 }
 
 /// Where a response body comes from.
@@ -124,9 +127,15 @@ impl ResponseBody {
             }
         };
         let counted = Some((open, recorder));
-        let is_counted_elsewhere = false;
-        let mut whole =
-            ResponseBody { watch, broken, source, counted, progress, is_counted_elsewhere };
+        let mut whole = ResponseBody {
+            watch,
+            broken,
+            source,
+            counted,
+            progress,
+            is_counted_elsewhere: false,
+            splicing: None,
+        };
         if whole.source.is_end_stream() {
             whole.ended();
         }
@@ -148,6 +157,7 @@ impl ResponseBody {
             counted: Some((None, recorder)),
             progress,
             is_counted_elsewhere: false,
+            splicing: None,
         };
         if whole.source.is_end_stream() {
             whole.ended();
@@ -160,7 +170,14 @@ impl ResponseBody {
         if let Some(error) = self.broken.take() {
             return Poll::Ready(Some(Err(error)));
         }
-        let polled = self.source.poll_frame(cx);
+        let polled = if let Some(splicing) = &self.splicing
+            && let Source::Target(lease) = &mut self.source
+            && let Some(placeholder) = lease.splice_response(&splicing.downloads, cx)
+        {
+            Poll::Ready(Some(Ok(Frame::data(placeholder))))
+        } else {
+            self.source.poll_frame(cx)
+        };
         if polled.is_ready() && !self.progress.is_complete() {
             self.progress.answered.set(Instant::now());
         }

@@ -25,6 +25,9 @@ use crate::proxy::transport::body::RequestBody;
 use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::headers::RESPONSE_HEAD_BYTES;
+use crate::proxy::transport::splice::download::Downloads;
+use crate::proxy::transport::splice::pipe::MIN_SPLICED_BYTES;
+use crate::proxy::transport::splice::upload::SplicedUpload;
 use crate::proxy::upstream::addresses::Remote;
 use crate::proxy::upstream::idle_limit::RoundTrip;
 pub(crate) use crate::proxy::upstream::stream::Stream;
@@ -129,6 +132,13 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         // The connection is not reused unless the response allows it.
         (self.to_head, self.keeps, self.decoder) = (to_head, false, Decoder::UntilClose);
         self.interim = 0;
+    }
+
+    /// Lets the body of the request that has just begun be spliced, in clear text.
+    pub(crate) fn splice_request(&mut self, upload: Box<SplicedUpload>) {
+        if self.stream.socket().is_some() {
+            self.outgoing.spliced = Some(upload);
+        }
     }
 
     /// Returns the request's body if nothing of the request was sent.
@@ -285,6 +295,22 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                 }
             }
         }
+    }
+
+    /// Splices the next part of the response's body if it can, and returns the placeholder.
+    pub(crate) fn splice_response(
+        &mut self,
+        to: &Downloads,
+        cx: &mut Context<'_>,
+    ) -> Option<Bytes> {
+        let Decoder::Length(left) = &mut self.decoder else { return None };
+        if *left < MIN_SPLICED_BYTES || !self.unread.is_empty() || self.broken.is_some() {
+            return None;
+        }
+        let placeholder = to.read(self.stream.socket()?, *left, cx)?;
+        *left -= placeholder.len() as u64;
+        self.reuse_limits.read(Instant::now);
+        Some(placeholder)
     }
 
     /// Reads more of the body once all read bytes are parsed; false at the end of the connection.

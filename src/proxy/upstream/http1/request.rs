@@ -9,11 +9,12 @@ use bytes::{Buf, Bytes};
 use http::header::{CONTENT_LENGTH, HeaderMap, HeaderName, TRAILER, TRANSFER_ENCODING};
 use http::{Method, Uri};
 use http_body::{Body, Frame};
-use tokio::io::AsyncWrite;
 
 use crate::proxy::transport::exchange_error::ExchangeError;
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::headers::{self, Fields};
+use crate::proxy::transport::splice::upload::SplicedUpload;
+use crate::proxy::upstream::stream::Stream;
 
 /// The framing of a request's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub(super) struct Outgoing<B> {
     /// The line end behind a chunk.
     end: &'static [u8],
     body: Option<(B, BodyFraming)>,
+    /// Present while a body is sent whose frames may be placeholders for bytes in a pipe.
+    pub(super) spliced: Option<Box<SplicedUpload>>,
     /// Counts writes and frames of the body; 0 as long as nothing was sent.
     progress: u64,
     /// Whether the connection has sent everything, including bytes that TLS buffers.
@@ -113,6 +116,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             data: Bytes::new(),
             end: b"",
             body: None,
+            spliced: None,
             progress: 0,
             flushed: true,
         }
@@ -154,7 +158,11 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
     }
 
     fn has_no_data(&self) -> bool {
-        self.data.is_empty() && self.end.is_empty()
+        self.data.is_empty() && self.end.is_empty() && !self.has_spliced_data()
+    }
+
+    fn has_spliced_data(&self) -> bool {
+        self.spliced.as_ref().is_some_and(|spliced| spliced.has_data())
     }
 
     /// Returns the body if nothing of the request was sent.
@@ -169,7 +177,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), ExchangeError>>
     where
-        T: AsyncWrite + Unpin,
+        T: Stream,
     {
         while !self.flushed {
             // The first piece of the body is sent together with the head.
@@ -192,6 +200,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             ready!(more);
             ready!(flushed).map_err(|_| ExchangeError::Ended)?;
             self.flushed = true;
+            self.spliced = None;
         }
         Poll::Ready(Ok(()))
     }
@@ -200,6 +209,12 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
     fn next_piece(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, ExchangeError> {
         let Some((body, framing)) = &mut self.body else { return Ok(Poll::Ready(())) };
         let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) else {
+            // Not while `take_unsent` may return the body: its next reader would get placeholders.
+            if let (Some(spliced), BodyFraming::Length(left)) = (&self.spliced, framing)
+                && self.progress > 0
+            {
+                spliced.wait_for(*left);
+            }
             return Ok(Poll::Pending);
         };
         // Once polled, the body cannot be returned by `take_unsent`.
@@ -230,8 +245,12 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
                     }
                     _ => {}
                 }
+                let is_placeholder = match &mut self.spliced {
+                    Some(spliced) => spliced.receive(&data)?,
+                    None => false,
+                };
                 // An empty frame may follow the last byte.
-                if !data.is_empty() {
+                if !data.is_empty() && !is_placeholder {
                     self.data = data;
                 }
                 matches!(framing, BodyFraming::Length(0)) && body.is_end_stream()
@@ -245,9 +264,18 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
 
     fn write<T>(&mut self, to: &mut T, cx: &mut Context<'_>) -> Poll<Result<(), ExchangeError>>
     where
-        T: AsyncWrite + Unpin,
+        T: Stream,
     {
         let text = &self.text[self.written..];
+        if let Some(spliced) = &mut self.spliced
+            && spliced.has_data()
+            && text.is_empty()
+            && let Some(socket) = to.socket()
+        {
+            ready!(spliced.poll_send(socket, cx))?;
+            self.progress += 1;
+            return Poll::Ready(Ok(()));
+        }
         let written = if self.has_no_data() {
             Pin::new(to).poll_write(cx, text)
         } else {

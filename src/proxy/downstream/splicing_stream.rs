@@ -1,0 +1,92 @@
+//! The socket of a client in clear text, which exchanges the bytes of spliced bodies for placeholders
+//! (`transport/splice`). Until its first large body it is a plain socket.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use crate::proxy::exchange::client::Client;
+use crate::proxy::transport::splice::download::Downloads;
+
+/// A client's socket over which bodies can be spliced.
+pub(crate) struct SplicingStream {
+    socket: TcpStream,
+    client: Rc<Client>,
+}
+
+impl SplicingStream {
+    /// Wraps the socket of this client, whose bodies may be spliced from now on.
+    pub(crate) fn new(socket: TcpStream, client: Rc<Client>) -> SplicingStream {
+        client.can_splice.set(true);
+        SplicingStream { socket, client }
+    }
+}
+
+/// The responses of the client, if bytes of one wait in a pipe.
+fn waiting(client: &Client) -> Option<&Downloads> {
+    let downloads = &client.splicing.get()?.downloads;
+    downloads.has_data().then_some(downloads)
+}
+
+impl AsyncRead for SplicingStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if let Some(splicing) = self.client.splicing.get()
+            && splicing.uploads.read(&self.socket, buffer, cx)
+        {
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut self.socket).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for SplicingStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let SplicingStream { socket, client } = self.get_mut();
+        match waiting(client) {
+            Some(downloads) => downloads.poll_write(socket, &[IoSlice::new(bytes)], cx),
+            None => Pin::new(socket).poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let SplicingStream { socket, client } = self.get_mut();
+        match waiting(client) {
+            Some(downloads) => downloads.poll_write(socket, slices, cx),
+            None => Pin::new(socket).poll_write_vectored(cx, slices),
+        }
+    }
+
+    /// hyper would copy placeholders into its own buffer otherwise.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // hyper has written all that it has, so a placeholder was dropped, as after a deadline. Its
+        // bytes must not become part of another response.
+        if waiting(&self.client).is_some() {
+            return Poll::Ready(Err(io::Error::other("a spliced response is incomplete")));
+        }
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}

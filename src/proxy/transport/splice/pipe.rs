@@ -1,0 +1,175 @@
+//! The pipes of one traffic thread, and the system calls that fill and empty them.
+//!
+//! A body holds a pipe only while bytes are in it, so a few pipes serve many connections.
+//! Invariant: a pipe that still has bytes is closed, never used for another body.
+
+use std::cell::{Cell, RefCell};
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+use crate::telemetry::request_metrics::RequestMetrics;
+
+/// Bytes that a pipe holds at the most. The kernel's default of 64 KiB takes a tenth more CPU time.
+pub(super) const PIPE_BYTES: usize = 256 << 10;
+/// The smallest rest of a body that is spliced: 32 KiB cost as much to splice as to copy.
+pub(crate) const MIN_SPLICED_BYTES: u64 = 48 << 10;
+/// How long no pipe is opened after the system has refused one.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pipes of one traffic thread, which are opened when they are first needed.
+pub(crate) struct Pipes {
+    empty: RefCell<Vec<Ends>>,
+    /// How many more may be opened.
+    left: Cell<usize>,
+    refused_at: Cell<Option<Instant>>,
+    metrics: Arc<RequestMetrics>,
+}
+
+/// A pipe that one body uses until it drops it.
+pub(super) struct Pipe {
+    /// `None` only during the drop.
+    ends: Option<Ends>,
+    bytes: usize,
+    pipes: Rc<Pipes>,
+}
+
+struct Ends {
+    read: OwnedFd,
+    write: OwnedFd,
+}
+
+impl Pipes {
+    /// Up to `limit` pipes.
+    pub(crate) fn new(limit: usize, metrics: Arc<RequestMetrics>) -> Rc<Pipes> {
+        let (empty, refused_at) = (RefCell::default(), Cell::new(None));
+        Rc::new(Pipes { empty, left: Cell::new(limit), refused_at, metrics })
+    }
+
+    /// An empty pipe, unless all are in use.
+    pub(super) fn take(self: &Rc<Self>) -> Option<Pipe> {
+        let ends = self.empty.borrow_mut().pop().or_else(|| self.open())?;
+        Some(Pipe { ends: Some(ends), bytes: 0, pipes: self.clone() })
+    }
+
+    fn open(&self) -> Option<Ends> {
+        let left = self.left.get().checked_sub(1)?;
+        if self.refused_at.get().is_some_and(|at| at.elapsed() < RETRY_INTERVAL) {
+            return None;
+        }
+        match system::open() {
+            Ok(ends) => {
+                self.left.set(left);
+                Some(ends)
+            }
+            Err(error) => {
+                tracing::debug!(%error, "no pipe could be opened; large bodies are copied");
+                self.refused_at.set(Some(Instant::now()));
+                None
+            }
+        }
+    }
+}
+
+impl Pipe {
+    /// The bytes that are in it.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Moves up to `limit` received bytes into the pipe, and returns their number.
+    ///
+    /// After 0 the caller has to read the socket as usual, which waits for it or reports its end.
+    /// splice(2) cannot tell those cases from a full pipe, or from urgent data in its way.
+    pub(super) fn fill(&mut self, from: &TcpStream, limit: u64, cx: &mut Context<'_>) -> usize {
+        let room = PIPE_BYTES - self.bytes;
+        let limit = usize::try_from(limit).map_or(room, |limit| limit.min(room));
+        if !matches!(from.poll_read_ready(cx), Poll::Ready(Ok(()))) {
+            return 0;
+        }
+        let moved = system::splice(from.as_fd(), self.ends().write.as_fd(), limit).unwrap_or(0);
+        self.bytes += moved;
+        moved
+    }
+
+    /// Sends up to `limit` of its bytes, and returns their number.
+    pub(super) fn poll_send(
+        &mut self,
+        to: &TcpStream,
+        limit: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        let limit = limit.min(self.bytes);
+        loop {
+            ready!(to.poll_write_ready(cx))?;
+            let splice = || system::splice(self.ends().read.as_fd(), to.as_fd(), limit);
+            match to.try_io(Interest::WRITABLE, splice) {
+                Ok(0) => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
+                Ok(sent) => {
+                    self.bytes -= sent;
+                    self.pipes.metrics.spliced_bytes.fetch_add(sent as u64, Relaxed);
+                    return Poll::Ready(Ok(sent));
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Err(error) => return Poll::Ready(Err(error)),
+            }
+        }
+    }
+
+    fn ends(&self) -> &Ends {
+        self.ends.as_ref().expect("only the drop takes the ends")
+    }
+}
+
+impl Drop for Pipe {
+    fn drop(&mut self) {
+        if self.bytes == 0 {
+            self.pipes.empty.borrow_mut().extend(self.ends.take());
+        } else {
+            self.pipes.left.set(self.pipes.left.get() + 1);
+        }
+    }
+}
+
+#[cfg(target_os = "linux")]
+mod system {
+    use std::io;
+    use std::os::fd::BorrowedFd;
+
+    use rustix::pipe::{self, PipeFlags, SpliceFlags};
+
+    use super::{Ends, PIPE_BYTES};
+
+    pub(super) fn open() -> io::Result<Ends> {
+        let (read, write) = pipe::pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+        // Fails beyond `fs.pipe-user-pages-soft`, where a pipe is too small to be of use.
+        pipe::fcntl_setpipe_size(&write, PIPE_BYTES)?;
+        Ok(Ends { read, write })
+    }
+
+    pub(super) fn splice(from: BorrowedFd, to: BorrowedFd, limit: usize) -> io::Result<usize> {
+        Ok(pipe::splice(from, None, to, None, limit, SpliceFlags::NONBLOCK)?)
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod system {
+    use std::io::{self, ErrorKind};
+    use std::os::fd::BorrowedFd;
+
+    pub(super) fn open() -> io::Result<super::Ends> {
+        Err(ErrorKind::Unsupported.into())
+    }
+
+    pub(super) fn splice(_: BorrowedFd, _: BorrowedFd, _: usize) -> io::Result<usize> {
+        Err(ErrorKind::Unsupported.into())
+    }
+}

@@ -1,0 +1,33 @@
+//! Splicing over a leased connection (`transport/splice`), which only HTTP/1.1 allows.
+
+use std::task::Context;
+
+use bytes::Bytes;
+
+use super::{Carrier, Lease};
+use crate::proxy::transport::splice::download::Downloads;
+use crate::proxy::transport::splice::upload::SplicedUpload;
+
+impl Lease {
+    /// Lets the body of the request that has just begun be spliced.
+    pub(crate) fn splice_request(&mut self, upload: Box<SplicedUpload>) {
+        if let Carrier::Http1(connection) = &mut self.carrier {
+            connection.splice_request(upload);
+        }
+    }
+
+    /// Splices the next part of the response's body if it can, and returns the placeholder.
+    pub(crate) fn splice_response(
+        &mut self,
+        to: &Downloads,
+        cx: &mut Context<'_>,
+    ) -> Option<Bytes> {
+        match &mut self.carrier {
+            Carrier::Http1(connection) => connection.splice_response(to, cx),
+            Carrier::Uploading(upload) => {
+                upload.with(|connection| connection.splice_response(to, cx))
+            }
+            Carrier::Http2(_) | Carrier::Over => None,
+        }
+    }
+}
