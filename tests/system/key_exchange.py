@@ -103,6 +103,9 @@ def check_node(binary, openssl, folder, kind):
             expect(f"{kind}, client {options}", output(*client, *options), group)
         # The last target shows that the node offers the hybrid group again after one that lacked it.
         for options, group in [*PEERS[:2], *reversed(PEERS)]:
+            # TLS 1.2 also needs the curve of the key among the groups of the client.
+            if kind == "P-521" and "-tls1_2" in options:
+                continue
             log = folder / "trace"
             with log.open("w") as trace, running([*server, *options], target, stdout=trace, stderr=trace):
                 direct.open(f"http://{plain}/", timeout=TIMEOUT).close()

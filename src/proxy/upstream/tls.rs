@@ -166,7 +166,7 @@ impl TargetTls {
                 %name,
                 %why,
                 "the TLS handshake with a target failed: it needs TLS 1.2 or 1.3, and a certificate \
-                 with an RSA, P-256, P-384, P-521 or Ed25519 key"
+                 with an RSA, P-256, P-384 or Ed25519 key, or with TLS 1.3 a P-521 key"
             );
         }
     }
