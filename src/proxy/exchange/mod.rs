@@ -11,6 +11,7 @@ pub(super) mod recorder;
 pub(super) mod reply;
 mod request;
 pub(crate) mod shedding;
+pub(in crate::proxy) mod spliced;
 pub(super) mod template_headers;
 pub(super) mod trace;
 pub(super) mod upgrade;

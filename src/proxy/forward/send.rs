@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::model::rule::Timeouts;
 use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::spliced;
 use crate::proxy::exchange::grpc;
+use crate::proxy::exchange::spliced;
 use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::proxy::forward::retry::Retries;
 use crate::proxy::forward::way::Way;

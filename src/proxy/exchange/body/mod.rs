@@ -5,5 +5,4 @@ pub(in crate::proxy) mod compressed;
 pub(in crate::proxy) mod encoder;
 pub(in crate::proxy) mod response;
 mod spare_tables;
-pub(in crate::proxy) mod spliced;
 pub(in crate::proxy) mod tunnel;

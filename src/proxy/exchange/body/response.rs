@@ -50,7 +50,7 @@ pub(crate) struct ResponseBody {
     /// Its bytes are not those that the client gets.
     pub(crate) is_counted_elsewhere: bool,
     /// Present where its frames go straight to hyper, so that they may be placeholders.
-    pub(super) splicing: Option<Rc<Splicing>>,
+    pub(in crate::proxy::exchange) splicing: Option<Rc<Splicing>>,
 }
 
 /// Where a response body comes from.

@@ -12,5 +12,6 @@ pub(in crate::proxy) mod download;
 pub(in crate::proxy) mod pipe;
 pub(in crate::proxy) mod upload;
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
