@@ -11,6 +11,7 @@ use http::header::{
 
 use super::coding::{AcceptEncoding, Coding, CompressResponse};
 use super::entity_tag::{self, CompressedTag};
+use super::header_removal::remove_matching;
 use super::vary::vary_by;
 
 /// The form of a response that a client has stored.
@@ -86,9 +87,7 @@ fn is_about_the_bytes(name: &HeaderName) -> bool {
 }
 
 fn describe_compressed(head: &mut HeaderMap, tag: Option<HeaderValue>) {
-    while let Some(name) = head.keys().find(|name| is_about_the_bytes(name)).cloned() {
-        head.remove(name);
-    }
+    remove_matching(head, is_about_the_bytes);
     if let Some(tag) = tag {
         head.insert(ETAG, tag);
     }

@@ -14,6 +14,7 @@ pub(crate) mod condition_text;
 pub(crate) mod entity_tag;
 mod error_response;
 mod filter_input;
+pub(crate) mod header_removal;
 pub(crate) mod header_spelling;
 mod kind;
 mod origin;

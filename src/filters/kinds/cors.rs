@@ -13,12 +13,12 @@ use std::time::Duration;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
-    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderName,
-    HeaderValue, ORIGIN,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderValue, ORIGIN,
 };
 use http::{Method, Response, StatusCode};
 
 use crate::filters::active::{Activation, Answer, AnswerRequest, CrossOrigin};
+use crate::filters::header_removal::remove_matching;
 use crate::filters::kind::{Kind, Reading};
 use crate::filters::origin::Origin;
 use crate::filters::vary::vary_by;
@@ -171,14 +171,11 @@ impl CrossOrigin for ActiveCors {
     }
 
     fn edit(&self, head: &mut HeaderMap, request: &HeaderMap) {
-        let is_replaced = |name: &&HeaderName| match **name {
+        remove_matching(head, |name| match *name {
             ACCESS_CONTROL_ALLOW_ORIGIN | ACCESS_CONTROL_ALLOW_CREDENTIALS => true,
             ACCESS_CONTROL_EXPOSE_HEADERS => self.exposed_headers.is_some(),
             _ => false,
-        };
-        while let Some(name) = head.keys().find(is_replaced).cloned() {
-            head.remove(name);
-        }
+        });
         if !self.allows_any_origin {
             vary_by(head, &ORIGIN);
         }

@@ -13,6 +13,7 @@ use http::header::{
     HeaderValue, RETRY_AFTER, TRAILER, TRANSFER_ENCODING, VIA,
 };
 
+use crate::filters::header_removal::remove_matching;
 use crate::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
 use crate::proxy::transport::header_presence::HeaderPresence;
 use crate::proxy::transport::relay_headers::is_between_nodes;
@@ -103,13 +104,6 @@ fn is_for_heads(name: &HeaderName) -> bool {
             | "expect"
     );
     described || is_replaced(name)
-}
-
-/// Removes all matching fields; usually there are none.
-fn remove_matching(headers: &mut HeaderMap, matches: impl Fn(&HeaderName) -> bool) {
-    while let Some(name) = headers.keys().find(|name| matches(name)).cloned() {
-        headers.remove(name);
-    }
 }
 
 /// Whether a list field contains this token.

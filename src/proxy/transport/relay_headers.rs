@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
 
+use crate::filters::header_removal::remove_matching;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::headers::{Fields, TRACEPARENT, is_hop_by_hop};
 
@@ -79,9 +80,7 @@ pub(crate) fn is_of_relay(failure: Failure) -> bool {
 
 /// Removes all fields of this kind.
 pub(crate) fn remove_all(headers: &mut HeaderMap) {
-    while let Some(name) = headers.keys().find(|name| is_between_nodes(name.as_str())).cloned() {
-        headers.remove(name);
-    }
+    remove_matching(headers, |name| is_between_nodes(name.as_str()));
 }
 
 /// Whether only nodes may send a field of this name, in lower case.

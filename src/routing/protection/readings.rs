@@ -50,10 +50,10 @@ impl<'p> Readings<'p> {
     /// The readings of a path in its normal form; `None` if there are too many for its length.
     pub(crate) fn of(path: &'p str) -> Option<Readings<'p>> {
         let mut readings = Readings { path, others: Vec::new() };
-        if is_ordinary(path) {
+        let possible = Steps::possible_for(path);
+        if possible == Steps::NONE {
             return Some(readings);
         }
-        let possible = Steps::possible_for(path);
         if path.len() << possible.0.count_ones() > MAX_BYTES {
             return None;
         }
@@ -125,7 +125,7 @@ impl Steps {
         let splits = steps.contains(Steps::SLASHES) || steps.contains(Steps::BACKSLASHES);
         let drops = steps.contains(Steps::PARAMETERS) || steps.contains(Steps::DECODED_PARAMETERS);
         let mut possible = if splits || drops { steps | Steps::MERGE } else { steps };
-        if !splits && !path.contains("%3B") {
+        if drops && !splits && !path.contains("%3B") {
             // The result would be that of `PARAMETERS`.
             possible.0 &= !Steps::DECODED_PARAMETERS.0;
         }
@@ -161,16 +161,6 @@ impl BitOr for Steps {
     fn bitor(self, other: Steps) -> Steps {
         Steps(self.0 | other.0)
     }
-}
-
-/// Whether no step can change a path.
-fn is_ordinary(path: &str) -> bool {
-    let mut before = 0;
-    path.bytes().all(|byte| {
-        let is_empty_segment = byte == b'/' && before == b'/';
-        before = byte;
-        byte != b'%' && byte != b';' && !is_empty_segment
-    })
 }
 
 /// Whether some target finds a `..` segment in a path in its normal form.
