@@ -65,7 +65,7 @@ services:
   # Creates the cluster token on the first start. The only service that builds the image.
   token:
     <<: *tradewind
-    build: { context: ../.. }
+    build: { context: ../.., args: { PROFILE: dist } }
     command: ["token", "--out", "/run/tradewind/token"]
     healthcheck: { disable: true }
     volumes: ["shared:/run/tradewind"]
