@@ -191,8 +191,6 @@ impl Fields for HeaderMap {
 
 /// The HTTP/1.1 format (RFC 9112, section 5).
 impl Fields for Vec<u8> {
-    // Most names are constants, which are then copied without a call.
-    #[inline(always)]
     fn add(&mut self, name: &HeaderName, value: &HeaderValue) {
         let (name, value) = (name.as_str().as_bytes(), value.as_bytes());
         self.reserve(name.len() + value.len() + 4);
