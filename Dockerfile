@@ -31,6 +31,8 @@ COPY LICENSE dist/image/roo[t] /
 
 FROM ${BASE} AS build
 ARG PROFILE=pgo
+# The build context has no .git, so this names the commit for `tradewind --version`.
+ARG TRADEWIND_COMMIT=
 WORKDIR /src
 COPY . .
 RUN set -eu; \

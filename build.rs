@@ -1,8 +1,9 @@
 //! Compiles `proto/` with protox, so that building needs no system protoc, and puts the settings of
-//! jemalloc into the binary.
+//! jemalloc and the commit into the binary.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
@@ -10,7 +11,47 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     compile_protos(&out)?;
     compile_others()?;
-    compile_malloc_conf(&out)
+    compile_malloc_conf(&out)?;
+    name_release()
+}
+
+/// Sets `TRADEWIND_RELEASE` to the version, with the commit as build metadata if it is known.
+fn name_release() -> Result<(), Box<dyn Error>> {
+    println!("cargo:rerun-if-env-changed=TRADEWIND_COMMIT");
+    let commit = match std::env::var("TRADEWIND_COMMIT") {
+        Ok(given) => given,
+        // Otherwise every commit would compile the library and its tests again.
+        Err(_) if std::env::var("PROFILE")? == "debug" => String::new(),
+        Err(_) => packaged_commit().or_else(checked_out_commit).unwrap_or_default(),
+    };
+    if commit.len() > 50 || !commit.chars().all(|it| it.is_ascii_alphanumeric() || it == '.') {
+        return Err(format!("TRADEWIND_COMMIT is {commit:?}; set it to a commit's hash").into());
+    }
+    let plus = if commit.is_empty() { "" } else { "+" };
+    println!("cargo:rustc-env=TRADEWIND_RELEASE={}{plus}{commit}", env!("CARGO_PKG_VERSION"));
+    Ok(())
+}
+
+/// The commit that `cargo package` has recorded.
+fn packaged_commit() -> Option<String> {
+    let info = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    let hash = info.split_once("\"sha1\"")?.1.split('"').nth(1)?.get(..8)?;
+    Some(format!("{hash}{}", if info.contains("\"dirty\": true") { ".modified" } else { "" }))
+}
+
+/// The commit of this checkout. A repository that only contains this directory does not count.
+fn checked_out_commit() -> Option<String> {
+    let git = |arguments: &[&str]| {
+        let output = Command::new("git").arg("--git-dir=.git").args(arguments).output().ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    let commit = git(&["describe", "--always", "--abbrev=8", "--exclude=*", "--dirty=.modified"])?;
+    let moves_of_head = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+    // Cargo would run this script in every build if it watched a file that does not exist.
+    for watched in ["src", &moves_of_head].into_iter().filter(|path| Path::new(path).exists()) {
+        println!("cargo:rerun-if-changed={watched}");
+    }
+    Some(commit)
 }
 
 fn compile_protos(out: &Path) -> Result<(), Box<dyn Error>> {

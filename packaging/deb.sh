@@ -28,6 +28,7 @@ Build it with packaging/pgo.sh."
 fi
 
 read -r _ program_version _ <<<"$("$binary" --version)"
+program_version=${program_version%+*}
 # In Debian's order, 1.0.0~rc.1 comes before 1.0.0.
 version=${DEB_VERSION:-${program_version/-/\~}}
 architecture=$(dpkg --print-architecture)

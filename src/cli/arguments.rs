@@ -31,11 +31,13 @@ use super::traces::TraceArguments;
 use super::values::{advertised, listener};
 use crate::lab::bench::command::BenchCommand;
 use crate::lab::demo::arguments::DemoArguments;
+use crate::model::release::RELEASE;
 use crate::orchestrator::RolloutSetting;
 
 /// A global, distributed HTTP proxy that keeps working when its control plane is gone.
 #[derive(Debug, Parser)]
-#[command(name = "tradewind", version, propagate_version = true, disable_help_subcommand = true)]
+#[command(name = "tradewind", version = RELEASE, propagate_version = true)]
+#[command(disable_help_subcommand = true)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Command,

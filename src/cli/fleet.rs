@@ -64,6 +64,7 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
             unless_none(node.overrides, ""),
             unless_none(node.requests, ""),
             seen,
+            node.program_version.clone(),
             node.relay_address.clone(),
         ]
     });
@@ -77,6 +78,7 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
         "OVERRIDES",
         "REQUESTS",
         "SEEN",
+        "VERSION",
         "RELAY",
     ];
     let rows: Vec<Vec<String>> = rows.collect();

@@ -70,6 +70,7 @@ use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::wait_for;
 use crate::lab::{bench, demo};
+use crate::model::release::RELEASE;
 use arguments::{Arguments, Command};
 
 /// Runs the command line of this process.
@@ -145,7 +146,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Completion { shell } => completion::print_script(shell),
         Command::Version => {
-            say!("tradewind {}", env!("CARGO_PKG_VERSION"));
+            say!("tradewind {RELEASE}");
             Ok(())
         }
     }

@@ -46,6 +46,7 @@ pub mod relay_regions;
 pub mod relay_states;
 pub mod relay_warnings;
 pub mod relays;
+pub mod releases;
 pub mod rollout;
 pub mod sync_sources;
 pub mod traffic_problems;

@@ -46,6 +46,7 @@ pub mod purge_batch;
 pub mod rate_limit;
 pub mod refusal;
 pub mod relay_problem;
+pub mod release;
 pub mod responses;
 pub mod rollout;
 pub mod span;

@@ -28,11 +28,13 @@ use crate::engine::readiness::{
 };
 use crate::engine::refused_clients::refused_clients;
 use crate::engine::relay_problems::relay_problems;
+use crate::engine::releases::mixed_releases;
 use crate::engine::sync_sources::source_problems;
 use crate::engine::traffic_problems::traffic_problems;
 use crate::engine::uploads;
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::moment::Moment;
+use crate::model::release::RELEASE;
 use crate::wire::rules::readiness::required_rule;
 
 /// Everything that needs attention now, the worst first; at most `PROBLEMS`.
@@ -74,6 +76,7 @@ pub(crate) fn problems_with(
         let retired = shared.cluster.retired_keys();
         problems.extend(groups.iter().filter_map(|group| group.retired_token(&retired)));
         problems.extend(peer_auth_problem(&followers));
+        problems.extend(mixed_releases(RELEASE, &followers));
     }
     {
         let (traffic, wall) = (shared.fleet.traffic(), shared.clock.wall());
@@ -108,6 +111,11 @@ pub(crate) fn problems_with(
         shared.cluster.token.refused_lately().map(|from| without_token(from, has_authority)),
     );
     problems.extend(archived(&shared.records));
+    worst_first(problems)
+}
+
+/// Sorts the problems, and replaces those beyond the limit with their number.
+fn worst_first(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems.sort_by_key(|problem| problem.severity);
     let more = problems.len().saturating_sub(PROBLEMS);
     if more > 0 {

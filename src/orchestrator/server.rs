@@ -62,6 +62,7 @@ use crate::engine::relays::{AnnouncedRelays, is_revoked};
 use crate::model::head::SignedHead;
 use crate::model::ids::ClusterId;
 use crate::model::key::PublicKey;
+use crate::model::release::RELEASE;
 use crate::proxy::listener::sockets::Inherited;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::tracer::{TraceOptions, Tracer};
@@ -434,7 +435,7 @@ fn start_tracer(
     let resource = vec![
         ("service.name", "tradewind-orchestrator".to_owned()),
         ("service.instance.id", options.cluster.clone()),
-        ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("service.version", RELEASE.to_owned()),
     ];
     Tracer::start(traces, resource, clock, Arc::default()).map(Some)
 }

@@ -25,6 +25,7 @@ use crate::model::head::Position;
 use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::latencies::Latencies;
 use crate::model::moment::{Moment, WallTime, millis};
+use crate::model::release::RELEASE;
 use crate::model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
 };
@@ -85,7 +86,7 @@ pub(crate) fn fleet_document(facts: FleetFacts<'_>) -> Value {
     let mut document = json!({
         "version": 1,
         "cluster": facts.cluster,
-        "source": { "kind": kind, "name": name },
+        "source": { "kind": kind, "name": name, "programVersion": RELEASE },
         "at": facts.wall.0,
         "ageMs": 0,
         "position": {

@@ -32,6 +32,8 @@ pub(crate) struct NodeRow {
     pub(crate) state: String,
     pub(crate) detail: String,
     pub(crate) next: String,
+    /// Its version, and the commit where that is known.
+    pub(crate) program_version: String,
     /// 0 where it is too old for sites.
     pub(crate) rule_format: u32,
     /// Its `--relay-listen`; empty if it is no relay.
@@ -258,6 +260,7 @@ impl Fleet {
             state: word(one, "state"),
             detail: word(one, "detail"),
             next: word(one, "next"),
+            program_version: word(one, "programVersion"),
             relay_address: word(one, "relayAddress"),
             draining: one["draining"] == true,
             active_revision: one["revision"].as_u64(),
@@ -373,6 +376,7 @@ fn row(status: proto::NodeStatus) -> NodeRow {
         state: status.state,
         detail: status.detail,
         next: status.next,
+        program_version: status.program_version,
         rule_format: status.rule_format,
         relay_address: status.relay_address,
         group: status.group,

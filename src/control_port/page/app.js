@@ -77,6 +77,7 @@ function source() {
       visible(from?.name))),
     cluster ? h("span", {}, `cluster ${visible(cluster).slice(0, 8)}`) : null,
     position ? h("span", {}, `revision ${position.revision}`) : null,
+    from?.programVersion ? h("span", {}, `Tradewind ${visible(from.programVersion)}`) : null,
   ];
 }
 

@@ -154,6 +154,8 @@ function item(node, fleet) {
     isKnown(node.lastMessageAt) && (needsAttention(node) || isLost(node))
       && `last message ${time(node.lastMessageAt)}`,
     node.relayAddress && `relay on ${visible(node.relayAddress)}`,
+    node.programVersion && node.programVersion !== fleet.source?.programVersion
+      && `runs ${visible(node.programVersion)}`,
   ];
   return h("li", { "data-key": node.name },
     h("span", { class: "name" }, name(visible(node.name))),

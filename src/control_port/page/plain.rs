@@ -17,9 +17,10 @@ pub(super) fn tables(document: &Value) -> String {
     let at = document["at"].as_u64().map(clock).unwrap_or_default();
     let revision = document["position"]["revision"].as_u64().unwrap_or_default();
     out.paragraph(&format!(
-        "{} {}, revision {revision}, at {at} UTC",
+        "{} {}, revision {revision}, at {at} UTC, Tradewind {}",
         text(&source["kind"]),
-        text(&source["name"])
+        text(&source["name"]),
+        text(&source["programVersion"])
     ));
     health(&mut out, document);
     refusals(&mut out, document);
@@ -195,9 +196,9 @@ fn nodes(out: &mut Markup, document: &Value) {
     let rows = list(&document["nodes"])
         .iter()
         .filter(is_listed)
-        .map(|node| cells(node, &["region", "name", "state", "detail", "next"]));
+        .map(|node| cells(node, &["region", "name", "state", "detail", "next", "programVersion"]));
     let title = format!("Nodes: {total}");
-    out.table(&title, &["region", "node", "state", "detail", "next step"], rows);
+    out.table(&title, &["region", "node", "state", "detail", "next step", "version"], rows);
 }
 
 /// How to start a node on the orchestrator's machine.

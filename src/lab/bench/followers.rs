@@ -21,6 +21,7 @@ use crate::model::ids::{NodeId, RuleId, Version};
 use crate::model::key::PrivateKey;
 use crate::model::latencies::Latencies;
 use crate::model::ledger::Ledger;
+use crate::model::release::RELEASE;
 use crate::model::traffic::{
     Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
@@ -265,7 +266,7 @@ fn hello(number: usize) -> Hello {
         caches: false,
         head: None,
         key: PrivateKey::from_seed(seed).public(),
-        program_version: env!("CARGO_PKG_VERSION").to_string(),
+        program_version: RELEASE.to_string(),
         link_serial: 0,
         takes_drain_order: false,
         rule_format: crate::model::rule::RULE_FORMAT,

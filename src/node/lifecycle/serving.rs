@@ -8,6 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::control_port::background;
 use crate::model::head::Position;
+use crate::model::release::RELEASE;
 use crate::node::activation::{Activator, LocalNode};
 use crate::node::disk;
 use crate::node::error::NodeError;
@@ -115,7 +116,7 @@ impl Serving {
         let resource = vec![
             ("service.name", "tradewind".to_owned()),
             ("service.instance.id", options.id.to_string()),
-            ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("service.version", RELEASE.to_owned()),
             ("cloud.region", options.region.clone()),
         ];
         let traces = options.traffic.traces.as_ref();

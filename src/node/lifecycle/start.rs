@@ -23,6 +23,7 @@ use crate::engine::config::{EngineConfig, StoredState, Topology};
 use crate::engine::port::Input;
 use crate::model::ids::PeerAddr;
 use crate::model::key::PrivateKey;
+use crate::model::release::RELEASE;
 use crate::node::Node;
 use crate::node::blocking::run_blocking;
 use crate::node::certificates::fleet::SealingKeys;
@@ -257,7 +258,7 @@ fn engine_config(
             let of_clients = options.traffic.of_clients(&sockets.addresses);
             of_clients.iter().map(ToString::to_string).collect()
         },
-        program_version: env!("CARGO_PKG_VERSION").to_string(),
+        program_version: RELEASE.to_string(),
         key,
         trusted: options.trusted.clone(),
         orchestrators: options.orchestrator_urls(),

@@ -23,6 +23,7 @@ use crate::engine::port::{Event, Input};
 use crate::model::head::Position;
 use crate::model::moment::millis;
 use crate::model::readiness::NotReadyCause;
+use crate::model::release::{self, VERSION};
 use crate::node::peers::client::{PROTOBUF, SUMMARY_HEADER};
 use crate::node::reports::{cache_summary, readiness};
 use crate::node::traffic::limits;
@@ -42,7 +43,8 @@ pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
     let body = json!({
         "node": server.node.as_str(),
         "region": server.region,
-        "version": env!("CARGO_PKG_VERSION"),
+        "version": VERSION,
+        "commit": release::commit(),
         "cluster": head.map(|head| head.cluster.to_string()),
         "fingerprint": head.map(|head| head.fingerprint.to_string()),
         "accepted": position(status.accepted),
@@ -262,8 +264,9 @@ fn scrape(server: &PeerState) -> String {
 
 /// Writes who the node is, and how its process is.
 fn write_process(server: &PeerState, text: &mut String) {
-    let (node, region, version) = (&server.node, &server.region, env!("CARGO_PKG_VERSION"));
-    let labels = format!("node=\"{node}\",region={region:?},version=\"{version}\"");
+    let (node, region, commit) = (&server.node, &server.region, release::commit().unwrap_or(""));
+    let labels =
+        format!("node=\"{node}\",region={region:?},version=\"{VERSION}\",commit=\"{commit}\"");
     samples("tradewind_node_info", "gauge", "Who the node is; always 1.", [(labels, 1)], text);
     let limit = server.traffic.ceilings.memory_limit();
     let lost = server.access_log.as_ref().map(|log| log.dropped());
@@ -292,7 +295,7 @@ fn write_process(server: &PeerState, text: &mut String) {
 
 /// GET /version.
 pub(super) async fn version() -> Response {
-    problem::json(StatusCode::OK, &json!({ "version": env!("CARGO_PKG_VERSION") }))
+    problem::json(StatusCode::OK, &json!({ "version": VERSION, "commit": release::commit() }))
 }
 
 /// Rejected rules that the health page names.

@@ -30,6 +30,7 @@ use crate::model::follow::FeedState;
 use crate::model::head::Position;
 use crate::model::ids::{Epoch, NodeId, PeerAddr, Revision};
 use crate::model::moment::Moment;
+use crate::model::release::RELEASE;
 use crate::model::rule::RULE_FORMAT;
 use crate::model::traffic::TrafficSummary;
 use crate::node::options::NodeOptions;
@@ -141,7 +142,9 @@ impl FleetPage {
                 document["changes"] = last["changes"].clone();
             }
         }
-        document["source"] = serde_json::json!({ "kind": "node", "name": self.node.as_str() });
+        document["source"] = serde_json::json!({
+            "kind": "node", "name": self.node.as_str(), "programVersion": RELEASE,
+        });
         if let Some(url) = &state.orchestrator {
             document["source"]["orchestrator"] = url.as_str().into();
         }
@@ -224,7 +227,7 @@ impl FleetPage {
             state: own_state(view),
             draining: view.status.draining,
             revision: view.status.active.map(|active| active.revision.0),
-            program_version: env!("CARGO_PKG_VERSION").to_owned(),
+            program_version: RELEASE.to_owned(),
             relay_address: self.relay_address,
             ..row(&self.node, &self.region, "this node")
         };

@@ -22,6 +22,7 @@ use super::purges;
 use crate::control_port::access::{Access, refused};
 use crate::control_port::caller::{Caller, Port};
 use crate::control_port::{exposition, page, problem};
+use crate::model::release::{self, VERSION};
 use crate::orchestrator::fleet::document_cache::Reader;
 use crate::orchestrator::fleet_document;
 use crate::orchestrator::service::fleet;
@@ -119,7 +120,8 @@ async fn ready(State(site): State<Site>) -> Response {
 async fn version(State(site): State<Site>) -> Response {
     let cluster = site.shared.cluster.id.to_string();
     let body = json!({
-        "version": env!("CARGO_PKG_VERSION"),
+        "version": VERSION,
+        "commit": release::commit(),
         "role": "orchestrator",
         "cluster": cluster,
         "name": site.shared.cluster.name,
