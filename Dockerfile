@@ -2,7 +2,7 @@
 #
 #   docker build .                               builds the binary inside, with packaging/pgo.sh
 #   docker build --build-arg PROFILE=release .   builds it once with this Cargo profile, as Compose does
-#   docker build --target prebuilt .             takes the one in dist/image/ (tests/docker/run.sh makes it)
+#   docker build --target prebuilt .             takes the one in dist/image/ (see packaging/image.sh)
 #
 # Plain instructions only, so that the classic builder and BuildKit give the same image.
 ARG BASE=rust:1.95-bookworm

@@ -47,6 +47,12 @@ expect "systemd accepts the units" is_empty systemd-analyze verify /usr/lib/syst
 expect "bash finds the completions" bash -c \
     '. /usr/share/bash-completion/bash_completion; __load_completion tradewind && complete -p tradewind'
 
+tradewind demo >"$scratch/demo.log" 2>&1 &
+demo=$!
+eventually "the demo serves" curl --silent --fail --max-time 10 http://127.0.0.1:8081/
+kill "$demo"
+expect "the demo ends normally" wait "$demo"
+
 echo TRADEWIND_ADVERTISE=127.0.0.1 >/etc/tradewind/orchestrator
 systemctl enable --quiet --now tradewind-orchestrator
 export TRADEWIND_DATA=/var/lib/tradewind-orchestrator
