@@ -39,10 +39,10 @@ fuzz seconds="300" *targets:
 ci:
     .ci/run
 
-# Everything that takes too long for each change; installs missing tools as root
+# What takes too long for each change, all or the named steps; installs missing tools as root
 [group('checks')]
-nightly:
-    .ci/nightly
+nightly *steps:
+    .ci/nightly "$@"
 
 # The tour in docs/start/demo.md
 [group('system tests')]

@@ -6,6 +6,7 @@
 #   tests/readme.sh install       lets cargo do all of the blocks marked `install` but compile
 #   tests/readme.sh tour          starts the block marked `start`, runs the blocks marked `tour`
 #                                 against it in order, stops it, and wants it to end well
+#   tests/readme.sh tour BINARY   the same with this binary, started outside the checkout
 #
 # A block is a ```sh fence under a line `<!-- ci: NAME -->`. All `tour` blocks run in one shell, from
 # the top of the repository, and every command in them has to succeed. tests/system/netns/machines.py, tests/system/netns/serve.py
@@ -58,8 +59,14 @@ tour() {
         ! listens "$port" || { echo "readme: port $port is taken" >&2; exit 1; }
     done
     log=$(mktemp)
-    # A build is no part of the start, and its time is none of the demo's.
-    cargo build --release
+    if [ -n "$1" ]; then
+        start="env --chdir=/ $(printf %q "$(realpath -e "$1")") ${start##* -- }"
+        steps=${steps/'$PWD/target/release'/"$(dirname "$(realpath -e "$1")")"}
+        mkdir -p target
+    else
+        # A build is no part of the start, and its time is none of the demo's.
+        cargo build --release
+    fi
     echo "readme: $ $start"
     setsid bash -euo pipefail -c "exec $start" >"$log" 2>&1 </dev/null &
     pid=$!
@@ -96,9 +103,9 @@ case "${1:-}" in
     show) show "${2:?which block}" "${3:-}" ;;
     test) bash -euxo pipefail -c "$(show test)" </dev/null ;;
     install) install ;;
-    tour) tour ;;
+    tour) tour "${2:-}" ;;
     *)
-        echo "usage: tests/readme.sh show NAME | test | install | tour" >&2
+        echo "usage: tests/readme.sh show NAME | test | install | tour [BINARY]" >&2
         exit 2
         ;;
 esac
