@@ -1,0 +1,28 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        group: [system, optimised, install, fuzz]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      # The upgrade test builds an earlier commit.
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/tools
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/nightly "$GROUP"
+        env:
+          GROUP: ${{ matrix.group }}
