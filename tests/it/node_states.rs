@@ -54,7 +54,8 @@ fn a_node_that_ends_normally_is_no_problem_and_a_killed_or_stopped_one_is() {
     assert!(row["lastSeenMs"].as_u64().unwrap() >= 5_000, "{row}");
     let table = ok(&["status", "--orchestrator", &fleet.url()]);
     let line = table.lines().find(|line| line.trim_start().starts_with("n2")).unwrap();
-    assert!(line.ends_with("s ago"), "the time of the last message: {line}");
+    let (_, version) = line.split_once("s ago").expect("the time of the last message");
+    assert!(version.trim_start().starts_with(env!("CARGO_PKG_VERSION")), "{line}");
     stopped.signal("CONT");
     becomes(&fleet, 1, "live");
     let (code, text) = check(&fleet);
