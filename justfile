@@ -119,6 +119,16 @@ relays *arguments: release
 arrival *parts: release
     tests/system/netns/arrival.py {{ binary }} "$@"
 
+# All features and procedures in one fleet under mixed traffic (needs etcd, pebble, gdnsd and unbound)
+[group('system tests in network namespaces, as root')]
+whole-fleet *arguments: release
+    tests/system/netns/whole_fleet.py {{ binary }} "$@"
+
+# A fleet of commit 870e675 is upgraded under load (needs the tools of `whole-fleet`)
+[group('system tests in network namespaces, as root')]
+upgrade old-binary: release
+    tests/system/netns/upgrade.py "$1" {{ binary }}
+
 # The compose fleet while parts of it are stopped
 [group('system tests with a Docker daemon')]
 compose:

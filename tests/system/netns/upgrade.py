@@ -1,0 +1,179 @@
+#!/usr/bin/env python3
+"""A fleet of an earlier release becomes one of this release under load, by docs/operate/upgrading.md.
+
+Usage: tests/system/netns/upgrade.py OLD_BINARY NEW_BINARY [--seed N] [--logs DIRECTORY]
+
+OLD_BINARY is a build of commit 870e675. Its fleet has three orchestrators on etcd, six nodes with certificates in
+three regions, relays, HTTPS with ACME, a site with authentication, a shared rate limit and a paused rollout.
+No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet.py`.
+
+Needs root, ip, openssl, curl, dig, etcd, pebble, gdnsd and unbound.
+"""
+
+import argparse
+import json
+import random
+import time
+from pathlib import Path
+
+from arrival_world import ALL_NODES, NAME, NODES, TARGETS, write
+from network import until
+from whole_fleet_rules import old_routes, pools, ready, routes, site
+from whole_fleet_traffic import Traffic
+from whole_fleet_world import ORCHESTRATORS, TIMEOUT, fleet_of, say
+
+# The old release has no `ready` rules, so a fixed response answers the checks of gdnsd.
+OLD_READY = {"id": "ready", "data": {"match": ready()["data"]["match"], "respond": {"body": "ready"}}}
+# The nodes of `sin` are the relays, and the upgrade page says to upgrade relays first.
+UPGRADE_ORDER = NODES["sin"] + NODES["fra"] + NODES["iad"]
+
+
+def set_up(fleet, users):
+    fleet.start_orchestrators()
+    for region, addresses in NODES.items():
+        for number, address in enumerate(addresses, 1):
+            token = fleet.operator.does(f"tradewind join-token --id {region}{number} --region {region}").strip()
+            command = f"tradewind node --data ./node --join {token} --listen :80 --listen-tls :443"
+            command += " --hand-over ./hand-over.sock" + (" --relay-listen :7600" if region == "sin" else "")
+            fleet.node_commands[address] = command
+            fleet.start_node(address)
+    fleet.wait_for_nodes(len(ALL_NODES))
+    fleet.apply([*old_routes(), site(users, cache=False), OLD_READY])
+    fleet.start_dns()
+    fleet.order_certificate()
+    assert fleet.at[NODES["fra"][0]].tries(f"curl -s -m 2 http://{TARGETS['sin']}:8080/home") is None
+
+
+def releases_served(traffic):
+    """The value of `x-release` that each node sends now."""
+    begun = time.monotonic()
+
+    def found():
+        requests = [one for one in traffic.since(begun, kind="tour") if one["path"].count("/") == 1]
+        releases = {request["node"]: request.get("release") for request in requests}
+        return len(releases) == len(ALL_NODES) and releases
+
+    return until(found, "responses of all nodes", TIMEOUT)
+
+
+def pause_a_rollout(fleet, traffic):
+    fleet.apply(old_routes(release="2"), "--rollout --stages iad,regions --stage-time 5s")
+    fleet.operator.does("tradewind rollout pause shop")
+    until(lambda: traffic.since(0, release="2"), "the first stage", TIMEOUT)
+    assert_first_stage(traffic)
+
+
+def assert_first_stage(traffic):
+    releases = releases_served(traffic)
+    assert releases == {node: "2" if node in NODES["iad"] else "1" for node in ALL_NODES}, releases
+
+
+def install(machine, binary):
+    link = Path(machine.home, "bin/tradewind")
+    link.unlink(missing_ok=True)
+    link.symlink_to(binary.resolve())
+
+
+def version_at(machine):
+    return machine.does("tradewind --version").split()[1]
+
+
+def has_mixed_versions(fleet):
+    problems = fleet.report("check")["details"]
+    return any(problem["kind"] == "mixed_versions" and problem["severity"] == "notice" for problem in problems)
+
+
+def wait_for_versions(fleet, expected):
+    """`status` shows each version as often as it is in this list."""
+
+    def shown():
+        lines = (fleet.operator.tries("tradewind status") or "").splitlines()
+        words = [word for line in lines if line.strip()[:3] in NODES for word in line.split()]
+        return sorted(word for word in words if word in expected)
+
+    until(lambda: shown() == sorted(expected), f"status shows the versions {expected}", TIMEOUT)
+
+
+def upgrade(fleet, traffic, binary):
+    old = version_at(fleet.operator)
+    for address in [*ORCHESTRATORS.values(), *ALL_NODES]:
+        install(fleet.at[address], binary)
+    new = version_at(fleet.operator)
+    assert old != new, f"both binaries are {old}"
+    for name in ORCHESTRATORS:
+        traffic.step(f"restart the orchestrator {name}")
+        fleet.stop_orchestrator(name)
+        fleet.start_orchestrator(name)
+        fleet.wait_for_nodes(len(ALL_NODES))
+        traffic.wait_for_all_kinds()
+    for done, address in enumerate(UPGRADE_ORDER):
+        wait_for_versions(fleet, [new] * done + [old] * (len(ALL_NODES) - done))
+        until(lambda: has_mixed_versions(fleet), "check has the notice mixed_versions", TIMEOUT)
+        if done == len(NODES["sin"]):
+            fleet.operator.tries("tradewind status; tradewind check")
+            say(fleet.operator.said)
+            refuses_what_old_nodes_lack(fleet)
+        traffic.step(f"hand {address} over")
+        fleet.hand_over(address)
+        traffic.wait_for_all_kinds()
+    wait_for_versions(fleet, [new] * len(ALL_NODES))
+    until(lambda: not has_mixed_versions(fleet), "the notice mixed_versions ends", TIMEOUT)
+
+
+def refuses_what_old_nodes_lack(fleet):
+    """Old nodes would reject a site with a cache, and would then serve its host without authentication."""
+    file = write(fleet.operator, "early.json", json.dumps(site(fleet.users(), cache=True)))
+    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a site with a cache was accepted"
+    assert "fra1" in fleet.operator.said, fleet.operator.said
+
+
+def finish_the_rollout(fleet, traffic):
+    assert_first_stage(traffic)
+    fleet.operator.does("tradewind rollout resume shop")
+    fleet.wait_for_rollout("shop")
+    until(lambda: set(releases_served(traffic).values()) == {"2"}, "the new version at all nodes", TIMEOUT)
+
+
+def use_new_features(fleet, traffic, users):
+    """Pools, a `ready` rule, the cache and purges work, and other spellings of a path are protected."""
+    traffic.start("iad", ["speller", "modest"])
+    fleet.apply([*pools(), *routes(release="2"), site(users, cache=True), ready()])
+    traffic.purge(["product"], f"https://{NAME}/product https://{NAME}/stock/product https://{NAME}/media/product")
+    former = fleet.served_certificate(ALL_NODES[0])
+    fleet.operator.does(f"tradewind certificate renew {NAME}")
+    fleet.wait_for_certificate(former)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("old_binary", type=Path)
+    parser.add_argument("new_binary", type=Path)
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="for the clients' choices")
+    parser.add_argument("--logs", type=Path, help="keep the logs of all processes in this directory")
+    arguments = parser.parse_args()
+    say(f"repeat the clients' choices with --seed {arguments.seed}")
+    with fleet_of(arguments.old_binary, arguments.logs) as fleet:
+        traffic, users = Traffic(fleet, arguments.seed), fleet.users()
+        traffic.step("set up the old release")
+        set_up(fleet, users)
+        # As the upgrade page says, the old release lets other spellings of a path bypass protection, and may
+        # refuse clients below a shared limit. Those two clients start after the upgrade.
+        traffic.start_everywhere(["tour", "stranger", "greedy"])
+        traffic.step("pause a rollout")
+        pause_a_rollout(fleet, traffic)
+        upgrade(fleet, traffic, arguments.new_binary)
+        upgraded = time.monotonic()
+        traffic.step("finish the rollout")
+        finish_the_rollout(fleet, traffic)
+        traffic.step("use features of the new release")
+        use_new_features(fleet, traffic, users)
+        traffic.wait_for_all_kinds()
+        fleet.wait_until_all_is_well()
+        traffic.end()
+        # The old release shares the limit, but does not give the guarantee.
+        traffic.judge(limited_since=upgraded)
+    say("the fleet was upgraded without a failed request")
+
+
+if __name__ == "__main__":
+    main()
