@@ -39,6 +39,9 @@ pub struct Groups {
     pub busiest: Option<Box<Single>>,
     /// One that uses the old version and gets requests of the rule.
     pub asked: Option<NodeId>,
+    /// The requests of `old` at nodes that have no figures from before the rollout, for example
+    /// because they have joined or restarted since.
+    pub without_baseline: u64,
 }
 
 /// The nodes that use one of the two versions.
@@ -139,8 +142,14 @@ impl RolloutTraffic {
             group.waiting += u64::from(figures.waiting);
             if figures.uses_new {
                 new.push((node, region, figures));
-            } else if figures.now.requests.answered >= FEW {
-                asked.push((figures.now.requests.answered, node));
+                continue;
+            }
+            let answered = figures.now.requests.answered;
+            if answered >= FEW {
+                asked.push((answered, node));
+            }
+            if figures.before.requests.answered == 0 {
+                groups.without_baseline += answered;
             }
         }
         asked.sort_unstable();

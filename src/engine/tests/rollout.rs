@@ -345,6 +345,22 @@ fn a_version_that_matches_no_request_is_taken_back() {
 }
 
 #[test]
+fn nodes_that_join_or_restart_during_a_rollout_raise_no_expectation_of_requests() {
+    // Only the first nodes have figures from before the rollout. The very first gets the new version.
+    let run = |with_baseline: usize, misses: bool| {
+        let mut world = World::new(7, 24, 50.0, GOOD);
+        world.misses = misses;
+        world.figures[with_baseline..].fill(Default::default());
+        world.rollout.begun = 1;
+        world.rollout.scope.nodes.push(member(0).node);
+        world.run().1
+    };
+    assert_eq!(run(1, false), None);
+    assert_eq!(run(2, false), None);
+    assert_eq!(run(2, true).unwrap(), "shop: 0 requests came where about 250 were expected");
+}
+
+#[test]
 fn trouble_of_the_whole_fleet_is_no_fault_of_the_new_version() {
     for seed in 0..40 {
         let bad = Quality { failed: 0.3, millis: GOOD.millis * 4.0, ..GOOD };
