@@ -14,6 +14,8 @@ use crate::proxy::transport::buffers::Held;
 const BROTLI_LEVEL: u32 = 4;
 /// The least free room in the output before each call of an encoder, in bytes.
 const OUTPUT_ROOM: usize = 4 << 10;
+/// The largest body that gzip compresses in one call, which takes about a millisecond.
+const MAX_COLLECTED_BYTES: usize = 128 << 10;
 /// How much input `GzipParts` collects before it compresses it.
 const PART_BYTES: usize = 16 << 10;
 /// Deflate, without a name or a time, from an unknown system (RFC 1952, section 2.3).
@@ -31,6 +33,9 @@ pub(crate) struct Encoder {
 enum Writer {
     Zstd(Zstd),
     Brotli(Box<CompressorWriter<Vec<u8>>>),
+    /// The input so far, because a complete body is compressed faster than a stream. It becomes `Gzip`
+    /// when it is flushed or grows too large.
+    GzipCollected(Vec<u8>),
     Gzip(Compress, GzipOutput),
     GzipParts(GzipParts),
 }
@@ -78,7 +83,10 @@ impl Encoder {
                 let writer = CompressorWriter::new(Vec::new(), 4_096, BROTLI_LEVEL, WINDOW);
                 Writer::Brotli(Box::new(writer))
             }
-            Coding::Gzip => Writer::Gzip(spare_tables::take_deflate(), GzipOutput::new()),
+            Coding::Gzip => match length.unwrap_or(0) {
+                length if length > MAX_COLLECTED_BYTES as u64 => gzip_stream(&[])?,
+                length => Writer::GzipCollected(Vec::with_capacity(length as usize)),
+            },
         };
         Ok(Encoder { writer, _held: held })
     }
@@ -93,7 +101,7 @@ impl Encoder {
         match self.writer {
             Writer::Zstd(_) => Coding::Zstd,
             Writer::Brotli(_) => Coding::Brotli,
-            Writer::Gzip(..) | Writer::GzipParts(_) => Coding::Gzip,
+            Writer::GzipCollected(_) | Writer::Gzip(..) | Writer::GzipParts(_) => Coding::Gzip,
         }
     }
 
@@ -107,6 +115,13 @@ impl Encoder {
         match &mut self.writer {
             Writer::Zstd(encoder) => encoder.write(bytes),
             Writer::Brotli(encoder) => encoder.write_all(bytes),
+            Writer::GzipCollected(input) if input.len() + bytes.len() <= MAX_COLLECTED_BYTES => {
+                input.write_all(bytes)
+            }
+            Writer::GzipCollected(input) => {
+                self.writer = gzip_stream(input)?;
+                self.write(bytes)
+            }
             Writer::Gzip(tables, output) => output.deflate(tables, bytes, FlushCompress::None),
             Writer::GzipParts(parts) => parts.write(bytes),
         }
@@ -117,6 +132,10 @@ impl Encoder {
         match &mut self.writer {
             Writer::Zstd(encoder) => encoder.flush(),
             Writer::Brotli(encoder) => encoder.flush(),
+            Writer::GzipCollected(input) => {
+                self.writer = gzip_stream(input)?;
+                self.flush()
+            }
             Writer::Gzip(tables, output) => output.deflate(tables, &[], FlushCompress::Sync),
             Writer::GzipParts(parts) => parts.flush(),
         }
@@ -127,6 +146,7 @@ impl Encoder {
         let output = match &mut self.writer {
             Writer::Zstd(encoder) => &mut encoder.output,
             Writer::Brotli(encoder) => encoder.get_mut(),
+            Writer::GzipCollected(_) => return None,
             Writer::Gzip(_, output) => &mut output.bytes,
             Writer::GzipParts(parts) => &mut parts.output.bytes,
         };
@@ -138,6 +158,7 @@ impl Encoder {
         match self.writer {
             Writer::Zstd(encoder) => encoder.finish(),
             Writer::Brotli(encoder) => Ok(encoder.into_inner()),
+            Writer::GzipCollected(input) => spare_tables::gzip_complete(&input),
             Writer::Gzip(mut tables, mut output) => {
                 output.deflate(&mut tables, &[], FlushCompress::Finish)?;
                 spare_tables::keep_deflate(tables);
@@ -180,6 +201,13 @@ fn with_room(output: &mut Vec<u8>) -> OutBuffer<'_, Vec<u8>> {
     output.reserve(OUTPUT_ROOM);
     let length = output.len();
     OutBuffer::around_pos(output, length)
+}
+
+/// A gzip stream that begins with this input.
+fn gzip_stream(input: &[u8]) -> io::Result<Writer> {
+    let (mut tables, mut output) = (spare_tables::take_deflate(), GzipOutput::new());
+    output.deflate(&mut tables, input, FlushCompress::None)?;
+    Ok(Writer::Gzip(tables, output))
 }
 
 impl GzipOutput {
@@ -293,6 +321,25 @@ mod tests {
             compress("", true);
             Encoder::gzip_in_parts().whole(other.as_bytes()).unwrap();
             assert_eq!(compress(&page, true), first, "{coding:?}");
+        }
+    }
+
+    #[test]
+    fn gzip_collects_a_body_only_up_to_its_limit() {
+        for length in [1, MAX_COLLECTED_BYTES, MAX_COLLECTED_BYTES + 1, 10 * MAX_COLLECTED_BYTES] {
+            // Noise gives the largest output.
+            let mut body = vec![0; length];
+            rand_chacha::ChaCha8Rng::seed_from_u64(2).fill_bytes(&mut body);
+            for announced in [None, Some(length as u64)] {
+                let mut encoder = Encoder::new(Coding::Gzip, announced, None).unwrap();
+                body.chunks(10_000).for_each(|part| encoder.write(part).unwrap());
+                let mut sent = encoder.take(1_000).unwrap_or_default().to_vec();
+                assert_eq!(sent.is_empty(), length <= MAX_COLLECTED_BYTES, "{length}");
+                sent.extend(encoder.finish().unwrap());
+                let mut read = Vec::new();
+                decoder(Coding::Gzip, &sent).read_to_end(&mut read).unwrap();
+                assert!(read == body, "{length} bytes, announced as {announced:?}");
+            }
         }
     }
 

@@ -1,12 +1,13 @@
 //! The tables of encoders, which each thread keeps for the next bodies.
 //!
 //! New tables for zstd take longer than the compression of 100 KiB, because their memory comes from the
-//! kernel page by page. A thread keeps at most 4.5 MiB.
+//! kernel page by page. A thread keeps about 5 MiB at most.
 
 use std::cell::RefCell;
 use std::io;
 
 use flate2::{Compress, Compression};
+use libdeflater::{CompressionLvl, Compressor};
 use zstd::stream::raw::{self, CParameter, Operation};
 
 /// The base-2 logarithm of how far back repetitions are found: 256 KiB.
@@ -14,12 +15,27 @@ pub(super) const WINDOW: u32 = 18;
 const ZSTD_LEVEL: i32 = 3;
 /// With zlib-rs it gives about the size of zlib's level 4 (`benches/compression.py`).
 const DEFLATE_LEVEL: Compression = Compression::new(3);
+/// The level at which libdeflate gives about the same size.
+const COMPLETE_GZIP_LEVEL: i32 = 2;
 /// For each coding. Most bodies are compressed without a pause, so a thread seldom needs more.
 const SPARES_MAX: usize = 2;
 
 thread_local! {
     static ZSTD: RefCell<Vec<raw::Encoder<'static>>> = const { RefCell::new(Vec::new()) };
     static DEFLATE: RefCell<Vec<Compress>> = const { RefCell::new(Vec::new()) };
+    static COMPLETE_GZIP: RefCell<Compressor> = RefCell::new(Compressor::new(
+        CompressionLvl::new(COMPLETE_GZIP_LEVEL).expect("libdeflate has the levels 0 to 12"),
+    ));
+}
+
+/// Compresses a complete body with gzip. That never pauses, so a thread needs only one set of tables.
+pub(super) fn gzip_complete(body: &[u8]) -> io::Result<Vec<u8>> {
+    COMPLETE_GZIP.with_borrow_mut(|tables| {
+        let mut output = vec![0; tables.gzip_compress_bound(body.len())];
+        let length = tables.gzip_compress(body, &mut output).map_err(io::Error::other)?;
+        // The result may wait for a slow client, so it must not keep the unused room.
+        Ok(output[..length].to_vec())
+    })
 }
 
 /// Tables for a new zstd frame. A known `length` makes them smaller, and the body must have it.
