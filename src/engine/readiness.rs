@@ -2,7 +2,7 @@
 //!
 //! Pure. Nodes report their answers in their traffic summaries, and the caller reads the rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::fleet_traffic::FleetTraffic;
@@ -116,10 +116,11 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Pro
 }
 
 /// A notice for each drained region, with the requests that still arrive there. `wall` is the wall
-/// clock at `now`.
+/// clock at `now`. `uncounted` names the nodes of a region whose requests `overview` lacks.
 pub fn drain_notices(
     drains: &[DrainedRegion],
     overview: &Overview,
+    uncounted: impl Fn(&DrainedRegion) -> Option<String>,
     now: Moment,
     wall: WallTime,
 ) -> Vec<Problem> {
@@ -136,6 +137,13 @@ pub fn drain_notices(
             1 => "up to 1 request a second still arrives".to_owned(),
             rate => format!("{rate} requests a second still arrive"),
         };
+        let arriving = match uncounted(drained) {
+            None => arriving,
+            Some(nodes) if rate == 0 => {
+                format!("it is not known whether requests arrive at {nodes}")
+            }
+            Some(nodes) => format!("{arriving}, and an unknown number at {nodes}"),
+        };
         let text = format!("region {region} is drained{by}{why}: {arriving}");
         let age = Duration::from_millis(wall.0.saturating_sub(since.0));
         let next = format!("tradewind undrain --region {region}");
@@ -146,6 +154,18 @@ pub fn drain_notices(
         }
     };
     drains.iter().map(notice).collect()
+}
+
+/// Names the nodes of a drained region that may still serve clients, but report no traffic.
+pub fn unreported_nodes(
+    drained: &DrainedRegion,
+    followers: &Followers,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Option<String> {
+    let reporting: BTreeSet<&NodeId> = traffic.nodes(now).map(|(node, _)| node).collect();
+    let in_region = running(followers).filter(|node| drained.is(&node.region));
+    names(in_region.filter(|node| !reporting.contains(&node.node)))
 }
 
 /// Drains that do not move the clients of all their nodes, or leave no region in service.

@@ -24,7 +24,7 @@ use crate::engine::overview::{Overview, Rules};
 use crate::engine::problems::{Problem, node_problems};
 use crate::engine::readiness::{
     drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
-    refused_check_problems,
+    refused_check_problems, unreported_nodes,
 };
 use crate::engine::refused_clients::refused_clients;
 use crate::engine::relay_problems::relay_problems;
@@ -229,10 +229,12 @@ fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Problem> 
     let (view, drains) = (shared.records.view(), shared.records.drained_regions());
     let ready = shared.records.readiness.ready_rules(&view.ledger);
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
-    let mut problems = not_ready_problems(&shared.fleet.traffic(), now);
-    problems.extend(refused_check_problems(&ready, &shared.fleet.traffic(), now));
-    problems.extend(drain_notices(&drains, overview, now, shared.clock.wall()));
+    let traffic = shared.fleet.traffic();
+    let mut problems = not_ready_problems(&traffic, now);
+    problems.extend(refused_check_problems(&ready, &traffic, now));
     let followers = shared.fleet.followers();
+    let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, now);
+    problems.extend(drain_notices(&drains, overview, uncounted, now, shared.clock.wall()));
     problems.extend(drain_problems(&drains, &ready, &followers));
     problems.extend(ignored_rule_problems(&ready, required, &followers));
     problems

@@ -91,7 +91,7 @@ fn a_drain_holds_until_an_operator_ends_it() {
     ok(&["healthcheck", "--node", &sin.peer]);
     let explained = cluster.ok(&["explain", "http://a/ready", "--node", "sin1"]);
     assert!(explained.starts_with("503") && explained.contains("`drained`"), "{explained}");
-    assert!(cluster.ok(&["status"]).contains("(power work): no requests arrive any more"));
+    check_says(&cluster, "(power work): no requests arrive any more");
     let status: Value = serde_json::from_str(&cluster.ok(&["status", "-o", "json"])).unwrap();
     let row = &status["drainedRegions"][0];
     assert_eq!((&row["region"], &row["message"]), (&json!("sin"), &json!("power work")));

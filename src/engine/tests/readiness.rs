@@ -65,17 +65,22 @@ fn regions_that_answer_503_are_named_with_their_cause() {
 
 #[test]
 fn the_notice_of_a_drain_says_no_requests_only_when_none_arrives() {
-    for (answered, expected) in [
-        (0, "no requests arrive any more"),
-        (1, "up to 1 request a second still arrives"),
-        (120, "24 requests a second still arrive"),
+    for (answered, silent, expected) in [
+        (0, "fra1", "no requests arrive any more"),
+        (1, "fra1", "up to 1 request a second still arrives"),
+        (120, "fra1", "24 requests a second still arrive"),
+        (0, "sin2", "it is not known whether requests arrive at sin2"),
+        (120, "sin2", "24 requests a second still arrive, and an unknown number at sin2"),
     ] {
         let (mut traffic, later) = (FleetTraffic::default(), NOW + Duration::from_secs(5));
         let summary =
             TrafficSummary { total: Requests { answered, failed: 0 }, ..Default::default() };
         traffic.heard(&NodeId::parse("sin1").unwrap(), "sin", &summary, NOW);
         let overview = Overview::new(&traffic, &Rules::new(), later);
-        let notices = drain_notices(&[drained("sin")], &overview, later, WallTime(1_000));
+        let followers = fleet(&[("sin1", READINESS_FORMAT), (silent, READINESS_FORMAT)]);
+        let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, later);
+        let notices =
+            drain_notices(&[drained("sin")], &overview, uncounted, later, WallTime(1_000));
         assert_eq!(
             notices[0].text,
             format!("region sin is drained by anna (power work): {expected}")

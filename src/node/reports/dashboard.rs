@@ -181,7 +181,8 @@ impl FleetPage {
         problems.extend(own_problems(&view));
         let drains = drained_regions(&routes, &view.status.rule_set);
         problems.extend(not_ready_problems(&state.traffic, now));
-        problems.extend(drain_notices(&drains, &overview, now, self.clock.wall()));
+        let uncounted = |_: &_| Some(format!("nodes other than {}", self.node));
+        problems.extend(drain_notices(&drains, &overview, uncounted, now, self.clock.wall()));
         problems.sort_by_key(|problem| problem.severity);
         let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };
