@@ -161,7 +161,8 @@ impl Token {
 
     /// Whose tokens a former cluster key has signed.
     pub(crate) fn users_of_former_keys(&self) -> Vec<String> {
-        self.in_use.of_former_key()
+        let Some(state) = &self.cluster else { return Vec::new() };
+        self.in_use.of_former_key(&state.keys())
     }
 
     /// Whose tokens are of releases that did not sign rules at nodes.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use crate::identity::grant::Grant;
 use crate::identity::name::Role;
 use crate::model::expiry::{Expiry, is_ending};
+use crate::model::key::PublicKey;
 use crate::model::moment::{WallTime, millis};
 
 /// The tokens, by who uses them.
@@ -21,8 +22,8 @@ pub(super) struct TokensInUse(Arc<Mutex<BTreeMap<String, InUse>>>);
 struct InUse {
     /// When it expires, if that is soon.
     ends: Option<WallTime>,
-    /// A former cluster key has signed it.
-    is_of_former_key: bool,
+    /// The former cluster key that has signed it, if it was not the current one.
+    former_key: Option<PublicKey>,
     /// It cannot sign what its holder writes at nodes.
     is_old: bool,
     at: Instant,
@@ -35,10 +36,11 @@ impl TokensInUse {
         let begins = WallTime(grant.expires.0.saturating_sub(millis(valid)));
         let ends = Some(grant.expires).filter(|ends| is_ending(begins, *ends, now));
         let is_old = grant.signing.is_none() && grant.identity.role > Role::Reader;
-        let in_use = InUse { ends, is_of_former_key, is_old, at: Instant::now() };
+        let former_key = is_of_former_key.then_some(grant.key);
+        let in_use = InUse { ends, former_key, is_old, at: Instant::now() };
         let holder = grant.identity.to_string();
         let mut held = self.lock();
-        if in_use.ends.is_none() && !in_use.is_of_former_key && !in_use.is_old {
+        if in_use.ends.is_none() && !is_of_former_key && !in_use.is_old {
             held.remove(&holder);
         } else if held.len() < MOST || held.contains_key(&holder) {
             held.insert(holder, in_use);
@@ -51,9 +53,9 @@ impl TokensInUse {
         self.recent().iter().filter_map(of).collect()
     }
 
-    /// Whose tokens a former cluster key has signed.
-    pub(super) fn of_former_key(&self) -> Vec<String> {
-        self.holders(|in_use| in_use.is_of_former_key)
+    /// Whose tokens a former cluster key has signed that is still among the `trusted` ones.
+    pub(super) fn of_former_key(&self, trusted: &[PublicKey]) -> Vec<String> {
+        self.holders(|in_use| in_use.former_key.is_some_and(|key| trusted.contains(&key)))
     }
 
     /// Whose tokens are of releases that did not sign rules at nodes.

@@ -8,8 +8,8 @@ use super::problems::{Problem, named};
 pub fn former_key_problem(holders: &[String]) -> Option<Problem> {
     let holders: Vec<&str> = holders.iter().map(String::as_str).collect();
     let text = format!(
-        "a former cluster key has certified what {} use",
-        named(&holders, "nodes, people and programs")
+        "a former cluster key has certified the credentials of {}",
+        named(&holders, "holders")
     );
     let next = "tradewind keys".to_owned();
     (!holders.is_empty()).then(|| Problem::new(Severity::Notice, "former_key", text, next))

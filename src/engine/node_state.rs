@@ -223,7 +223,7 @@ fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
 /// What to do about a rule that is rejected.
 pub(crate) fn correct(rejected: &RejectedRule, format: u32) -> String {
     if is_too_new(rejected, format) {
-        return "update the node; until then it keeps the last version that it knows".to_owned();
+        return "update the node; until then it uses an earlier version, if it has one".to_owned();
     }
     let id = &rejected.id;
     let way = if rejected.version.get() > 1 { "rollback" } else { "delete" };

@@ -135,7 +135,11 @@ fn a_restarted_node_accepts_a_former_key_until_it_is_retired() {
     eventually(WAIT, "the rule is adopted", || {
         cluster.ok(&["rule", "list"]).contains("by-hand").then_some(())
     });
+    let is_reported = || cluster.ok(&["status"]).contains("the credentials of writer anna");
+    cluster.ok(&["rule", "list", "--token-file", &cluster.file("former.token", &former)]);
+    eventually(WAIT, "the former token is reported", || is_reported().then_some(()));
     cluster.ok(&["keys", "retire", "--yes"]);
+    eventually(WAIT, "the notice ends", || (!is_reported()).then_some(()));
     write(&cluster, "rule-2");
     node.serves("rule-2");
     cluster.stop_orchestrator();

@@ -212,7 +212,7 @@ impl Client {
         let url = &self.connection.load().url;
         let failure = match status.code() {
             tonic::Code::Unimplemented if status.message().is_empty() => {
-                Failure::failed(format!("{what}: this orchestrator is of a release without it"))
+                Failure::failed(format!("{what}: this orchestrator is too old for that; upgrade it"))
             }
             _ if is_not_grpc(status) => {
                 Failure::failed(format!("{what}: {url} is no orchestrator")).evidence(NOT_GRPC)
