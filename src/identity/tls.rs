@@ -101,6 +101,10 @@ impl ControlTls {
         self.current.load().server.clone()
     }
 
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.current.load().credentials.is_some()
+    }
+
     /// When the own certificate was issued and expires; none without one.
     pub(crate) fn validity(&self) -> Option<(u64, u64)> {
         let configs = self.current.load();

@@ -185,6 +185,10 @@ impl NodeIdentity for Certificates {
         self.tls.server()
     }
 
+    fn has_certificate(&self) -> bool {
+        self.tls.has_certificate()
+    }
+
     fn peer(&self, chain: &[CertificateDer<'_>]) -> Option<NodePeer> {
         let peer = self.tls.peer(chain)?;
         let caller = self.token.caller(None, Some(&peer), false).ok()?;

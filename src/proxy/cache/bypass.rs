@@ -27,6 +27,8 @@ pub(crate) enum Bypass {
     Precondition,
     ConnectionAuth,
     Disabled,
+    /// Purges neither reach this node nor wait for it.
+    Provisional,
     /// This node is a parent, and lacks a purge that the other node has applied.
     PurgesBehind,
 }
@@ -58,6 +60,8 @@ impl Bypass {
         } else if exchange.client.known_bound_connections().is_some() {
             // After NTLM or Negotiate, a target knows the user although no field names one.
             Some(Bypass::ConnectionAuth)
+        } else if exchange.worker.relaying.is_provisional() {
+            Some(Bypass::Provisional)
         } else {
             None
         }
@@ -74,6 +78,7 @@ impl Bypass {
             Bypass::Precondition => "precondition",
             Bypass::ConnectionAuth => "connection_auth",
             Bypass::Disabled => "disabled",
+            Bypass::Provisional => "provisional",
             Bypass::PurgesBehind => "purges_behind",
         }
     }
@@ -89,6 +94,7 @@ impl Bypass {
             Bypass::Precondition => "it has `If-Match` or `If-Unmodified-Since`",
             Bypass::ConnectionAuth => "its connection uses connection-bound authentication",
             Bypass::Disabled => "the node has no memory for the cache (`--cache-memory`)",
+            Bypass::Provisional => "the node is provisional, and receives no purges",
             Bypass::PurgesBehind => "the parent has not yet applied all purges",
         }
     }

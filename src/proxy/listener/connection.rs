@@ -27,7 +27,8 @@ use crate::proxy::listener::{proxy_protocol, relay_probes};
 use crate::proxy::pipeline::Pipeline;
 use crate::proxy::transport::failure::Failure;
 use crate::proxy::transport::node_identity::{
-    NodeIdentity, NodePeer, RELAY_ALPN, RELAY_PROBE_ALPN, RELAY_PROTOCOLS, server_config,
+    NodeIdentity, NodePeer, OwnCertificate, RELAY_ALPN, RELAY_PROBE_ALPN, RELAY_PROTOCOLS,
+    server_config,
 };
 use crate::proxy::transport::stall::WriteTimeout;
 use crate::tls::store::{Certificates, Identity, refusal};
@@ -100,14 +101,14 @@ async fn serve_tls(
     phase: watch::Receiver<Phase>,
 ) {
     let nodes = pipeline.worker.relaying.identity.clone().filter(|_| port.serves_nodes);
-    let handshake = handshake(stream, port.certificates.as_deref(), nodes.as_deref());
+    let handshake = handshake(stream, port.certificates.as_deref(), nodes.as_ref());
     let (stream, identity) = match timeout(pipeline.worker.bounds.handshake, handshake).await {
         Ok(Ok(Handshake::Secured(stream, identity))) => (stream, identity),
-        Ok(Ok(Handshake::Node(stream, node))) => {
+        Ok(Ok(Handshake::Node(stream, node, own))) => {
             let address = client(None).address();
             let client = Rc::new(Client::of_node(address, node));
             let service = ConnectionService { pipeline, client };
-            return Box::pin(serve_node(stream, service, phase)).await;
+            return Box::pin(serve_node(stream, service, own, phase)).await;
         }
         Ok(Ok(Handshake::PlainHttp(mut stream))) => {
             pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
@@ -129,6 +130,7 @@ async fn serve_tls(
 async fn serve_node(
     stream: Box<TlsStream<WriteTimeout<TcpStream>>>,
     service: ConnectionService,
+    own: OwnCertificate,
     phase: watch::Receiver<Phase>,
 ) {
     let client = service.client.clone();
@@ -137,21 +139,32 @@ async fn serve_node(
         let is_draining = &service.pipeline.worker.relaying.is_draining;
         return relay_probes::answer(stream, node, is_draining, phase).await;
     }
+    let serving = async {
+        if stream.get_ref().1.alpn_protocol() != Some(RELAY_ALPN) {
+            return http1::serve(stream, service, phase).await;
+        }
+        let drain = pin!(async {
+            tokio::select! {
+                is_graceful = DrainSignal::new(phase) => is_graceful,
+                () = own.renewed() => true,
+            }
+        });
+        http2::serve(ClientStream::new(stream, client.activity.clone()), service, drain).await;
+    };
     tokio::select! {
-        () = serve_http(stream, service, phase) => {}
+        () = serving => {}
         // A tunnel that has not begun yet would keep `client` alive.
         () = node.revoked() => drop(client.take_tunnel()),
     }
 }
 
-/// Serves requests in the protocol that was agreed on.
+/// Serves a client's requests in the protocol that was agreed on.
 async fn serve_http(
     stream: Box<TlsStream<WriteTimeout<TcpStream>>>,
     service: ConnectionService,
     phase: watch::Receiver<Phase>,
 ) {
-    let protocol = stream.get_ref().1.alpn_protocol();
-    if matches!(protocol, Some(b"h2" | RELAY_ALPN)) {
+    if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
         let drain = pin!(DrainSignal::new(phase));
         let stream = ClientStream::new(stream, service.client.activity.clone());
         http2::serve(stream, service, drain).await;
@@ -165,7 +178,7 @@ enum Handshake {
     /// The stream is boxed: it has a kilobyte, and the callers move it more than once.
     Secured(Box<TlsStream<WriteTimeout<TcpStream>>>, Identity),
     /// By another node.
-    Node(Box<TlsStream<WriteTimeout<TcpStream>>>, NodePeer),
+    Node(Box<TlsStream<WriteTimeout<TcpStream>>>, NodePeer, OwnCertificate),
     /// With a request instead of a handshake.
     PlainHttp(WriteTimeout<TcpStream>),
 }
@@ -173,7 +186,7 @@ enum Handshake {
 async fn handshake(
     stream: WriteTimeout<TcpStream>,
     certificates: Option<&Certificates>,
-    nodes: Option<&dyn NodeIdentity>,
+    nodes: Option<&Arc<dyn NodeIdentity>>,
 ) -> io::Result<Handshake> {
     let mut first = [0];
     // A method begins with a letter, a handshake with the byte 22 (RFC 8446, section 5.1).
@@ -185,11 +198,12 @@ async fn handshake(
     if let Some(nodes) = nodes
         && hello.client_hello().alpn().is_some_and(|mut offered| offered.any(is_for_nodes))
     {
-        let config = server_config(nodes).ok_or(io::ErrorKind::NotFound)?;
+        let own = OwnCertificate::current(nodes);
+        let config = server_config(&**nodes).ok_or(io::ErrorKind::NotFound)?;
         let stream = hello.into_stream(config).await?;
         let node = nodes.peer(stream.get_ref().1.peer_certificates().unwrap_or_default());
         let node = node.ok_or(io::ErrorKind::PermissionDenied)?;
-        return Ok(Handshake::Node(Box::new(stream), node));
+        return Ok(Handshake::Node(Box::new(stream), node, own));
     }
     let name = hello.client_hello().server_name().map(str::to_owned);
     if let Some(certificates) = certificates {

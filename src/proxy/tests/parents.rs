@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::bed::{Bed, Origin, Setup, closed_port, eventually, field, status};
-use super::relays::{address, node};
+use super::relays::{address, credentials, node, renewable};
 use crate::model::ids::{NodeId, RuleId};
 use crate::model::purge::{AppliedPurges, LogId, Purge, PurgeScope};
 use crate::model::rule::TargetAddress;
@@ -362,4 +362,18 @@ fn a_target_without_parents_in_its_region_gets_those_that_measure_the_shortest_r
         near.store.statistics().entries > 0
     });
     assert!(far.store.statistics().entries > 0, "the first region serves until the measurement");
+}
+
+#[test]
+fn a_provisional_node_caches_nothing_until_it_has_its_certificate() {
+    let origin = Origin::start(obeying);
+    let mut relaying = node("sin", &Arc::default());
+    let tls = renewable(&mut relaying, None);
+    let setup = Setup { relaying, ..Setup::default() };
+    let node = Node::start(&cached(origin.address, &json!({})), setup);
+    assert_eq!(statuses(&node.get("/", "")), ["fwd=bypass; detail=provisional"]);
+    assert_eq!(body(&node.get("/", "x-version: 2\r\n")), "2");
+    tls.renew(credentials("sin")).unwrap();
+    assert_eq!(body(&node.get("/", "x-version: 3\r\n")), "3");
+    assert_eq!(body(&node.get("/", "x-version: 4\r\n")), "3");
 }

@@ -54,6 +54,17 @@ fn a_probe_fails_once_either_node_is_revoked() {
 }
 
 #[test]
+fn a_relay_with_a_valid_certificate_passes_a_probe_after_its_former_one_became_invalid() {
+    let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
+    let (retired, address) = (Arc::<AtomicBool>::default(), relay.proxy.addresses()[0]);
+    with_runtime(async {
+        let (_, kept) = probe(&node("fra", &retired), "sin", address, None).await.unwrap();
+        retired.store(true, Relaxed);
+        assert!(probe(&node("fra", &Arc::default()), "sin", address, Some(kept)).await.is_ok());
+    });
+}
+
+#[test]
 fn a_connection_that_the_relay_has_closed_is_no_failed_probe() {
     let [old, new] = [(); 2].map(|()| relay(only_from_sin(&[closed_port()]), &Arc::default()));
     let fra = node("fra", &Arc::default());

@@ -20,7 +20,7 @@ use super::targets::{Origin2, converse, talk};
 use super::tunnels::{ASK, shouting};
 use crate::identity::authority::{Authority, Voucher};
 use crate::identity::name::{Identity, Role};
-use crate::identity::tls::ControlTls;
+use crate::identity::tls::{ControlTls, Credentials};
 use crate::model::key::PrivateKey;
 use crate::model::moment::WallTime;
 use crate::model::rule::{Action, Balance, Rule, Scheme};
@@ -42,6 +42,10 @@ impl NodeIdentity for Certificate {
         self.tls.server()
     }
 
+    fn has_certificate(&self) -> bool {
+        self.tls.has_certificate()
+    }
+
     fn peer(&self, chain: &[CertificateDer<'_>]) -> Option<NodePeer> {
         let Identity { name, region, .. } = self.tls.peer(chain)?.identity;
         let revoked = self.revoked.clone();
@@ -53,8 +57,30 @@ impl NodeIdentity for Certificate {
 
 /// A node of a region, which shares its cluster with all others here.
 pub(super) fn node(region: &str, revoked: &Arc<AtomicBool>) -> Relaying {
+    let identity =
+        Certificate { tls: control_tls(Some(credentials(region))), revoked: revoked.clone() };
+    Relaying { region: region.into(), identity: Some(Arc::new(identity)), ..Relaying::default() }
+}
+
+/// Gives a node these credentials instead. Returns what can renew them.
+pub(super) fn renewable(relaying: &mut Relaying, own: Option<Credentials>) -> Arc<ControlTls> {
+    let tls = control_tls(own);
+    relaying.identity = Some(Arc::new(Certificate { tls: tls.clone(), revoked: Arc::default() }));
+    tls
+}
+
+fn control_tls(own: Option<Credentials>) -> Arc<ControlTls> {
+    ControlTls::new(vec![cluster_key().public()], own).unwrap()
+}
+
+fn cluster_key() -> PrivateKey {
+    PrivateKey::from_seed([7; 32])
+}
+
+/// A new certificate for the node of a region.
+pub(super) fn credentials(region: &str) -> Credentials {
     let home = tempfile::tempdir().unwrap();
-    let key = PrivateKey::from_seed([7; 32]);
+    let key = cluster_key();
     let cluster = key.public().cluster();
     let voucher = Voucher { cluster, key: &key, links: &[], vouched: None };
     let identity = Identity {
@@ -67,10 +93,7 @@ pub(super) fn node(region: &str, revoked: &Arc<AtomicBool>) -> Relaying {
         issued: WallTime(5),
     };
     let authority = Authority::open(home.path(), voucher).unwrap();
-    let own = authority.credentials(&identity, &[], Duration::from_secs(600)).unwrap();
-    let tls = ControlTls::new(vec![key.public()], Some(own)).unwrap();
-    let identity: Arc<dyn NodeIdentity> = Arc::new(Certificate { tls, revoked: revoked.clone() });
-    Relaying { region: region.into(), identity: Some(identity), ..Relaying::default() }
+    authority.credentials(&identity, &[], Duration::from_secs(600)).unwrap()
 }
 
 /// The rule `one` with these targets, which only `sin` reaches.
@@ -271,6 +294,44 @@ fn an_idle_connection_to_a_revoked_relay_is_closed_and_not_replaced() {
     eventually("the connection is closed", || relay.metrics.connections.load(Relaxed) == 0);
     assert_eq!(status(&bed.get()), 502);
     assert_eq!(relay.metrics.relayed.load(Relaxed), 1);
+}
+
+#[test]
+fn after_either_node_renews_its_certificate_only_running_requests_use_the_old_connection() {
+    let origin =
+        Origin::start(
+            |head, stream| {
+                if head.starts_with("POST") { echo(head, stream) } else { ok(head, stream) }
+            },
+        );
+    let rule = || only_from_sin(&[origin.address]);
+    for region in ["sin", "fra"] {
+        let mut relaying = node("sin", &Arc::default());
+        relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
+        let sin = renewable(&mut relaying, Some(credentials("sin")));
+        let relay = Bed::set_up(rule(), Setup { relaying, ..Setup::default() });
+        let mut relaying = knowing(&[address(&relay)], &Arc::default());
+        let fra = renewable(&mut relaying, Some(credentials("fra")));
+        let bed = Bed::set_up(rule(), Setup { relaying, ..Setup::default() });
+        let connections_after_a_request = || {
+            assert_eq!(status(&bed.get()), 200);
+            relay.metrics.connections.load(Relaxed)
+        };
+        assert_eq!(connections_after_a_request(), 1);
+        let mut upload = bed.client();
+        let head = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1000003\r\n\r\n";
+        upload.write_all(&[head.as_bytes(), &vec![b'x'; 1_000_000]].concat()).unwrap();
+        while !origin.next().1.starts_with("POST") {}
+        assert_eq!(connections_after_a_request(), 1, "without a renewal it is shared");
+
+        if region == "sin" { sin } else { fra }.renew(credentials(region)).unwrap();
+        eventually("a new connection is used", || connections_after_a_request() == 2);
+        upload.write_all(b"end").unwrap();
+        assert_eq!(status(&read_until(&mut upload, "\r\n\r\n").unwrap()), 200);
+        let mut echoed = vec![0; 1_000_003];
+        upload.read_exact(&mut echoed).unwrap();
+        assert!(echoed.ends_with(b"xend"));
+    }
 }
 
 #[test]

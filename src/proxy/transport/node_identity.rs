@@ -9,11 +9,15 @@ use rustls::{ClientConfig, ServerConfig};
 
 /// The certificate of this node, and a judge of those of others.
 pub(crate) trait NodeIdentity: Send + Sync {
-    /// For connections to relays. Shows the certificate of this node.
+    /// For connections to relays. Shows the certificate of this node. It is the same `Arc` until that
+    /// certificate is renewed.
     fn client(&self) -> Arc<ClientConfig>;
 
     /// For those that this node accepts; none while it has no certificate.
     fn server(&self) -> Option<Arc<ServerConfig>>;
+
+    /// False while this node is provisional. It writes no shared memory, so each request may ask.
+    fn has_certificate(&self) -> bool;
 
     /// The node that presented these certificates; none where they do not count.
     fn peer(&self, chain: &[CertificateDer<'_>]) -> Option<NodePeer>;
@@ -32,13 +36,41 @@ impl NodePeer {
     /// and tunnels that it carries.
     pub(crate) async fn revoked(&self) {
         while (self.counts)() {
-            tokio::time::sleep(REVOCATION_CHECK_INTERVAL).await;
+            tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL).await;
         }
     }
 }
 
-/// How often an open connection between nodes looks for a revocation of the other node.
-const REVOCATION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The certificate that this node had when it began a handshake.
+///
+/// After a renewal the connection gets no new requests. Otherwise a busy one would stay open until
+/// `keys retire` invalidates its certificates, and its requests would fail then.
+#[derive(Clone)]
+pub(crate) struct OwnCertificate {
+    identity: Arc<dyn NodeIdentity>,
+    shown: Arc<ClientConfig>,
+}
+
+impl OwnCertificate {
+    pub(crate) fn current(identity: &Arc<dyn NodeIdentity>) -> OwnCertificate {
+        OwnCertificate { identity: identity.clone(), shown: identity.client() }
+    }
+
+    /// Whether this node has another certificate by now.
+    pub(crate) fn is_renewed(&self) -> bool {
+        !Arc::ptr_eq(&self.shown, &self.identity.client())
+    }
+
+    /// Returns once this node has another certificate.
+    pub(crate) async fn renewed(&self) {
+        while !self.is_renewed() {
+            tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// How often an open connection between nodes looks for a revocation or a renewal.
+const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The protocol of requests between nodes, as ALPN names it: HTTP/2, many requests at once.
 pub(crate) const RELAY_ALPN: &[u8] = b"tradewind-relay";

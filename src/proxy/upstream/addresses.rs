@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::proxy::transport::node_identity::OwnCertificate;
 use crate::proxy::upstream::happy_eyeballs;
 use crate::proxy::upstream::known_addresses::KnownAddress;
 
@@ -56,12 +57,18 @@ pub(crate) struct Remote {
     pub(crate) known: Option<Arc<KnownAddress>>,
     /// Whether it is a node that passes requests on, and tells its own failures from those of targets.
     pub(crate) is_relay: bool,
+    /// The certificate that this node has shown, if the connection leads to a relay.
+    pub(crate) own_certificate: Option<OwnCertificate>,
 }
 
 impl Remote {
-    /// Whether the target's name no longer has this address; the connection gets no new requests
-    /// then.
-    pub(crate) fn is_removed(&self) -> bool {
+    /// Whether the connection should get no new requests.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_removed() || self.own_certificate.as_ref().is_some_and(OwnCertificate::is_renewed)
+    }
+
+    /// Whether the target's name no longer has this address.
+    fn is_removed(&self) -> bool {
         self.in_use.as_ref().is_some_and(|address| address.removed.get())
     }
 }

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use crate::model::rule::{Scheme, TargetAddress};
 use crate::proxy::transport::failure::Failure;
+use crate::proxy::transport::node_identity::OwnCertificate;
 use crate::proxy::transport::tcp;
 use crate::proxy::upstream::addresses::Remote;
 use crate::proxy::upstream::distance::Delayed;
@@ -209,7 +210,7 @@ impl Dialer {
         distance: Option<Duration>,
         for_tunnel: bool,
     ) -> Result<Opened, Failure> {
-        let Connected { stream, remote, rtt, .. } = connected;
+        let Connected { stream, mut remote, rtt, .. } = connected;
         // Without the option requests are slower, not wrong.
         let _ = stream.set_nodelay(true);
         tcp::enable_keep_alive(&stream);
@@ -221,6 +222,8 @@ impl Dialer {
             Scheme::Http => (stream, false),
             Scheme::H2c => (stream, true),
             Scheme::Https if endpoint.is_relay => {
+                remote.own_certificate =
+                    self.relaying.identity.as_ref().map(OwnCertificate::current);
                 let stream = Box::pin(self.relaying.connect(stream, endpoint, for_tunnel)).await?;
                 (stream, !for_tunnel)
             }

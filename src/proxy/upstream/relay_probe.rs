@@ -48,7 +48,8 @@ pub(crate) async fn probe(
     address: SocketAddr,
     kept: Option<ProbeConnection>,
 ) -> ProbeResult {
-    if let Some(kept) = kept {
+    // The relay may have a new certificate, if the one of this connection is no longer valid.
+    if let Some(kept) = kept.filter(|kept| (kept.relay.counts)()) {
         match kept.ask().await {
             // The relay may have closed the connection, for example in a hand-over.
             Err(Failure::ConnectionEnded) => {}
@@ -81,9 +82,6 @@ impl ProbeConnection {
     }
 
     async fn ask(mut self) -> ProbeResult {
-        if !(self.relay.counts)() {
-            return Err(Failure::TlsCertificate);
-        }
         let node = NodeId::parse(&self.relay.name).ok_or(Failure::TlsCertificate)?;
         let answered = timeout(ANSWER_TIMEOUT, self.protocol.exchange()).await;
         let is_draining = answered.map_err(|_| Failure::ResponseTimeout)??;

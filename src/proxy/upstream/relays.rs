@@ -73,6 +73,11 @@ impl Relaying {
         target.via.as_deref().filter(|_| !target.is_reached_from(&self.region))
     }
 
+    /// Whether this node has joined at a seed, and still waits for its certificate.
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.identity.as_ref().is_some_and(|identity| !identity.has_certificate())
+    }
+
     /// Sets up TLS with a relay. The connection fails once the relay is revoked.
     pub(super) async fn connect(
         &self,
@@ -98,7 +103,7 @@ impl Relaying {
         protocols: &[&[u8]],
     ) -> Result<(TlsStream<S>, NodePeer), Failure> {
         // A provisional node has no certificate yet.
-        let identity = self.identity.as_deref().filter(|identity| identity.server().is_some());
+        let identity = self.identity.as_deref().filter(|identity| identity.has_certificate());
         let identity = identity.ok_or(Failure::TlsCertificate)?;
         let connector = TlsConnector::from(Arc::new(client_config(identity, protocols)));
         // Certificates tell who their holders are; the name is not compared.

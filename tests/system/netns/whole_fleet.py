@@ -128,7 +128,7 @@ def purge(traffic):
     traffic.purge(["product", "account", "cart"], f"--host {NAME} --all")
 
 
-def rotate_keys(fleet):
+def rotate_keys(fleet, traffic):
     def command(mark):
         return documented(mark, "docs/operate/access-control.md")
 
@@ -146,6 +146,8 @@ def rotate_keys(fleet):
         until(lambda: "edge-" not in (fleet.operator.tries("tradewind keys") or "edge-"), "new credentials", TIMEOUT)
     finally:
         say(fleet.operator.said.strip())
+    # As the manual says, WebSockets from before the renewal get time to finish.
+    traffic.wait_for_all_kinds()
     # The former token of the operator is listed, because it was used within the last day.
     fleet.operator.does(command("retire the keys").strip() + " --yes")
     assert fleet.operator.tries("tradewind rule list --token-file former.token") is None, "a retired key is accepted"
@@ -223,7 +225,7 @@ def run(fleet, traffic, outage_seconds):
     traffic.step("purge")
     purge(traffic)
     traffic.step("rotate the keys")
-    rotate_keys(fleet)
+    rotate_keys(fleet, traffic)
     traffic.step("end the drain")
     undrain(fleet, traffic, drained)
     traffic.step("outage")

@@ -97,7 +97,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
 
     /// Whether the target's keep-alive limits and the address still allow another exchange.
     pub(crate) fn may_be_reused(&self, now: Instant) -> bool {
-        self.reuse_limits.allow_reuse(now) && !self.remote.is_removed()
+        self.reuse_limits.allow_reuse(now) && !self.remote.is_outdated()
     }
 
     /// Whether the target has announced for how long it keeps the connection.

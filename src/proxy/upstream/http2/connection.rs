@@ -138,7 +138,7 @@ impl Multiplexed {
         streams.unsent_since().is_none_or(|since| since.elapsed() < UNSENT_MAX)
             && !streams.is_going_away()
             && !self.spoilt.get()
-            && !self.remote.is_removed()
+            && !self.remote.is_outdated()
             && self.sender.is_ready()
     }
 
