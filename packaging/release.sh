@@ -57,7 +57,7 @@ pack() {
 finish() {
     cd "$out" 2>/dev/null || fail "$out is missing; run the step \`pack\` first"
     helm package "$chart" >/dev/null
-    sha256sum tradewind*"$version"* | tee SHA256SUMS
+    sha256sum tradewind-"$version"* tradewind_"${version/-/\~}"_*.deb | tee SHA256SUMS
 }
 
 push() {
@@ -79,8 +79,12 @@ push() {
 
 draft() {
     [ -s "$out/SHA256SUMS" ] || fail "$out/SHA256SUMS is missing; run the step \`finish\` first"
-    notes | gh release create "v$version" --draft --verify-tag --title "Tradewind $version" \
-        --notes-file - "$out/SHA256SUMS" "$out"/tradewind*"$version"*
+    local files url
+    mapfile -t files < <(awk -v out="$out" '{ print out "/" $2 }' "$out/SHA256SUMS")
+    url=$(gh repo view --json url --jq .url)
+    notes | sed "s|](docs/|]($url/blob/v$version/docs/|g" |
+        gh release create "v$version" --draft --verify-tag --title "Tradewind $version" \
+            --notes-file - "$out/SHA256SUMS" "${files[@]}"
 }
 
 case "${1:-}:$#" in
