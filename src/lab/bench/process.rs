@@ -5,8 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+
 use crate::console::failure::Failure;
 use crate::lab::load::{AnyError, Clients};
+
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running program, with the processes below it.
 pub(super) struct Process {
@@ -53,7 +57,19 @@ impl Process {
 
     /// Waits until it answers these requests well.
     pub(super) async fn answers(&self, clients: &Clients) -> Result<(), Failure> {
-        if clients.wait_until_answered().await { Ok(()) } else { Err(self.is_not_up()) }
+        let is_up = tokio::select! {
+            is_up = clients.wait_until_answered() => is_up,
+            () = self.exited() => false,
+        };
+        if is_up { Ok(()) } else { Err(self.is_not_up()) }
+    }
+
+    /// Returns once the process has ended, and leaves its exit status for `child`.
+    async fn exited(&self) {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        while matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), options), Ok(None)) {
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+        }
     }
 
     /// Its log so far.
@@ -172,5 +188,17 @@ mod tests {
         process.end();
         assert!(!process.runs());
         assert!(process.is_not_up().to_string().contains("here"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_of_a_process_is_noticed() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut command = Command::new("sleep");
+        command.arg("600");
+        let mut process = Process::start("sleep", command, directory.path()).unwrap();
+        assert!(tokio::time::timeout(Duration::from_secs(5), process.exited()).await.is_err());
+        process.child.kill().unwrap();
+        process.exited().await;
+        assert!(!process.runs());
     }
 }

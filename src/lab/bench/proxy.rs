@@ -99,7 +99,11 @@ async fn measure(
     }
     let Load { arrivals, connections, requests, .. } = plan.load;
     let (word, starts, after) = (format!("{work:?}").to_lowercase(), arguments.starts, load());
-    let each = if work == Work::Site { String::new() } else { format!("{size} bytes each, ") };
+    let each = match work {
+        Work::Site => String::new(),
+        Work::Upload => format!("{} bytes each, ", contenders::UPLOAD),
+        _ => format!("{size} bytes each, "),
+    };
     say!(
         "\n{word}: {arrivals:.0?}, {connections} connections, {rounds} rounds of {requests} \
          requests after each of {starts} starts, {each}load {before} to {after}"
