@@ -61,8 +61,8 @@ impl Pipeline {
         observe::begin(exchange);
 
         let admitted = self.before_target(exchange).await;
-        // With HTTP/2 and HTTP/3 another task writes. A local reply is written at once, so that a
-        // health check that has closed its sending direction still gets it.
+        // With HTTP/2 and HTTP/3 another task writes. A local reply is written at once, because hyper
+        // would drop it if a health check closed its sending direction meanwhile.
         let joins_batch = admitted.is_ok() && exchange.parts.version < Version::HTTP_2;
         let result = match admitted {
             // The cache forwards what it cannot answer.

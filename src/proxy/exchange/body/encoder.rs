@@ -14,7 +14,7 @@ use crate::proxy::transport::buffers::Held;
 const BROTLI_LEVEL: u32 = 4;
 /// The least free room in the output before each call of an encoder, in bytes.
 const OUTPUT_ROOM: usize = 4 << 10;
-/// The largest body that gzip compresses in one call, which takes about a millisecond.
+/// The largest body that gzip compresses in one call, which takes up to two milliseconds.
 const MAX_COLLECTED_BYTES: usize = 128 << 10;
 /// How much input `GzipParts` collects before it compresses it.
 const PART_BYTES: usize = 16 << 10;
@@ -105,8 +105,9 @@ impl Encoder {
         }
     }
 
-    /// How much input to write before other requests of the thread get their turn: at most half a
-    /// millisecond of work. zstd collects a block of this size before it compresses anything.
+    /// How much input to write before other requests of the thread get their turn: about half a
+    /// millisecond of work. zstd collects a block of this size before it compresses anything. gzip
+    /// has one longer step, for the input that it has collected.
     pub(super) fn step_bytes(&self) -> usize {
         if self.coding() == Coding::Zstd { 128 << 10 } else { 16 << 10 }
     }
