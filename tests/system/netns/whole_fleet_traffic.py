@@ -128,11 +128,14 @@ class Traffic:
         requests = self.since(since, kind="greedy")
         admitted = [request for request in requests if request.get("status") == 200]
         allowed = len({request["node"] for request in requests}) * (BURST + RATE * REPORT_DELAY)
-        excess = max(
+        excesses = (
             count - RATE * (last["ended"] - first["begun"])
             for at, first in enumerate(admitted)
             for count, last in enumerate(admitted[at:], 1)
         )
+        # After an upgrade, the client may still be repaying what the old release has admitted too much.
+        excess = max(excesses, default=0)
+        assert self.since(0, kind="greedy", status=200), "the limit has admitted nothing"
         say(f"rate limit: {len(admitted)} of {len(requests)} admitted; at most {excess:.1f} above the rate")
         assert len(admitted) < len(requests), "the limit has refused nothing"
         assert excess <= allowed, f"the guarantee allows only {allowed} requests above the rate"
