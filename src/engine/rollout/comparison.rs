@@ -157,14 +157,19 @@ impl Measure {
 
 /// Why the requests of a new version take longer, if they do.
 pub fn slower(Groups { new, old, .. }: &Groups) -> Option<String> {
-    let answered = new.now.latencies.count();
     let count = |figures: &Figures| figures.latencies.count();
+    let reference = reference(new, old, LEAST_TIMED, count)?;
+    // A node without a baseline may be farther from the targets than the nodes that have one.
+    let judged = if reference.is_own { new.comparable() } else { new.now };
+    let answered = count(&judged);
     // The first requests of a version find no connections and empty caches.
-    let reference = reference(new, old, LEAST_TIMED, count).filter(|_| answered >= LEAST_TIMED)?;
+    if answered < LEAST_TIMED {
+        return None;
+    }
     let usual = &reference.figures.latencies;
     // Where the old version has become much slower, too, that has another cause.
     let drift = |quantile| {
-        let [before, now] = [&old.before, &old.now]
+        let [before, now] = [&old.before, &old.comparable()]
             .map(|of| of.latencies.quantile(quantile).filter(|_| count(of) >= LEAST_TIMED));
         let ratio = before.zip(now).map(|(before, now)| now / before);
         ratio.filter(|ratio| *ratio > DRIFT).unwrap_or(1.0)
@@ -172,11 +177,11 @@ pub fn slower(Groups { new, old, .. }: &Groups) -> Option<String> {
     for (quantile, tolerated) in SLOW {
         let expected = usual.quantile(quantile)?;
         let limit = |expected: f64| (expected * SLOWER).max(expected + SLOWER_MS);
-        let own = slow(&new.now.latencies, limit(expected * drift(quantile)));
+        let own = slow(&judged.latencies, limit(expected * drift(quantile)));
         let held = slow(usual, limit(expected));
         let evidence = against((own, answered), (held, usual.count()), |share| share + tolerated);
         if evidence >= CLEAR {
-            let took = new.now.latencies.quantile(quantile).unwrap_or_default();
+            let took = judged.latencies.quantile(quantile).unwrap_or_default();
             let name = if quantile < 0.9 { "the median" } else { "the 95th percentile" };
             return Some(format!(
                 "{name} of {answered} requests was {} at {}; {} of {} {}",
@@ -194,6 +199,8 @@ pub fn slower(Groups { new, old, .. }: &Groups) -> Option<String> {
 /// What the new version is held against.
 struct Reference<'a> {
     figures: &'a Figures,
+    /// Whether the figures come from the nodes that use the new version.
+    is_own: bool,
     /// For people.
     whose: &'static str,
 }
@@ -206,8 +213,12 @@ fn reference<'a>(
     least: u64,
     count: impl Fn(&Figures) -> u64,
 ) -> Option<Reference<'a>> {
-    let before = Reference { figures: &new.before, whose: "before the rollout" };
-    let others = Reference { figures: &old.now, whose: "with the old version at other nodes" };
+    let before = Reference { figures: &new.before, is_own: true, whose: "before the rollout" };
+    let others = Reference {
+        figures: &old.now,
+        is_own: false,
+        whose: "with the old version at other nodes",
+    };
     let prefers_others = count(&new.before) < PREFERRED && count(&old.now) > count(&new.before);
     let chosen = if prefers_others { others } else { before };
     (count(chosen.figures) >= least).then_some(chosen)

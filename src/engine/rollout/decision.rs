@@ -103,7 +103,6 @@ fn judge_all(rollout: &Rollout, Situation { elapsed, rules, age, .. }: &Situatio
 
 /// Whether the new version does not match the requests of the old one any more. How many it should
 /// get follows from what its nodes had before, and from how the traffic of the others has changed.
-/// Only a node with figures from before the rollout shows such a change.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 fn misses_requests(rollout: &Rollout, situation: &Situation) -> Option<String> {
     let members = situation.members.iter();
@@ -112,10 +111,11 @@ fn misses_requests(rollout: &Rollout, situation: &Situation) -> Option<String> {
     if situation.elapsed < LEAST_TIME || !included.any(|one| one.requests > 0) {
         return None;
     }
-    situation.rules.iter().find_map(|(rule, Groups { new, old, without_baseline, .. })| {
+    situation.rules.iter().find_map(|(rule, Groups { new, old, .. })| {
         let [before, others_before, others, came] =
-            [&new.before, &old.before, &old.now, &new.now].map(|of| of.requests.answered as f64);
-        let expected = (others - *without_baseline as f64) * before / others_before.max(1.0);
+            [&new.before, &old.before, &old.comparable(), &new.now]
+                .map(|of| of.requests.answered as f64);
+        let expected = others * before / others_before.max(1.0);
         let misses = new.nodes > 0 && expected >= EXPECTED && came < expected * CAME;
         misses.then(|| {
             format!("{rule}: {came} requests came where about {expected:.0} were expected")

@@ -39,9 +39,6 @@ pub struct Groups {
     pub busiest: Option<Box<Single>>,
     /// One that uses the old version and gets requests of the rule.
     pub asked: Option<NodeId>,
-    /// The requests of `old` at nodes that have no figures from before the rollout, for example
-    /// because they have joined or restarted since.
-    pub without_baseline: u64,
 }
 
 /// The nodes that use one of the two versions.
@@ -53,6 +50,9 @@ pub struct Group {
     pub now: Figures,
     /// Of the same nodes, before the rollout.
     pub before: Figures,
+    /// The part of `now` from nodes that had no requests before the rollout, for example because they
+    /// have joined or restarted since.
+    pub without_baseline: Figures,
     /// Requests that wait for a response.
     pub waiting: u64,
 }
@@ -136,20 +136,12 @@ impl RolloutTraffic {
             }
             let Some(region) = region(node, figures.uses_new) else { continue };
             let group = if figures.uses_new { &mut groups.new } else { &mut groups.old };
-            group.nodes += 1;
-            group.now.add(&figures.now);
-            group.before.add(&figures.before);
+            group.add(&figures.now, &figures.before);
             group.waiting += u64::from(figures.waiting);
             if figures.uses_new {
                 new.push((node, region, figures));
-                continue;
-            }
-            let answered = figures.now.requests.answered;
-            if answered >= FEW {
-                asked.push((answered, node));
-            }
-            if figures.before.requests.answered == 0 {
-                groups.without_baseline += answered;
+            } else if figures.now.requests.answered >= FEW {
+                asked.push((figures.now.requests.answered, node));
             }
         }
         asked.sort_unstable();
@@ -176,9 +168,7 @@ fn worst(new: &[Reporting<'_>]) -> Option<Box<Single>> {
     let found = new.iter().max_by(|one, other| of(one).total_cmp(&of(other)))?;
     let mut region = Group::default();
     for (_, _, figures) in new.iter().filter(|one| one.1 == found.1 && one.0 != found.0) {
-        region.nodes += 1;
-        region.now.add(&figures.now);
-        region.before.add(&figures.before);
+        region.add(&figures.now, &figures.before);
     }
     let others = if of(found) < ODD || region.nodes < 2 {
         Others::Agree
@@ -200,16 +190,34 @@ impl Single {
 
     /// As a group of its own.
     pub(super) fn group(&self) -> Group {
-        Group { nodes: 1, now: self.now, before: self.before, waiting: 0 }
+        let mut group = Group::default();
+        group.add(&self.now, &self.before);
+        group
     }
 }
 
 impl Group {
+    /// The part of `now` that comes from the same nodes as `before`.
+    pub(super) fn comparable(&self) -> Figures {
+        self.now.since(&self.without_baseline)
+    }
+
+    /// Adds the figures of one node.
+    fn add(&mut self, now: &Figures, before: &Figures) {
+        self.nodes += 1;
+        self.now.add(now);
+        self.before.add(before);
+        if before.requests.answered == 0 {
+            self.without_baseline.add(now);
+        }
+    }
+
     /// Leaves out one of its nodes.
     pub(super) fn remove(&mut self, one: &Single) {
         self.nodes = self.nodes.saturating_sub(1);
         self.now = self.now.since(&one.now);
         self.before = self.before.since(&one.before);
+        self.without_baseline = self.without_baseline.since(&one.group().without_baseline);
     }
 }
 

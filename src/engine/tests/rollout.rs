@@ -345,19 +345,21 @@ fn a_version_that_matches_no_request_is_taken_back() {
 }
 
 #[test]
-fn nodes_that_join_or_restart_during_a_rollout_raise_no_expectation_of_requests() {
+fn nodes_that_join_or_restart_during_a_rollout_do_not_change_the_verdict() {
     // Only the first nodes have figures from before the rollout. The very first gets the new version.
-    let run = |with_baseline: usize, misses: bool| {
-        let mut world = World::new(7, 24, 50.0, GOOD);
+    let run = |with_baseline: usize, new: Quality, misses: bool| {
+        let mut world = World::new(7, 24, 50.0, new);
         world.misses = misses;
         world.figures[with_baseline..].fill(Default::default());
         world.rollout.begun = 1;
         world.rollout.scope.nodes.push(member(0).node);
         world.run().1
     };
-    assert_eq!(run(1, false), None);
-    assert_eq!(run(2, false), None);
-    assert_eq!(run(2, true).unwrap(), "shop: 0 requests came where about 250 were expected");
+    assert_eq!(run(1, GOOD, false), None);
+    assert_eq!(run(2, GOOD, false), None);
+    let slow = Quality { millis: GOOD.millis * 3.0, ..GOOD };
+    assert!(run(2, slow, false).unwrap().contains("the median of"));
+    assert_eq!(run(2, GOOD, true).unwrap(), "shop: 0 requests came where about 250 were expected");
 }
 
 #[test]
