@@ -109,6 +109,9 @@ events {{ }}
 http {{
   access_log off; client_max_body_size 0; client_body_temp_path {folder}/body;
   proxy_temp_path {folder}/proxy; proxy_request_buffering off; proxy_buffering off;
+  # The same windows for HTTP/2 uploads as Tradewind has. The default of 64 KiB gives 1 MiB/s.
+  http2_body_preread_size 4m; client_body_buffer_size 16m;
+  proxy_buffers 4 128k; proxy_buffer_size 128k;
   server {{ listen 127.0.0.1:{theirs} http2; location / {{
     proxy_pass http://127.0.0.1:{back}; proxy_http_version 1.1; }} }}
   server {{ listen 127.0.0.1:{theirs + 1}; location / {{
