@@ -41,6 +41,7 @@ fn answer(server: &PeerState, request: &Request<()>) -> Value {
         cache: &server.cache_store,
         parents: &parents,
         region: &server.region,
+        is_provisional: server.view.load().is_provisional,
         clock: server.clock,
         https_port: tls.and_then(|tls| tls.redirect_port),
     };

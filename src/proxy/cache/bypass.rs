@@ -3,6 +3,7 @@
 use http::{HeaderName, Method, request};
 use http_body::Body;
 
+use super::store::CacheStore;
 use crate::filters::header_spelling::is_read_as;
 use crate::proxy::exchange::Exchange;
 use crate::routing::cache::conditions;
@@ -60,7 +61,16 @@ impl Bypass {
         } else if exchange.client.known_bound_connections().is_some() {
             // After NTLM or Negotiate, a target knows the user although no field names one.
             Some(Bypass::ConnectionAuth)
-        } else if exchange.worker.relaying.is_provisional() {
+        } else {
+            None
+        }
+    }
+
+    /// The reason for all requests of a node, if there is one.
+    pub(crate) fn of_node(store: &CacheStore, is_provisional: bool) -> Option<Bypass> {
+        if !store.is_enabled() {
+            Some(Bypass::Disabled)
+        } else if is_provisional {
             Some(Bypass::Provisional)
         } else {
             None

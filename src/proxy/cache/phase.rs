@@ -56,7 +56,8 @@ pub(crate) async fn serve(
     let Some(settings) = route.payload.policy.filters.cache_for(&exchange.input) else {
         return Box::pin(forward(cache, exchange)).await;
     };
-    let bypass = Bypass::of(exchange).or((!cache.store.is_enabled()).then_some(Bypass::Disabled));
+    let bypass = Bypass::of(exchange)
+        .or_else(|| Bypass::of_node(&cache.store, exchange.worker.relaying.is_provisional()));
     if bypass != Some(Bypass::Method) {
         key::remove_ignored_query(settings, &mut exchange.outgoing);
     }

@@ -87,6 +87,7 @@ impl Compared {
         let node = NodeState {
             parents,
             region: "",
+            is_provisional: false,
             limiter: &self.limiter,
             cache,
             clock: self.bed.clock,

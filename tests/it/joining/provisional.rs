@@ -112,6 +112,30 @@ fn says_that_it_is_provisional(node: &Node) {
 }
 
 #[test]
+fn explain_says_that_a_node_bypasses_its_cache_only_while_it_is_provisional() {
+    let mut cluster = Cluster::start();
+    let cached = serde_json::json!({ "id": "cached", "data": {
+        "match": { "any": [{ "path": { "exact": "/cached" } }] },
+        "targets": [{ "url": format!("http://{}", free_ports(1)[0]) }],
+        "filters": [{ "cache": {} }],
+    } });
+    cluster.ok(&["apply", "-f", &cluster.file("cached.json", &cached.to_string())]);
+    let seed = seed(&cluster, "seed");
+    let token = group_token(&cluster, &[]);
+    cluster.stop_orchestrator();
+    let node = Node::start(&cluster, "new", &token, &["--seed", &seed.url()]);
+    node.provisional();
+    let explained = || get(node.peer, &node.operator, "/v1/explain?url=http://shop/cached").1;
+    let text = explained();
+    assert!(text.contains("bypasses the cache, because the node is provisional"), "{text}");
+
+    cluster.start_orchestrator();
+    node.member();
+    let text = explained();
+    assert!(text.contains("this node has no entry for the key"), "{text}");
+}
+
+#[test]
 fn a_provisional_node_follows_one_seed_after_another_and_survives_restarts() {
     let mut cluster = Cluster::start();
     let mut seeds = vec![seed(&cluster, "one"), seed(&cluster, "two")];

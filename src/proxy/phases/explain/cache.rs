@@ -43,9 +43,8 @@ pub(super) fn look_up(
         trace.steps.push(request.described(source));
         return Ok(());
     }
-    let is_disabled = request.node.is_some_and(|node| !node.cache.is_enabled());
-    if let Some(reason) = Bypass::of_head(request.parts).or(is_disabled.then_some(Bypass::Disabled))
-    {
+    let of_node = request.node.and_then(|node| Bypass::of_node(node.cache, node.is_provisional));
+    if let Some(reason) = Bypass::of_head(request.parts).or(of_node) {
         let text = format!("the request bypasses the cache, because {}", reason.explanation());
         trace.steps.push(request.step(source, text));
         return Ok(());

@@ -26,6 +26,7 @@ pub(crate) struct NodeState<'n> {
     pub(crate) cache: &'n CacheStore,
     pub(crate) parents: &'n Parents,
     pub(crate) region: &'n str,
+    pub(crate) is_provisional: bool,
     pub(crate) clock: Clock,
     /// The port of `--redirect-https`.
     pub(crate) https_port: Option<u16>,

@@ -16,6 +16,7 @@ fn explained(bed: &CacheBed, method: &str, path: &str, language: &str) -> (&'sta
     let node = NodeState {
         parents,
         region: "",
+        is_provisional: false,
         limiter: &limiter,
         cache: &bed.store,
         clock: bed.bed.clock,
