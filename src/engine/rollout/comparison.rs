@@ -142,7 +142,7 @@ impl Measure {
         }
         let against = reference.map_or_else(
             || "there is nothing to compare it with".to_owned(),
-            |of| format!("{} of {} {}", percent(share(held.0, held.1)), held.1, of.whose),
+            |of| format!("{} of {} {}", percent(share(held.0, held.1)), held.1, of.whose()),
         );
         let (part, what) = (percent(share(own.0, own.1)), self.what);
         let text = format!("{part} of {} {what} at {at}; {against}", own.1);
@@ -189,7 +189,7 @@ pub fn slower(Groups { new, old, .. }: &Groups) -> Option<String> {
                 nodes(new.nodes),
                 millis(expected),
                 usual.count(),
-                reference.whose,
+                reference.whose(),
             ));
         }
     }
@@ -201,8 +201,13 @@ struct Reference<'a> {
     figures: &'a Figures,
     /// Whether the figures come from the nodes that use the new version.
     is_own: bool,
-    /// For people.
-    whose: &'static str,
+}
+
+impl Reference<'_> {
+    /// The origin of the figures, as a part of a sentence.
+    fn whose(&self) -> &'static str {
+        if self.is_own { "before the rollout" } else { "with the old version at other nodes" }
+    }
 }
 
 /// The same nodes before the rollout; or those that still use the old version, if more is known of
@@ -213,12 +218,8 @@ fn reference<'a>(
     least: u64,
     count: impl Fn(&Figures) -> u64,
 ) -> Option<Reference<'a>> {
-    let before = Reference { figures: &new.before, is_own: true, whose: "before the rollout" };
-    let others = Reference {
-        figures: &old.now,
-        is_own: false,
-        whose: "with the old version at other nodes",
-    };
+    let before = Reference { figures: &new.before, is_own: true };
+    let others = Reference { figures: &old.now, is_own: false };
     let prefers_others = count(&new.before) < PREFERRED && count(&old.now) > count(&new.before);
     let chosen = if prefers_others { others } else { before };
     (count(chosen.figures) >= least).then_some(chosen)
