@@ -368,11 +368,11 @@ impl RoutesState {
 
     /// The addresses of targets, where they differ, by the target.
     pub(crate) fn address_rows(&self, now: Moment) -> BTreeMap<String, Vec<AddressLatency>> {
-        let targets = self.targets.values().filter_map(Weak::upgrade);
-        let rows = targets.map(|known| {
-            (known.endpoint.address.to_string(), known.endpoint.learned.addresses.differences(now))
-        });
-        rows.filter(|(_, addresses)| !addresses.is_empty()).collect()
+        let row = |known: Arc<TargetState>| {
+            let addresses = known.endpoint.learned.addresses.differences(now);
+            (!addresses.is_empty()).then(|| (known.endpoint.address.to_string(), addresses))
+        };
+        self.targets.values().filter_map(Weak::upgrade).filter_map(row).collect()
     }
 
     /// What speaks against targets, in plain words, by the target.
