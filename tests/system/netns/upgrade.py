@@ -18,7 +18,7 @@ from pathlib import Path
 
 from arrival_world import ALL_NODES, NAME, NODES, TARGETS, write
 from network import until
-from whole_fleet_rules import old_routes, pools, ready, routes, site
+from whole_fleet_rules import BURST, RATE, old_routes, pools, ready, routes, site
 from whole_fleet_traffic import Traffic
 from whole_fleet_world import ORCHESTRATORS, TIMEOUT, fleet_of, say
 
@@ -136,12 +136,20 @@ def finish_the_rollout(fleet, traffic):
 
 def use_new_features(fleet, traffic, users):
     """Pools, a `ready` rule, the cache and purges work, and other spellings of a path are protected."""
-    traffic.start("iad", ["speller", "modest"])
+    traffic.start("iad", ["speller", "modest", "greedy"])
     fleet.apply([*pools(), *routes(release="2"), site(users, cache=True), ready()])
     traffic.purge(["product"], f"https://{NAME}/product https://{NAME}/stock/product https://{NAME}/media/product")
     former = fleet.served_certificate(ALL_NODES[0])
     fleet.operator.does(f"tradewind certificate renew {NAME}")
     fleet.wait_for_certificate(former)
+
+
+def assert_debtor_got_its_rate(traffic):
+    """Upgraded nodes may refuse a client only for as long as it repays what it has really received."""
+    requests, admitted = traffic.since(0, kind="debtor"), traffic.since(0, kind="debtor", status=200)
+    due = RATE * (requests[-1]["begun"] - requests[0]["begun"])
+    say(f"rate limit across the upgrade: {len(admitted)} of {len(requests)} admitted; the rate allows {due:.0f}")
+    assert due - BURST <= len(admitted) < len(requests)
 
 
 def main():
@@ -156,13 +164,12 @@ def main():
         traffic, users = Traffic(fleet, arguments.seed), fleet.users()
         traffic.step("set up the old release")
         set_up(fleet, users)
-        # As the upgrade page says, the old release lets other spellings of a path bypass protection, and may
-        # refuse clients below a shared limit. Those two clients start after the upgrade.
-        traffic.start_everywhere(["tour", "stranger", "greedy"])
+        # As the upgrade page says, the old release lets other spellings of a path bypass protection, and does
+        # not give the guarantee of a shared limit. The clients that test these start after the upgrade.
+        traffic.start_everywhere(["tour", "stranger", "debtor"])
         traffic.step("pause a rollout")
         pause_a_rollout(fleet, traffic)
         upgrade(fleet, traffic, arguments.new_binary)
-        upgraded = time.monotonic()
         traffic.step("finish the rollout")
         finish_the_rollout(fleet, traffic)
         traffic.step("use features of the new release")
@@ -170,8 +177,8 @@ def main():
         traffic.wait_for_all_kinds()
         fleet.wait_until_all_is_well()
         traffic.end()
-        # The old release shares the limit, but does not give the guarantee.
-        traffic.judge(limited_since=upgraded)
+        traffic.judge()
+        assert_debtor_got_its_rate(traffic)
     say("the fleet was upgraded without a failed request")
 
 

@@ -165,8 +165,12 @@ class Client:
         def fault(status, body):
             return None if status == 429 else visitor_fault("/limited", None, status, body)
 
-        self._ask(self._kept(self._next_node("limited-nodes")), "/limited", {"x-api-key": "greedy"}, fault)
+        self._ask(self._kept(self._next_node("limited-nodes")), "/limited", {"x-api-key": self.kind}, fault)
         return 0.4
+
+    def debtor(self):
+        """A greedy client with another key, which gets more than the limit from an earlier release."""
+        return self.greedy()
 
     def modest(self):
         """Keeps to the rate limit."""

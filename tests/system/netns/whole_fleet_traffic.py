@@ -97,7 +97,7 @@ class Traffic:
             assert client["process"].wait(TIMEOUT) == 0, client["log"].read_text()[-1500:]
         self.since(0)
 
-    def judge(self, limited_since=0):
+    def judge(self):
         """Prints the figures, and fails if a claim about the whole run does not hold."""
         counts = collections.Counter(request["kind"] for request in self.requests)
         say(f"{len(self.requests)} requests:", ", ".join(f"{count} {kind}" for kind, count in sorted(counts.items())))
@@ -110,7 +110,7 @@ class Traffic:
             wrong["served after their purge"] = self.served_although_purged()
         for title, requests in wrong.items():
             say(f"{title}: {len(requests)}", *(f"\n  {self.described(request)}" for request in requests[:10]))
-        self.judge_limit(limited_since)
+        self.judge_limit()
         assert not any(wrong.values()), "some responses were wrong"
         assert {request["http"] for request in self.since(0, kind="http2")} == {"2"}, "curl has not used HTTP/2"
         assert self.since(0, coding="gzip", kind="visitor"), "no response was compressed"
@@ -123,9 +123,9 @@ class Traffic:
             wrong += [request for request in later if request["generation"] < purge.generation]
         return wrong
 
-    def judge_limit(self, since):
+    def judge_limit(self):
         """The guarantee of docs/guides/rate-limits.md holds for every period."""
-        requests = self.since(since, kind="greedy")
+        requests = self.since(0, kind="greedy")
         admitted = [request for request in requests if request.get("status") == 200]
         allowed = len({request["node"] for request in requests}) * (BURST + RATE * REPORT_DELAY)
         excesses = (
@@ -133,9 +133,8 @@ class Traffic:
             for at, first in enumerate(admitted)
             for count, last in enumerate(admitted[at:], 1)
         )
-        # After an upgrade, the client may still be repaying what the old release has admitted too much.
-        excess = max(excesses, default=0)
-        assert self.since(0, kind="greedy", status=200), "the limit has admitted nothing"
+        assert admitted, "the limit has admitted nothing"
+        excess = max(excesses)
         say(f"rate limit: {len(admitted)} of {len(requests)} admitted; at most {excess:.1f} above the rate")
         assert len(admitted) < len(requests), "the limit has refused nothing"
         assert excess <= allowed, f"the guarantee allows only {allowed} requests above the rate"
