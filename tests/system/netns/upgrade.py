@@ -26,6 +26,8 @@ from whole_fleet_world import ORCHESTRATORS, TIMEOUT, fleet_of, say
 OLD_READY = {"id": "ready", "data": {"match": ready()["data"]["match"], "respond": {"body": "ready"}}}
 # The nodes of `sin` are the relays, and the upgrade page says to upgrade relays first.
 UPGRADE_ORDER = NODES["sin"] + NODES["fra"] + NODES["iad"]
+# A short run stays within the guarantee of the shared limit even if every request is admitted.
+GREEDY_REQUESTS = 120
 
 
 def set_up(fleet, users):
@@ -176,6 +178,7 @@ def main():
         use_new_features(fleet, traffic, users)
         traffic.wait_for_all_kinds()
         fleet.wait_until_all_is_well()
+        until(lambda: len(traffic.since(0, kind="greedy")) >= GREEDY_REQUESTS, "enough greedy requests", TIMEOUT)
         traffic.end()
         traffic.judge()
         assert_debtor_got_its_rate(traffic)
