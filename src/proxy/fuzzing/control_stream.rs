@@ -19,6 +19,11 @@ use crate::proxy::transport::http3::{codes, varint};
 /// Less than the flow control window, so that the client can write before the server reads.
 const INPUT_BYTES_MAX: usize = 16 << 10;
 
+/// A server forgets a closed connection after three probe timeouts (RFC 9000, section 10.2). If the
+/// process stalls for that long, the client can get a stateless reset instead of the code. That says
+/// nothing about the input, so it is sent again on a new connection.
+const ATTEMPTS_MAX: usize = 5;
+
 thread_local! {
     static ENDPOINTS: Endpoints = Endpoints::new().expect("the loopback has two free UDP ports");
 }
@@ -29,8 +34,12 @@ thread_local! {
 /// If the proxy closes the connection with another code than the model.
 pub fn check(bytes: &[u8]) -> bool {
     let bytes = &bytes[..bytes.len().min(INPUT_BYTES_MAX)];
-    let code = ENDPOINTS.with(|endpoints| endpoints.runtime.block_on(endpoints.close_code(bytes)));
-    let code = code.expect("a connection on the loopback does not fail");
+    let attempt = |endpoints: &Endpoints| {
+        let code = endpoints.runtime.block_on(endpoints.close_code(bytes));
+        code.expect("a connection on the loopback does not fail")
+    };
+    let code = (0..ATTEMPTS_MAX).find_map(|_| ENDPOINTS.with(attempt));
+    let code = code.expect("not every connection ends with a stateless reset");
     assert_eq!(code, expected_code(bytes));
     code == codes::NO_ERROR || code == codes::CLOSED_CRITICAL_STREAM
 }
@@ -93,7 +102,8 @@ impl Endpoints {
     }
 
     /// The code that the client receives; `NO_ERROR` if the proxy leaves the connection open.
-    async fn close_code(&self, bytes: &[u8]) -> Result<VarInt, Box<dyn Error>> {
+    /// Returns `None` if the client receives a stateless reset.
+    async fn close_code(&self, bytes: &[u8]) -> Result<Option<VarInt>, Box<dyn Error>> {
         let connecting = self.client.connect(self.server.local_addr()?, "localhost")?;
         let server = self.server.accept().await.ok_or("the endpoint is closed")?.await?;
         let client = connecting.await?;
@@ -105,7 +115,8 @@ impl Endpoints {
         // Only the first code is sent.
         server.close(codes::NO_ERROR, b"");
         match client.closed().await {
-            ConnectionError::ApplicationClosed(close) => Ok(close.error_code),
+            ConnectionError::ApplicationClosed(close) => Ok(Some(close.error_code)),
+            ConnectionError::Reset => Ok(None),
             other => Err(other.into()),
         }
     }
