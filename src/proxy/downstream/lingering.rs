@@ -14,7 +14,23 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 
 /// Waits for the client to close, for `timeout` at the most and `SILENCE` without a byte.
-pub(crate) async fn linger<T>(mut stream: T, timeout: Duration)
+pub(crate) async fn linger<T>(stream: T, timeout: Duration)
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    wait_for_close(stream, timeout, SILENCE).await;
+}
+
+/// Waits for an HTTP/2 client to close, for `timeout` at the most. Silence does not end the wait,
+/// because a slow reader sends its WINDOW_UPDATE frames at long intervals.
+pub(super) async fn linger_http2<T>(stream: T, timeout: Duration)
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    wait_for_close(stream, timeout, timeout).await;
+}
+
+async fn wait_for_close<T>(mut stream: T, timeout: Duration, silence: Duration)
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
@@ -22,7 +38,7 @@ where
     // Where this fails, reading fails too.
     let _ = timeout_at(end, stream.shutdown()).await;
     while Instant::now() < end {
-        let silent = (Instant::now() + SILENCE).min(end);
+        let silent = (Instant::now() + silence).min(end);
         if !matches!(timeout_at(silent, discard(&mut stream)).await, Ok(true)) {
             return;
         }
@@ -70,5 +86,13 @@ mod tests {
             assert_eq!(begun.elapsed().as_secs(), lasts, "{every} s, {times} times");
             sending.abort();
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_http2_client_gets_the_whole_time() {
+        let (near, _far) = tokio::io::duplex(64);
+        let begun = Instant::now();
+        linger_http2(near, SILENCE * 6).await;
+        assert_eq!(begun.elapsed(), SILENCE * 6);
     }
 }

@@ -26,6 +26,7 @@ mod framing;
 mod http2;
 mod http2_closed_connections;
 mod http2_limits;
+mod http2_lingering;
 mod http2_request_order;
 mod http2_stalled_uploads;
 mod http3;

@@ -26,6 +26,7 @@ use crate::proxy::downstream::client_stream::ClientStream;
 use crate::proxy::downstream::frame_guard::FrameGuard;
 use crate::proxy::downstream::http2::cork::Corkable;
 use crate::proxy::downstream::http2::keep_alive::KeepAlive;
+use crate::proxy::downstream::lingering::linger_http2;
 use crate::proxy::downstream::service::ConnectionService;
 use crate::proxy::downstream::streams::{OpenStream, Streams};
 use crate::proxy::transport::flow_control::io::FlowControlled;
@@ -37,7 +38,7 @@ use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
 /// Serves the streams of a client or another node until it closes the connection, or `drain`
 /// resolves and all streams have ended; where it resolves to false, the connection is closed at once.
 pub(in crate::proxy) async fn serve<T>(
-    stream: ClientStream<T>,
+    mut stream: ClientStream<T>,
     service: ConnectionService,
     mut drain: Pin<&mut impl Future<Output = bool>>,
 ) where
@@ -50,6 +51,7 @@ pub(in crate::proxy) async fn serve<T>(
     }
     let mut closing = false;
     let flow_control = if is_node { FlowControl::new() } else { FlowControl::of_client() };
+    stream.set_shuts_down(true);
     let transport = Corkable::new(FrameGuard::new(stream, bounds.head_transfer));
     let stream = FlowControlled::from_client(transport.clone(), flow_control.clone());
     let handshake = builder(is_node).handshake(stream);
@@ -80,10 +82,9 @@ pub(in crate::proxy) async fn serve<T>(
         serving.connection.graceful_shutdown();
     }
     let mut idle = pin!(streams.idle_for(bounds.head));
-    loop {
+    let end = loop {
         tokio::select! {
-            // Why the connection ended makes no difference.
-            () = poll_fn(|cx| serving.poll(cx)) => return,
+            end = poll_fn(|cx| serving.poll(cx)) => break end,
             () = streams.reset_flood.notified() => return,
             graceful = drain.as_mut(), if !closing => {
                 if !graceful {
@@ -96,21 +97,21 @@ pub(in crate::proxy) async fn serve<T>(
                 closing = true;
                 serving.connection.graceful_shutdown();
             }
-            () = idle.as_mut() => break,
+            () = idle.as_mut() => break serving.close_idle(CLOSE_TIMEOUT.min(bounds.head)).await,
         }
-    }
-    serving.connection.graceful_shutdown();
-    let not_closed = async {
-        let timeout = CLOSE_TIMEOUT.min(bounds.head);
-        tokio::time::sleep(timeout).await;
-        streams.idle_for(timeout).await;
     };
-    tokio::select! {
-        () = poll_fn(|cx| serving.poll(cx)) => {}
-        () = streams.reset_flood.notified() => {}
-        // The client has no request under way.
-        () = not_closed => {}
+    if let End::Graceful = end {
+        drop(serving.connection);
+        linger_http2(serving.transport, bounds.lingering).await;
     }
+}
+
+/// How a connection has ended.
+enum End {
+    /// Without an error. The last responses may still be in the socket's send buffer.
+    Graceful,
+    /// The connection is broken, or the client misbehaves or does not answer.
+    Abrupt,
 }
 
 fn builder(is_node: bool) -> Builder {
@@ -142,23 +143,41 @@ struct Serving<T> {
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
+    /// Closes an idle connection. Requests that were already on their way are still served.
+    async fn close_idle(&mut self, timeout: Duration) -> End {
+        self.connection.graceful_shutdown();
+        let streams = self.streams.clone();
+        let not_closed = async {
+            tokio::time::sleep(timeout).await;
+            streams.idle_for(timeout).await;
+        };
+        tokio::select! {
+            end = poll_fn(|cx| self.poll(cx)) => end,
+            () = streams.reset_flood.notified() => End::Abrupt,
+            // The client has no request under way.
+            () = not_closed => End::Abrupt,
+        }
+    }
+
     /// Drives the connection and begins to serve its streams; ready once it has ended.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.transport.cork();
         let ended = self.poll_streams(cx);
         match self.transport.poll_uncork(cx) {
-            Poll::Ready(Err(_)) => Poll::Ready(()),
+            Poll::Ready(Err(_)) => Poll::Ready(End::Abrupt),
             _ => ended,
         }
     }
 
-    fn poll_streams(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_streams(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         loop {
             if self.keep_alive.poll(cx, self.flow_control.message_frames()).is_ready() {
-                return Poll::Ready(());
+                return Poll::Ready(End::Abrupt);
             }
-            let Some(Ok((request, respond))) = ready!(self.connection.poll_accept(cx)) else {
-                return Poll::Ready(());
+            let (request, respond) = match ready!(self.connection.poll_accept(cx)) {
+                Some(Ok(accepted)) => accepted,
+                Some(Err(_)) => return Poll::Ready(End::Abrupt),
+                None => return Poll::Ready(End::Graceful),
             };
             let open = OpenStream::new(&self.streams);
             let serving = stream::serve(&self.service, request, respond, &self.flow_control, open);
