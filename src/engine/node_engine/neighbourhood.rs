@@ -309,11 +309,14 @@ impl Neighbourhood {
         self.explore_anew(now);
     }
 
-    /// The orchestrator named nodes of the fleet. A node without neighbours begins with them.
+    /// The orchestrator named nodes of the fleet. They become candidates even if this node has
+    /// neighbours, because those may know only each other, such as the seeds of one region.
     pub(super) fn introduced(&mut self, peers: Vec<PeerAddr>, now: Moment, rng: &mut ChaCha8Rng) {
         let own = self.own.address;
         self.introduced = peers.into_iter().filter(|at| *at != own).take(INTRODUCED).collect();
-        if self.active.is_empty() && self.discovers().is_some() {
+        let is_new = |at| !self.active.contains_key(at) && !self.passive.contains_key(at);
+        let should_explore = self.active.is_empty() || self.introduced.iter().any(is_new);
+        if should_explore && self.discovers().is_some() {
             self.return_to_beginning(rng);
             self.explore_anew(now);
         }

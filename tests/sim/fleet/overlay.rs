@@ -6,7 +6,7 @@ use tradewind::engine::config::Topology;
 use tradewind::model::peer::NeighbourKind;
 
 use super::seed;
-use super::world::{Options, SECOND, World, index_of};
+use super::world::{Options, SECOND, World, address, index_of};
 
 /// Nodes that can be reached from the first over chosen neighbours, in either direction.
 fn island_of_first(world: &World) -> usize {
@@ -72,12 +72,30 @@ fn a_few_far_neighbours_hold_two_hundred_nodes_together() {
 }
 
 #[test]
+fn the_orchestrator_connects_regions_whose_nodes_have_found_each_other_first() {
+    const CITIES: usize = 3;
+    // In a large region all places are taken, so the link waits for the next far neighbour.
+    for (nodes, seconds) in [(6, 30), (30, 165)] {
+        let options = Options { nodes, cities: CITIES, ..Options::default() };
+        let mut world = World::new(options, seed(23));
+        world.nodes.iter_mut().for_each(|node| node.config.seeds = vec![address(node.city)]);
+        world.set_authority(false);
+        world.start_all();
+        world.run(SECOND * 5);
+        assert_eq!(island_of_first(&world), nodes / CITIES, "each seed knows only its region");
+        world.set_authority(true);
+        world.run(SECOND * seconds);
+        assert_eq!(island_of_first(&world), nodes);
+    }
+}
+
+#[test]
 fn a_fixed_topology_is_taken_as_given() {
     let options = Options { nodes: 6, ..Options::default() };
     let mut world = World::new(options, seed(22));
     for index in 0..6 {
-        let next = super::world::address((index + 1) % 6);
-        let last = super::world::address((index + 5) % 6);
+        let next = address((index + 1) % 6);
+        let last = address((index + 5) % 6);
         world.nodes[index].config.topology = Topology::Fixed(vec![next, last]);
     }
     world.start_all();
