@@ -1,33 +1,12 @@
 //! The largest documents within the limits are processed within a stated amount of memory, and what
 //! is beyond a limit is refused before it takes any.
 
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::harness::{Process, binary, eventually, free_ports, http, http_with, with_rules};
+use crate::harness::{RulesNode, http, http_with};
 
-/// Address space, of which a node without any rules reserves half.
-const ADDRESSES_KIB: u64 = 3 << 19;
-/// Memory that it uses at most.
+/// The limit for the node's peak resident memory.
 const MEMORY_KIB: u64 = 384 << 10;
-
-/// A node that can't have more memory.
-fn limited_node(directory: &std::path::Path) -> (std::net::SocketAddr, Process) {
-    let ports = free_ports(2);
-    let rules = directory.join("rules.yaml");
-    std::fs::write(&rules, "id: first\ndata: { respond: {} }\n").unwrap();
-    let data = directory.join("data");
-    let more = ["--traffic-threads", "1"];
-    let arguments = with_rules("n1", (ports[0], ports[1]), &data, &rules, &more);
-    let mut command = Command::new("sh");
-    let script = format!("ulimit -v {ADDRESSES_KIB} && exec \"$0\" \"$@\"");
-    command.args(["-c", &script]).arg(binary().get_program()).args(arguments).stdin(Stdio::null());
-    let process = Process::of(command);
-    eventually(Duration::from_secs(20), "the node is ready", || {
-        http(ports[1], "GET", "/readyz", None).filter(|answer| answer.status == 200)
-    });
-    (ports[1], process)
-}
 
 /// A body of rules with so many values in each, `{}` being one.
 fn rules(count: usize, values: usize) -> String {
@@ -39,8 +18,9 @@ fn rules(count: usize, values: usize) -> String {
 
 #[test]
 fn the_largest_documents_take_no_more_memory_than_stated() {
-    let directory = tempfile::tempdir().unwrap();
-    let (peer, node) = limited_node(directory.path());
+    let first = "id: first\ndata: { respond: {} }\n";
+    let node = RulesNode::serving("n1", first, Duration::from_secs(20));
+    let peer = node.peer;
     let path = "/v1/configuration?dry_run=true";
     let post = |body: &str| http(peer, "POST", path, Some(body)).unwrap();
     // A limit on a whole document has no pointer.
@@ -63,8 +43,6 @@ fn the_largest_documents_take_no_more_memory_than_stated() {
     let long = http_with(peer, "POST", path, &declared, None).unwrap();
     assert_eq!((long.status, long.json()["code"].as_str()), (413, Some("too_large")));
     assert_eq!(post(r#"{"a": {"data": {"respond": {}}}}"#).status, 200, "the node goes on");
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.id())).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    let peak: u64 = peak.trim().trim_end_matches(" kB").parse().unwrap();
+    let peak = node.process.peak_resident_kib();
     assert!(peak < MEMORY_KIB, "{peak} KiB");
 }

@@ -46,9 +46,19 @@ impl Process {
 
     /// What it holds of memory.
     pub fn resident_kib(&self) -> u64 {
+        self.status_kib("VmRSS:")
+    }
+
+    /// Its peak resident memory. A limit on address space (`ulimit -v`) is no substitute, because
+    /// glibc reserves 64 MiB for each thread and the number of threads varies.
+    pub fn peak_resident_kib(&self) -> u64 {
+        self.status_kib("VmHWM:")
+    }
+
+    fn status_kib(&self, field: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()));
         let status = status.expect("Linux says");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix(field));
         let number = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
         number.expect("a number of KiB")
     }
@@ -270,7 +280,7 @@ pub struct RulesNode {
     /// The file, which it watches.
     pub rules: PathBuf,
     _directory: tempfile::TempDir,
-    process: Process,
+    pub process: Process,
 }
 
 impl RulesNode {

@@ -1,15 +1,14 @@
-//! A rule with very many regular expressions leaves a node alive that has little memory, also after
-//! a restart, when the rule comes from disk.
+//! A rule with very many regular expressions takes little memory, also after a restart, when the
+//! rule comes from disk.
 
 use std::fmt::Write;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::harness::{Process, eventually, free_ports, http, with_rules};
 
-/// KiB of address space. A node with one rule takes 670,000, threads and reserves included; one
-/// that compiled these expressions for Unicode took 1,280,000.
-const ADDRESS_SPACE: usize = 900_000;
+/// How much the node's peak memory may grow. The rule takes about 22 MiB, and more than 500 MiB if
+/// its expressions are compiled for Unicode.
+const MAX_GROWTH_KIB: u64 = 128 << 10;
 
 #[test]
 fn a_rule_of_a_thousand_expressions_fits_into_little_memory() {
@@ -20,13 +19,6 @@ fn a_rule_of_a_thousand_expressions_fits_into_little_memory() {
     let (traffic, peer) = (ports[0], ports[1]);
     let data = directory.path().join("data");
     let arguments = with_rules("a", (traffic, peer), &data, &file, &["--traffic-threads", "1"]);
-    let start = || {
-        let mut shell = Command::new("sh");
-        let script = format!("ulimit -v {ADDRESS_SPACE} && exec \"$0\" \"$@\"");
-        shell.args(["-c", &script, env!("CARGO_BIN_EXE_tradewind")]).args(&arguments);
-        shell.stdin(Stdio::null());
-        Process::of(shell)
-    };
     let serves = |path: &str, body: &str| {
         eventually(Duration::from_secs(60), body, || {
             http(traffic, "GET", path, None).filter(|answer| answer.body == body).map(|_| ())
@@ -41,8 +33,13 @@ fn a_rule_of_a_thousand_expressions_fits_into_little_memory() {
         format!(r#"{{"data":{{"match":{{"any":[{paths}]}},"respond":{{"body":"many"}}}}}}"#)
     };
 
-    let node = start();
+    let node = Process::start(&arguments);
     serves("/", "one");
+    let baseline = node.peak_resident_kib();
+    let assert_little_memory = |node: &Process| {
+        let peak = node.peak_resident_kib();
+        assert!(peak < baseline + MAX_GROWTH_KIB, "from {baseline} KiB to {peak} KiB");
+    };
     let post = |body: &str| http(peer, "POST", "/v1/configuration/many", Some(body)).unwrap();
     let taken = post(&rule(r"\\w"));
     assert!((200..300).contains(&taken.status), "{taken:?}");
@@ -52,8 +49,10 @@ fn a_rule_of_a_thousand_expressions_fits_into_little_memory() {
     assert_eq!(refused.status, 422, "{refused:?}");
     assert!(refused.body.contains("MiB once compiled"), "{refused:?}");
     serves("/abcdefghi/999", "many");
+    assert_little_memory(&node);
     assert_eq!(node.terminate(), Some(0));
 
-    let _node = start();
+    let node = Process::start(&arguments);
     serves("/abcdefghi/999", "many");
+    assert_little_memory(&node);
 }
