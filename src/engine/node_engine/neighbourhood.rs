@@ -246,9 +246,7 @@ impl Neighbourhood {
         self.measured(from, rtt, now);
         let mut fresh = 0;
         for card in list.into_iter().take(limits::NEIGHBOUR_LIST) {
-            let known = card.address == self.own.address
-                || self.active.contains_key(&card.address)
-                || self.passive.contains_key(&card.address);
+            let known = card.address == self.own.address || self.knows(&card.address);
             if known || !self.unverified.may_learn(from, card.address, now) {
                 continue;
             }
@@ -302,11 +300,16 @@ impl Neighbourhood {
             return;
         }
         for seed in self.seeds.clone() {
-            if !self.active.contains_key(&seed) && !self.passive.contains_key(&seed) {
+            if !self.knows(&seed) {
                 self.remember(Candidate::new(PeerCard::unknown(seed)), rng);
             }
         }
         self.explore_anew(now);
+    }
+
+    /// Whether the address is that of a neighbour or a candidate.
+    fn knows(&self, address: &PeerAddr) -> bool {
+        self.active.contains_key(address) || self.passive.contains_key(address)
     }
 
     /// The orchestrator named nodes of the fleet. They become candidates even if this node has
@@ -314,7 +317,7 @@ impl Neighbourhood {
     pub(super) fn introduced(&mut self, peers: Vec<PeerAddr>, now: Moment, rng: &mut ChaCha8Rng) {
         let own = self.own.address;
         self.introduced = peers.into_iter().filter(|at| *at != own).take(INTRODUCED).collect();
-        let is_new = |at| !self.active.contains_key(at) && !self.passive.contains_key(at);
+        let is_new = |at| !self.knows(at);
         let should_explore = self.active.is_empty() || self.introduced.iter().any(is_new);
         if should_explore && self.discovers().is_some() {
             self.return_to_beginning(rng);
@@ -331,7 +334,7 @@ impl Neighbourhood {
     /// Makes every address that this node may begin with a candidate again.
     fn return_to_beginning(&mut self, rng: &mut ChaCha8Rng) {
         for at in self.beginning() {
-            if !self.active.contains_key(&at) && !self.passive.contains_key(&at) {
+            if !self.knows(&at) {
                 self.remember(Candidate::new(PeerCard::unknown(at)), rng);
             }
         }
