@@ -19,7 +19,7 @@ use crate::node::message::{End, Message};
 use crate::node::traffic::levels_file::LevelsFile;
 use crate::proxy::listener::quic::sockets::RunningSockets;
 use crate::proxy::listener::sockets::Datagrams;
-use crate::proxy::listener::threads::ProxyHandle;
+use crate::proxy::listener::threads::{DrainCause, ProxyHandle};
 use crate::proxy::routes::sites::Routes;
 
 impl Node {
@@ -66,7 +66,9 @@ impl Node {
             }
             let proxy = proxy.lock().unwrap_or_else(PoisonError::into_inner).take();
             if let Some(proxy) = proxy {
-                proxy.drain(patience, hurry.clone()).await;
+                let cause =
+                    if *over.borrow() { DrainCause::HandOver } else { DrainCause::Shutdown };
+                proxy.drain(cause, patience, hurry.clone()).await;
             }
         };
         tokio::select! {

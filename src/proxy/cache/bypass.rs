@@ -30,6 +30,8 @@ pub(crate) enum Bypass {
     Disabled,
     /// Purges neither reach this node nor wait for it.
     Provisional,
+    /// Another process has taken over, and confirms purges that this one does not receive.
+    HandedOver,
     /// This node is a parent, and lacks a purge that the other node has applied.
     PurgesBehind,
 }
@@ -89,6 +91,7 @@ impl Bypass {
             Bypass::ConnectionAuth => "connection_auth",
             Bypass::Disabled => "disabled",
             Bypass::Provisional => "provisional",
+            Bypass::HandedOver => "handed_over",
             Bypass::PurgesBehind => "purges_behind",
         }
     }
@@ -105,6 +108,7 @@ impl Bypass {
             Bypass::ConnectionAuth => "its connection uses connection-bound authentication",
             Bypass::Disabled => "the node has no memory for the cache (`--cache-memory`)",
             Bypass::Provisional => "the node is provisional, and receives no purges",
+            Bypass::HandedOver => "another process has taken over, and receives the purges",
             Bypass::PurgesBehind => "the parent has not yet applied all purges",
         }
     }

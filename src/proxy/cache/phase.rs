@@ -57,7 +57,8 @@ pub(crate) async fn serve(
         return Box::pin(forward(cache, exchange)).await;
     };
     let bypass = Bypass::of(exchange)
-        .or_else(|| Bypass::of_node(&cache.store, exchange.worker.relaying.is_provisional()));
+        .or_else(|| Bypass::of_node(&cache.store, exchange.worker.relaying.is_provisional()))
+        .or_else(|| exchange.worker.is_handed_over.get().then_some(Bypass::HandedOver));
     if bypass != Some(Bypass::Method) {
         key::remove_ignored_query(settings, &mut exchange.outgoing);
     }

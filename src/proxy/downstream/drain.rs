@@ -13,8 +13,16 @@ use tokio::time::{Instant, sleep_until};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Serving,
-    Draining,
+    Draining(DrainCause),
     Ended,
+}
+
+/// Why the traffic threads drain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DrainCause {
+    Shutdown,
+    /// Another process serves the sockets, and only that one receives new rules and purges.
+    HandOver,
 }
 
 /// Says how long a listener goes on accepting.
@@ -82,7 +90,15 @@ pub(crate) struct DrainSignal<F> {
 
 impl DrainSignal<()> {
     pub(crate) fn new(phase: watch::Receiver<Phase>) -> DrainSignal<impl Future<Output = bool>> {
-        DrainSignal { signal: Box::pin(drained(phase.clone())), phase, is_registered: false }
+        DrainSignal::with_hand_over_grace(phase, ACCEPT_GRACE)
+    }
+
+    /// Like `new`, but the grace period has this length if the cause is a hand-over.
+    pub(crate) fn with_hand_over_grace(
+        phase: watch::Receiver<Phase>,
+        grace: Duration,
+    ) -> DrainSignal<impl Future<Output = bool>> {
+        DrainSignal { signal: Box::pin(drained(phase.clone(), grace)), phase, is_registered: false }
     }
 }
 
@@ -98,13 +114,15 @@ impl<F: Future<Output = bool>> Future for DrainSignal<F> {
     }
 }
 
-async fn drained(mut phase: watch::Receiver<Phase>) -> bool {
-    let draining = phase.wait_for(|phase| *phase != Phase::Serving).await.is_ok();
-    if draining {
-        // A request may be on its way already; its response will say that the connection closes.
-        tokio::time::sleep(ACCEPT_GRACE).await;
-    }
-    draining
+async fn drained(mut phase: watch::Receiver<Phase>, hand_over_grace: Duration) -> bool {
+    let grace = match phase.wait_for(|phase| *phase != Phase::Serving).await.as_deref() {
+        Ok(Phase::Draining(DrainCause::HandOver)) => hand_over_grace,
+        Ok(_) => ACCEPT_GRACE,
+        Err(_) => return false,
+    };
+    // A request may be on its way already; its response will say that the connection closes.
+    tokio::time::sleep(grace).await;
+    true
 }
 
 /// How long a draining node still accepts connections and requests; each response says that the

@@ -40,8 +40,8 @@ pub(crate) async fn serve<T>(stream: T, service: ConnectionService, phase: watch
 where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let mut drain = pin!(DrainSignal::new(phase));
     let bounds = &service.pipeline.worker.bounds;
+    let mut drain = pin!(DrainSignal::with_hand_over_grace(phase.clone(), bounds.hand_over_grace));
     let (check_after, lingering) = (bounds.rest.min(bounds.head), bounds.lingering);
     let mut check = Timer::new(Instant::now() + check_after);
     let mut stream = ClientStream::new(stream, service.client.activity.clone());
@@ -50,6 +50,7 @@ where
         let serving = serve_requests(stream, &service, drain.as_mut(), &mut check, &mut state);
         let resumed = match Box::pin(serving).await {
             Next::Http2(stream) => {
+                let drain = pin!(DrainSignal::new(phase));
                 return Box::pin(http2::serve(stream, service, drain)).await;
             }
             Next::Idle(stream) => wait_idle(stream, &service, drain.as_mut(), &mut check).await,

@@ -39,6 +39,10 @@ pub(crate) struct Bounds {
     /// While a `ready` rule reports a drain, each connection ends at a random moment within this time,
     /// so that its clients do not all arrive at the next region together.
     pub(crate) drain_spread: Duration,
+    /// How long an idle HTTP/1.1 connection stays open for one more request after a hand-over. Only a
+    /// response can announce the close, and a request that crosses an unannounced one is lost. It is
+    /// short because the old process no longer receives rule changes.
+    pub(crate) hand_over_grace: Duration,
 }
 
 /// Longer than the minute for which many load balancers keep a connection: the side that sends
@@ -65,6 +69,7 @@ impl Default for Bounds {
             lingering: Duration::from_secs(30),
             asked: (Duration::from_secs(30), Duration::from_secs(20)),
             drain_spread: Duration::from_secs(60),
+            hand_over_grace: Duration::from_secs(5),
         }
     }
 }

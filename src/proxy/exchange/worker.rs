@@ -57,6 +57,8 @@ pub(crate) struct Worker {
     pub(crate) turn: usize,
     /// Connections close after the current response.
     pub(crate) draining: Cell<bool>,
+    /// Whether the thread has stopped accepting connections after a hand-over.
+    pub(crate) is_handed_over: Cell<bool>,
 }
 
 impl Worker {

@@ -26,7 +26,7 @@ use crate::proxy::cache::store::CacheStore;
 #[cfg(test)]
 pub(crate) use crate::proxy::downstream::drain::ACCEPT_GRACE;
 use crate::proxy::downstream::drain::AcceptGrace;
-pub(crate) use crate::proxy::downstream::drain::Phase;
+pub(crate) use crate::proxy::downstream::drain::{DrainCause, Phase};
 use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::exchange::shedding::Shedding;
 use crate::proxy::exchange::worker::Worker;
@@ -174,12 +174,17 @@ impl ProxyHandle {
 
     /// Stops accepting and waits until all connections have ended, for `patience` at the most or
     /// until `hurry` is cancelled.
-    pub(crate) async fn drain(mut self, patience: Duration, hurry: CancellationToken) {
+    pub(crate) async fn drain(
+        mut self,
+        cause: DrainCause,
+        patience: Duration,
+        hurry: CancellationToken,
+    ) {
         self.sockets.clear();
         if let Some(http3) = self.http3.take() {
             http3.steering.leave();
         }
-        self.phase.send_replace(Phase::Draining);
+        self.phase.send_replace(Phase::Draining(cause));
         let threads = std::mem::take(&mut self.threads);
         let mut joined = tokio::task::spawn_blocking(move || {
             for thread in threads {
@@ -299,6 +304,7 @@ pub(crate) fn pipeline(
         relaying: config.relaying.clone(),
         turn: rand::random_range(0..1 << 16),
         draining: Cell::new(false),
+        is_handed_over: Cell::new(false),
     });
     Rc::new(Pipeline {
         worker,
@@ -362,6 +368,8 @@ async fn accept(
             }
         }
     }
+    // This turns the cache off. During the grace period, that would send all traffic to the targets.
+    pipeline.worker.is_handed_over.set(*phase.borrow() == Phase::Draining(DrainCause::HandOver));
 }
 
 /// After a failed accept: the process may have no file descriptors left.

@@ -21,7 +21,7 @@ use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::exchange::shedding::Shedding;
 use crate::proxy::listener::quic::sockets::Http3Sockets;
 use crate::proxy::listener::sockets::{Inherited, Sockets};
-use crate::proxy::listener::threads::{ProxyConfig, ProxyHandle, Tls};
+use crate::proxy::listener::threads::{DrainCause, ProxyConfig, ProxyHandle, Tls};
 use crate::proxy::phases::acme::Challenges;
 use crate::proxy::phases::rate_limit::limiter::RateLimiter;
 use crate::proxy::routes::table::{RouteChange, RoutesState};
@@ -186,7 +186,16 @@ impl Bed {
 
     /// Lets what runs come to its end; nobody hurries it.
     pub(super) async fn drain(self, patience: Duration) {
-        self.proxy.drain(patience, CancellationToken::new()).await;
+        self.proxy.drain(DrainCause::Shutdown, patience, CancellationToken::new()).await;
+    }
+
+    /// Drains on another thread as after a hand-over. Returns once the listener is closed.
+    pub(super) fn hand_over(self) -> std::thread::JoinHandle<()> {
+        let address = self.proxy.addresses()[0];
+        let drain = self.proxy.drain(DrainCause::HandOver, PATIENCE * 3, CancellationToken::new());
+        let draining = std::thread::spawn(move || block_on(drain));
+        eventually("the listener is closed", || TcpStream::connect(address).is_err());
+        draining
     }
 
     pub(super) fn client(&self) -> TcpStream {

@@ -11,10 +11,17 @@ use tokio::sync::watch;
 use tokio::time::{Instant, advance, sleep};
 
 use super::bed::{
-    Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, silent, status,
+    Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, read_until, silent,
+    status,
 };
-use crate::proxy::downstream::drain::AcceptGrace;
-use crate::proxy::listener::threads::{ACCEPT_GRACE, Phase};
+use crate::proxy::downstream::drain::{AcceptGrace, DrainSignal};
+use crate::proxy::exchange::bounds::Bounds;
+use crate::proxy::listener::threads::{ACCEPT_GRACE, DrainCause, Phase};
+
+/// Bounds with a grace period that does not end during a test.
+pub(super) fn long_hand_over_grace() -> Bounds {
+    Bounds { hand_over_grace: PATIENCE * 10, ..Bounds::default() }
+}
 
 #[test]
 fn a_drain_lets_what_runs_end_and_says_that_it_closes() {
@@ -43,10 +50,8 @@ fn a_drain_lets_what_runs_end_and_says_that_it_closes() {
 #[test]
 fn a_drain_does_not_wait_for_idle_connections() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut idle = bed.client();
-    idle.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
-    assert!(super::bed::read_until(&mut idle, "ok").is_some());
+    let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
+    let _idle = idle_connection(&bed);
     let silent = bed.client();
     eventually("both are connected", || {
         bed.metrics.connections.load(std::sync::atomic::Ordering::Relaxed) == 2
@@ -55,6 +60,50 @@ fn a_drain_does_not_wait_for_idle_connections() {
     block_on(bed.drain(PATIENCE));
     assert!(begun.elapsed() < PATIENCE / 2);
     drop(silent);
+}
+
+fn idle_connection(bed: &Bed) -> TcpStream {
+    let mut client = bed.client();
+    client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    assert!(read_until(&mut client, "\r\n\r\nok").is_some());
+    client
+}
+
+#[test]
+fn an_idle_connection_serves_one_more_request_after_a_hand_over() {
+    let origin = Origin::start(ok);
+    let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
+    let mut client = idle_connection(&bed);
+    let draining = bed.hand_over();
+    client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    let answer = read_all(&mut client);
+    assert_eq!((status(&answer), field(&answer, "connection")), (200, Some("close")), "{answer}");
+    drop(client);
+    eventually("the drain ends with the last connection", || draining.is_finished());
+}
+
+#[test]
+fn a_connection_that_stays_idle_is_closed_after_a_hand_over() {
+    let origin = Origin::start(ok);
+    let bounds = Bounds { hand_over_grace: ACCEPT_GRACE * 2, ..Bounds::default() };
+    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let client = idle_connection(&bed);
+    let draining = bed.hand_over();
+    assert_eq!(client.peek(&mut [0]).unwrap(), 0);
+    eventually("the drain ends", || draining.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_hand_over_has_the_longer_grace_period() {
+    let longer = Bounds::default().hand_over_grace;
+    for (cause, grace) in [(DrainCause::HandOver, longer), (DrainCause::Shutdown, ACCEPT_GRACE)] {
+        let (phase, watched) = watch::channel(Phase::Serving);
+        let signal = DrainSignal::with_hand_over_grace(watched, longer);
+        let begun = Instant::now();
+        phase.send_replace(Phase::Draining(cause));
+        assert!(signal.await);
+        assert_eq!(begun.elapsed(), grace, "{cause:?}");
+    }
 }
 
 #[test]
@@ -94,7 +143,7 @@ async fn a_listener_closes_though_clients_never_stop_coming() {
     let mut accept_grace = AcceptGrace::new(watched, || leaving.set(true));
     assert_eq!(accept_grace.next(ready("client")).await, Some("client"));
     assert!(!leaving.get());
-    phase.send_replace(Phase::Draining);
+    phase.send_replace(Phase::Draining(DrainCause::Shutdown));
     assert_eq!(accept_grace.next(ready("client")).await, Some("client"));
     assert!(leaving.get(), "who comes from now on hears that the connection closes");
     advance(ACCEPT_GRACE - Duration::from_millis(1)).await;
@@ -105,7 +154,7 @@ async fn a_listener_closes_though_clients_never_stop_coming() {
 
 #[tokio::test(start_paused = true)]
 async fn a_listener_closes_though_nobody_comes() {
-    for told in [Some(Phase::Draining), Some(Phase::Ended), None] {
+    for told in [Some(Phase::Draining(DrainCause::Shutdown)), Some(Phase::Ended), None] {
         let (phase, watched) = watch::channel(Phase::Serving);
         let leaving = Cell::new(false);
         let mut accept_grace = AcceptGrace::new(watched, || leaving.set(true));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 
 use super::bed::{Bed, Origin, PATIENCE, block_on, eventually, forward, ok};
+use super::draining::long_hand_over_grace;
 use super::refused_streams::{PING, frame};
 use crate::proxy::exchange::bounds::Bounds;
 use crate::proxy::transport::http2_frames::{
@@ -97,6 +98,17 @@ fn a_download_is_complete_when_a_drain_closes_its_connection() {
     assert_eq!(metrics.connections.load(Relaxed), 1, "the node waits for the client");
     drop(client);
     eventually("the drain ends once the client has closed", || draining.is_finished());
+}
+
+#[test]
+fn a_hand_over_sends_goaway_without_the_grace_period_of_http1() {
+    let origin = Origin::start(large);
+    let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
+    let mut client = Client::get(&bed);
+    bed.hand_over();
+    client.read_until(GOAWAY);
+    client.read_rest();
+    assert_eq!(client.body_bytes, LENGTH);
 }
 
 #[test]

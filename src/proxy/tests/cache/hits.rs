@@ -4,9 +4,10 @@ use std::io::{Read, Write};
 
 use serde_json::json;
 
-use super::scripted::{CacheBed, FRESH};
+use super::scripted::{CacheBed, Client, FRESH};
 use crate::model::traffic::Requests;
-use crate::proxy::tests::bed::block_on;
+use crate::proxy::tests::bed::{Setup, block_on};
+use crate::proxy::tests::draining::long_hand_over_grace;
 use crate::proxy::tests::http2;
 
 const TAGGED: &str = "cache-control: max-age=60\r\netag: \"1\"\r\n\
@@ -43,6 +44,20 @@ fn a_client_of_http2_gets_the_entry_that_one_of_http1_has_fetched() {
         assert!(http2::whole(response.into_body()).await.unwrap().0 == page);
     });
     assert!(bed.target.is_left_alone());
+}
+
+#[test]
+fn a_late_request_after_a_hand_over_bypasses_the_cache() {
+    let setup = Setup { bounds: long_hand_over_grace(), ..Setup::default() };
+    let bed = CacheBed::set_up(&json!({}), setup);
+    let mut idle = bed.bed.client();
+    bed.miss("GET /", "", FRESH, "purged in the new process");
+    bed.hit("GET /", "");
+    bed.bed.hand_over();
+    idle.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
+    bed.target.next().respond(200, FRESH, "new");
+    let reply = Client(idle).reply();
+    assert_eq!((reply.text(), reply.cache_status()), ("new", "fwd=bypass; detail=handed_over"));
 }
 
 #[test]
