@@ -116,7 +116,10 @@ fn misses_requests(rollout: &Rollout, situation: &Situation) -> Option<String> {
             [&new.before, &old.before, &old.comparable(), &new.now]
                 .map(|of| of.requests.answered as f64);
         let expected = others * before / others_before.max(1.0);
-        let misses = new.nodes > 0 && expected >= EXPECTED && came < expected * CAME;
+        // Traffic may have risen only at the others, so it must also have fallen at these nodes.
+        let at_former_rate = before * situation.elapsed.div_duration_f64(BASELINE);
+        let has_fallen = at_former_rate >= FEW as f64 && came < at_former_rate * CAME;
+        let misses = has_fallen && expected >= EXPECTED && came < expected * CAME;
         misses.then(|| {
             format!("{rule}: {came} requests came where about {expected:.0} were expected")
         })
@@ -189,6 +192,9 @@ pub const LEAST_TIME: Duration = Duration::from_secs(5);
 pub const ABSENCE: Duration = Duration::from_secs(10);
 /// For so long the latencies from before a rollout are what can be expected.
 const REMEMBERED: Duration = Duration::from_secs(600);
+/// The time that the figures from before a rollout are taken to cover. Nodes report one to two minutes,
+/// or less if the node or the rule is new.
+const BASELINE: Duration = Duration::from_secs(60);
 /// Where fewer requests are expected, their absence says nothing.
 const EXPECTED: f64 = 200.0;
 /// The share of them that has to come.

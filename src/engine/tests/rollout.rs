@@ -345,6 +345,39 @@ fn a_version_that_matches_no_request_is_taken_back() {
 }
 
 #[test]
+fn traffic_that_rises_only_at_other_nodes_does_not_count_as_missing() {
+    // The first node gets the new version. All others had next to no requests before the rollout.
+    let run = |rate: f64, misses: bool| {
+        let mut world = World::new(7, 12, rate, GOOD);
+        world.misses = misses;
+        for node in 1..12 {
+            world.figures[node].1 = world.requests(node, 1.0, GOOD);
+        }
+        // One region, because a shift between regions also changes their combined latency.
+        world.rollout.stages = vec![Stage::Node, Stage::Region("fra".to_owned())];
+        world.rollout.begun = 1;
+        world.rollout.scope.nodes.push(member(0).node);
+        world.run()
+    };
+    for rate in [0.5, 5.0, 50.0] {
+        assert_eq!(run(rate, false), (12, None), "{rate} requests/s");
+        let (used, why) = run(rate, true);
+        assert!(used == 1 && why.unwrap().contains("0 requests came"), "{rate} requests/s");
+    }
+}
+
+#[test]
+fn missing_requests_are_noticed_with_a_baseline_of_a_few_seconds() {
+    let mut world = World::new(7, 12, 50.0, GOOD);
+    world.misses = true;
+    for node in 0..12 {
+        world.figures[node].1 = world.requests(node, 150.0, GOOD);
+    }
+    let why = "shop: 0 requests came where about 250 were expected";
+    assert_eq!(world.run(), (1, Some(why.to_owned())));
+}
+
+#[test]
 fn nodes_that_join_or_restart_during_a_rollout_do_not_change_the_verdict() {
     // Only the first nodes have figures from before the rollout. The very first gets the new version.
     let run = |with_baseline: usize, new: Quality, misses: bool| {
