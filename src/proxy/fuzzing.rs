@@ -243,7 +243,7 @@ impl Onward {
         let head = |out: &mut Vec<u8>| trying.write_head(exchange, out);
         connection.begin(head, false, announced, self.recorded.of(body));
         // An error is a body that broke off: what was sent until then is judged.
-        let _ = poll_fn(|cx| connection.poll_head(cx)).await;
+        let _ = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
     }
 
     fn judged(&self) {

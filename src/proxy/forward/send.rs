@@ -124,12 +124,9 @@ impl TargetAttempt<'_> {
         exchange: &Exchange,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
-        let polled = lease.poll_head(cx);
+        let polled = lease.poll_head_with_hints(cx, &|hints| pass_hints(exchange, hints));
         if polled.is_pending() {
             self.expect_response(lease.is_http2(), cx);
-            if let Some(hints) = lease.take_hints() {
-                pass_hints(exchange, *hints);
-            }
         }
         polled
     }

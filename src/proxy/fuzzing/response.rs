@@ -60,7 +60,7 @@ fn read(bytes: &Bytes, read_size: usize, is_head: bool) -> Option<Response> {
     connection.begin(request, is_head, BodyFraming::Nothing, Empty::<Bytes>::new());
 
     let mut context = Context::from_waker(Waker::noop());
-    let (head, _) = expect_ready(connection.poll_head(&mut context)).ok()?.into_parts();
+    let (head, _) = expect_ready(connection.poll_head(&mut context, &drop)).ok()?.into_parts();
     let mut response =
         Response { status: head.status, headers: head.headers, ..Response::default() };
     let announced_length = connection.left();

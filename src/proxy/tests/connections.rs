@@ -102,7 +102,7 @@ async fn uploading() -> (Tested, MadeUp, Giving) {
 
 /// The status of the answer, if there is one or none can come.
 async fn once(connection: &mut Tested) -> Option<Result<u16, ExchangeError>> {
-    match poll_fn(|cx| Poll::Ready(connection.poll_head(cx))).await {
+    match poll_fn(|cx| Poll::Ready(connection.poll_head(cx, &drop))).await {
         Poll::Ready(answer) => Some(answer.map(|answer| answer.status().as_u16())),
         Poll::Pending => None,
     }

@@ -19,6 +19,7 @@ mod connections;
 mod cors;
 mod dialling;
 mod draining;
+mod early_hints;
 mod explanations;
 mod filters;
 mod forwarding;

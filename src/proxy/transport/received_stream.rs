@@ -40,6 +40,16 @@ impl Interim {
         self.0.borrow_mut().push_back(response);
     }
 
+    /// Whether there is none to send.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
+    }
+
+    /// Drops an unsent 100 (Continue) once the final response is ready, so that it invites no upload.
+    pub(crate) fn cancel_continue(&self) {
+        self.0.borrow_mut().retain(|response| response.status() != StatusCode::CONTINUE);
+    }
+
     /// The next one to send.
     pub(crate) fn take(&self) -> Option<Response<()>> {
         self.0.borrow_mut().pop_front()

@@ -404,24 +404,24 @@ impl Lease {
         }
     }
 
-    /// Sends the request and waits for the response head.
+    /// Sends the request and waits for the response head. Early hints are dropped.
     pub(crate) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
-        match &mut self.carrier {
-            Carrier::Http1(connection) => connection.poll_head(cx),
-            Carrier::Http2(exchange) => exchange.poll_head(cx),
-            _ => Poll::Ready(Err(ExchangeError::Ended)),
-        }
+        self.poll_head_with_hints(cx, &drop)
     }
 
-    /// The fields of a 103 (Early Hints) that has arrived, once.
-    pub(crate) fn take_hints(&mut self) -> Option<Box<HeaderMap>> {
-        if let Carrier::Http1(connection) = &mut self.carrier {
-            connection.hints.take()
-        } else {
-            None
+    /// Like `poll_head`, but `on_hints` receives the fields of each 103 (Early Hints).
+    pub(crate) fn poll_head_with_hints(
+        &mut self,
+        cx: &mut Context<'_>,
+        on_hints: &dyn Fn(HeaderMap),
+    ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
+        match &mut self.carrier {
+            Carrier::Http1(connection) => connection.poll_head(cx, on_hints),
+            Carrier::Http2(exchange) => exchange.poll_head(cx),
+            _ => Poll::Ready(Err(ExchangeError::Ended)),
         }
     }
 

@@ -64,12 +64,16 @@ pub(super) fn serve(
         let response = {
             let mut answer = pin!(answer);
             poll_fn(|cx| {
-                if let Poll::Ready(response) = answer.as_mut().poll(cx) {
-                    return Poll::Ready(response.ok());
+                let polled = answer.as_mut().poll(cx);
+                if polled.is_ready() {
+                    interim.cancel_continue();
                 }
                 while let Some(early) = interim.take() {
                     // The final response does not depend on it.
                     let _ = respond.send_informational(early);
+                }
+                if let Poll::Ready(response) = polled {
+                    return Poll::Ready(response.ok());
                 }
                 // A reset: the client no longer waits.
                 respond.poll_reset(cx).map(|_| None)

@@ -177,26 +177,30 @@ async fn answered(
     stalled: Duration,
 ) -> Option<Response<ProxyBody>> {
     let mut answer = pin!(answer);
-    loop {
-        let early = poll_fn(|cx| {
-            if let Poll::Ready(response) = answer.as_mut().poll(cx) {
-                return Poll::Ready(Some(Err(response.ok())));
+    let mut response = None;
+    while response.is_none() {
+        let has_output = poll_fn(|cx| {
+            if let Poll::Ready(ready) = answer.as_mut().poll(cx) {
+                interim.cancel_continue();
+                response = ready.ok();
             }
-            match interim.take() {
-                Some(early) => Poll::Ready(Some(Ok(early))),
-                None => stopped.as_mut().poll(cx).map(|()| None),
+            if response.is_some() || !interim.is_empty() {
+                return Poll::Ready(true);
             }
+            stopped.as_mut().poll(cx).map(|()| false)
         });
-        let early = match early.await? {
-            Ok(early) => early,
-            Err(response) => return response,
-        };
-        let mut written = BytesMut::new();
-        write_section(Some(early.status()), early.headers(), &mut written);
-        if !to.write(&mut [written.freeze()], stalled, None).await {
+        if !has_output.await {
             return None;
         }
+        while let Some(early) = interim.take() {
+            let mut written = BytesMut::new();
+            write_section(Some(early.status()), early.headers(), &mut written);
+            if !to.write(&mut [written.freeze()], stalled, None).await {
+                return None;
+            }
+        }
     }
+    response
 }
 
 /// Sends a response; false where it did not come to its end.

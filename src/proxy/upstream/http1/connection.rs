@@ -51,8 +51,6 @@ pub(crate) struct Connection<B = RequestBody> {
     reuse_limits: ReuseLimits,
     /// The round trip to the target.
     pub(crate) round_trip: RoundTrip,
-    /// What a 103 (Early Hints) has said, until it is passed on.
-    pub(crate) hints: Option<Box<HeaderMap>>,
     pub(crate) remote: Remote,
     /// Bytes of a body to read at once.
     read_size: usize,
@@ -82,7 +80,6 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             keeps: true,
             reuse_limits: ReuseLimits::UNLIMITED,
             round_trip: RoundTrip::new(rtt),
-            hints: None,
             remote,
             read_size: READ_SIZE_MIN,
             broken: None,
@@ -156,10 +153,12 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         self.outgoing.progress()
     }
 
-    /// Sends the request and waits for the response head.
+    /// Sends the request and waits for the response head. `on_hints` receives the fields of each
+    /// 103 (Early Hints). The connection keeps none, because its next exchange is another client's.
     pub(crate) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
+        on_hints: &dyn Fn(HeaderMap),
     ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
         let sent = self.outgoing.poll(&mut self.stream, cx);
         if let Poll::Ready(Err(ExchangeError::Request)) = sent {
@@ -167,7 +166,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         }
         // A target that closes the connection may have sent a response before. It is read first: a
         // closed connection is always readable, if only for its end.
-        match (self.poll_response(cx), sent) {
+        match (self.poll_response(cx, on_hints), sent) {
             (Poll::Pending, Poll::Ready(Err(broken))) if !self.outgoing.is_partly_sent() => {
                 Poll::Ready(Err(broken))
             }
@@ -194,9 +193,10 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     fn poll_response(
         &mut self,
         cx: &mut Context<'_>,
+        on_hints: &dyn Fn(HeaderMap),
     ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
         loop {
-            if let Some(response) = self.parse_head()? {
+            if let Some(response) = self.parse_head(on_hints)? {
                 return Poll::Ready(Ok(response));
             }
             let unread = &mut self.unread;
@@ -221,7 +221,10 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     }
 
     /// Parses the response head; `None` while it is incomplete.
-    fn parse_head(&mut self) -> Result<Option<Response<HeaderPresence>>, ExchangeError> {
+    fn parse_head(
+        &mut self,
+        on_hints: &dyn Fn(HeaderMap),
+    ) -> Result<Option<Response<HeaderPresence>>, ExchangeError> {
         while !self.unread.is_empty() {
             let scanned = self.scanned.saturating_sub(HEAD_END);
             if self.scanned > 0 && !has_head_end(&self.unread[scanned..]) {
@@ -236,7 +239,9 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                 Parsed::Partial => break,
                 Parsed::TooLarge => return Err(ExchangeError::HeadTooLarge),
                 Parsed::Interim(hints) => {
-                    self.hints = hints.or(self.hints.take());
+                    if let Some(hints) = hints {
+                        on_hints(*hints);
+                    }
                     self.scanned = 0;
                     self.interim = self.interim.checked_add(1).ok_or(ExchangeError::Malformed)?;
                 }
@@ -412,11 +417,11 @@ mod tests {
             ask(&mut connection);
             let (first, second) = text.split_at(cut);
             far.write_all(first).await.unwrap();
-            let early = poll_fn(|cx| Poll::Ready(connection.poll_head(cx))).await;
+            let early = poll_fn(|cx| Poll::Ready(connection.poll_head(cx, &drop))).await;
             far.write_all(second).await.unwrap();
             let response = match early {
                 Poll::Ready(response) => response.unwrap(),
-                Poll::Pending => poll_fn(|cx| connection.poll_head(cx)).await.unwrap(),
+                Poll::Pending => poll_fn(|cx| connection.poll_head(cx, &drop)).await.unwrap(),
             };
             assert_eq!(response.headers()["x"], "1");
             assert!(!connection.is_ready(), "the answer is not whole");
@@ -433,7 +438,7 @@ mod tests {
             let (mut connection, mut far) = connected(1 << 16);
             ask(&mut connection);
             far.write_all(answer).await.unwrap();
-            poll_fn(|cx| connection.poll_head(cx)).await.unwrap();
+            poll_fn(|cx| connection.poll_head(cx, &drop)).await.unwrap();
             body(&mut connection).await.unwrap();
             assert!(connection.is_ready());
             far.write_all(unasked).await.unwrap();
@@ -446,7 +451,7 @@ mod tests {
         let (mut connection, mut far) = connected(1 << 16);
         ask(&mut connection);
         far.write_all(&[&answer[..], b"x"].concat()).await.unwrap();
-        poll_fn(|cx| connection.poll_head(cx)).await.unwrap();
+        poll_fn(|cx| connection.poll_head(cx, &drop)).await.unwrap();
         assert_eq!(body(&mut connection).await.unwrap(), b"a");
         assert!(!connection.is_ready());
     }
@@ -458,7 +463,7 @@ mod tests {
             ask(&mut connection);
             let text = format!("HTTP/1.1 204 No Content\r\nx: {}\r\n\r\n", "y".repeat(length));
             far.write_all(text.as_bytes()).await.unwrap();
-            let answered = poll_fn(|cx| connection.poll_head(cx)).await;
+            let answered = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
             assert_eq!(answered.is_ok(), good, "{length}");
         }
         let (mut connection, mut far) = connected(1 << 20);
@@ -466,7 +471,7 @@ mod tests {
         far.write_all(b"H").await.unwrap();
         far.write_all("TTP/1.1 200 OK\r\n".as_bytes()).await.unwrap();
         far.write_all("x: 1\r\n".repeat(RESPONSE_HEAD_BYTES / 6 + 1).as_bytes()).await.unwrap();
-        let endless = poll_fn(|cx| connection.poll_head(cx)).await;
+        let endless = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
         assert!(matches!(endless, Err(ExchangeError::HeadTooLarge)), "{endless:?}");
     }
 
@@ -477,7 +482,7 @@ mod tests {
             ask(&mut connection);
             far.write_all("HTTP/1.1 102 Wait\r\n\r\n".repeat(many).as_bytes()).await.unwrap();
             far.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
-            let answered = poll_fn(|cx| connection.poll_head(cx)).await;
+            let answered = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
             assert_eq!(answered.is_ok(), good, "{answered:?}");
         }
     }
@@ -508,7 +513,7 @@ mod tests {
             write.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
             got
         };
-        let (answer, got) = tokio::join!(poll_fn(|cx| connection.poll_head(cx)), target);
+        let (answer, got) = tokio::join!(poll_fn(|cx| connection.poll_head(cx, &drop)), target);
         assert_eq!(answer.unwrap().status(), 204);
         let text = "POST / HTTP/1.1\r\ntransfer-encoding: chunked\r\ntrailer: x-sum\r\n\r\n\
                     5\r\nhello\r\nd\r\n there, world\r\n0\r\nx-sum: 1\r\n\r\n";
@@ -526,18 +531,18 @@ mod tests {
         drop(far);
         let (give, source) = given();
         post(&mut connection, source);
-        let failed = poll_fn(|cx| connection.poll_head(cx)).await;
+        let failed = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
         assert!(matches!(failed, Err(ExchangeError::Ended)), "{failed:?}");
         assert!(connection.take_unsent().is_some(), "nothing was sent");
         drop(give);
         let (mut connection, mut far) = connected(1 << 10);
         post(&mut connection, BoxBody::new(Full::new(Bytes::from_static(b"money"))));
-        let early = poll_fn(|cx| Poll::Ready(connection.poll_head(cx))).await;
+        let early = poll_fn(|cx| Poll::Ready(connection.poll_head(cx, &drop))).await;
         assert!(early.is_pending());
         let mut got = vec![0; 20];
         far.read_exact(&mut got).await.unwrap();
         drop(far);
-        assert!(poll_fn(|cx| connection.poll_head(cx)).await.is_err());
+        assert!(poll_fn(|cx| connection.poll_head(cx, &drop)).await.is_err());
         assert!(connection.take_unsent().is_none(), "it was sent");
     }
 }
