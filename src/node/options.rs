@@ -197,8 +197,6 @@ impl ClusterState for State {
     }
 
     fn heard(&self) -> WallTime {
-        let (view, now) = (self.view.load(), self.clock.now());
-        let ago = view.status.staleness.map(|ago| ago + now.since(view.at));
-        ago.map_or(WallTime(0), |ago| self.clock.wall_at(now - ago))
+        self.view.load().orchestrator_last_alive(self.clock.now(), self.clock.wall())
     }
 }

@@ -8,7 +8,7 @@ use crate::engine::config::Status;
 use crate::engine::purges::logs::PurgeLogs;
 use crate::model::head::Beacon;
 use crate::model::key::KeyLink;
-use crate::model::moment::Moment;
+use crate::model::moment::{Moment, WallTime, millis};
 use crate::model::peer::Neighbour;
 
 /// The state of the engine after its last input.
@@ -51,5 +51,65 @@ impl View {
             rules_missing: None,
             summary_interval: Duration::ZERO,
         }
+    }
+
+    /// When an orchestrator is last known to have been alive; zero if none is known.
+    ///
+    /// A beacon from the disk or from a peer may be days older than its arrival. Its tick is the
+    /// signed wall time of its orchestrator, and the arrival limits the error of that clock.
+    pub(crate) fn orchestrator_last_alive(&self, now: Moment, wall: WallTime) -> WallTime {
+        let (Some(beacon), Some(staleness)) = (self.beacon, self.status.staleness) else {
+            return WallTime(0);
+        };
+        let arrival = wall.0.saturating_sub(millis(staleness + now.since(self.at)));
+        WallTime(beacon.tick.min(arrival))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::config::{EngineConfig, Pace, StoredState, Topology};
+    use crate::model::ids::PeerAddr;
+    use crate::wire::samples;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    /// A node that has just started, with a beacon of this day on its disk.
+    fn restarted(day: Option<u64>) -> View {
+        let key = samples::key(1);
+        let config = EngineConfig {
+            node: samples::node(),
+            region: String::new(),
+            labels: Default::default(),
+            peer_address: PeerAddr(([127, 0, 0, 1], 7500).into()),
+            traffic_addresses: Vec::new(),
+            program_version: String::new(),
+            key: samples::key(2),
+            trusted: vec![key.public()],
+            orchestrators: Vec::new(),
+            seeds: Vec::new(),
+            topology: Topology::Discover { near: 5, far: 2 },
+            pace: Pace::default(),
+        };
+        let beacon = day.map(|day| Beacon::sign(samples::head(), day * DAY_MS, &key));
+        let stored = StoredState { beacon, ..StoredState::default() };
+        View::of(&Engine::new(config, stored, 7, Moment::START), Moment::START)
+    }
+
+    #[test]
+    fn a_restart_is_no_sign_of_an_orchestrator() {
+        let alive =
+            |day| restarted(day).orchestrator_last_alive(Moment::START, WallTime(108 * DAY_MS));
+        assert_eq!(alive(Some(100)), WallTime(100 * DAY_MS));
+        assert_eq!(alive(Some(108)), WallTime(108 * DAY_MS), "a recent beacon is one");
+        assert_eq!(alive(None), WallTime(0));
+    }
+
+    #[test]
+    fn a_beacon_from_a_fast_clock_is_dated_by_its_arrival() {
+        let now = Moment::START + Duration::from_millis(8 * DAY_MS);
+        let alive = restarted(Some(500)).orchestrator_last_alive(now, WallTime(108 * DAY_MS));
+        assert_eq!(alive, WallTime(100 * DAY_MS));
     }
 }
