@@ -1,5 +1,5 @@
-//! Compiles `proto/` with protox, so that building needs no system protoc, and puts the settings of
-//! jemalloc and the commit into the binary.
+//! Puts the settings of jemalloc and the commit into the binary. `proto/build.rs` generates the
+//! protobuf code.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -7,10 +7,7 @@ use std::process::Command;
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
-    println!("cargo:rerun-if-changed=proto");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    compile_protos(&out)?;
-    compile_others()?;
     compile_malloc_conf(&out)?;
     name_release()
 }
@@ -48,34 +45,12 @@ fn checked_out_commit() -> Option<String> {
     let commit = git(&["describe", "--always", "--abbrev=8", "--exclude=*", "--dirty=.modified"])?;
     let moves_of_head = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     // Cargo would run this script in every build if it watched a file that does not exist.
-    for watched in ["src", &moves_of_head].into_iter().filter(|path| Path::new(path).exists()) {
+    for watched in
+        ["src", "proto", &moves_of_head].into_iter().filter(|path| Path::new(path).exists())
+    {
         println!("cargo:rerun-if-changed={watched}");
     }
     Some(commit)
-}
-
-fn compile_protos(out: &Path) -> Result<(), Box<dyn Error>> {
-    let mut files: Vec<PathBuf> = std::fs::read_dir("proto/tradewind/v1")?
-        .map(|entry| entry.map(|entry| entry.path()))
-        .collect::<Result<_, _>>()?;
-    files.sort();
-    let descriptors = protox::compile(&files, ["proto"])?;
-    std::fs::write(
-        out.join("tradewind_descriptors.bin"),
-        prost::Message::encode_to_vec(&descriptors),
-    )?;
-    tonic_prost_build::configure().btree_map(".").bytes(".").compile_fds(descriptors)?;
-    Ok(())
-}
-
-/// The parts of the APIs of etcd and of OpenTelemetry's collectors that are used.
-fn compile_others() -> Result<(), Box<dyn Error>> {
-    for (file, folder) in [("etcd.proto", "proto/etcd"), ("trace.proto", "proto/opentelemetry")] {
-        let descriptors = protox::compile([file], [folder])?;
-        let client = tonic_prost_build::configure().bytes(".").build_server(false);
-        client.compile_fds(descriptors)?;
-    }
-    Ok(())
 }
 
 /// jemalloc reads its settings from a variable that a program may define. As an object of its own

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use clap::Args;
+use tradewind_orchestrator::AcmeSettings;
+use tradewind_platform::http_client::dialer::Dialer;
 
 use crate::console::failure::Failure;
-use crate::http_client::dialer::Dialer;
-use crate::orchestrator::AcmeSettings;
 
 #[derive(Debug, Args)]
 pub(crate) struct AcmeArguments {

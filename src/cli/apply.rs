@@ -3,6 +3,11 @@
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderName, Method};
 use serde_json::{Map, Value, json};
+use tradewind_control::wire::rules::readiness::check_health_checks;
+use tradewind_model::plural::plural;
+use tradewind_model::rule::Action;
+use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 
 use super::arguments::ApplyArguments;
 use super::commit::{Options, Wait, commit};
@@ -15,11 +20,6 @@ use crate::console::confirm::confirm;
 use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
-use crate::model::plural::plural;
-use crate::model::rule::Action;
-use crate::schema::quantity::parse_duration;
-use crate::wire::rules::document::{ParsedRule, rule_data_to_json};
-use crate::wire::rules::readiness::check_health_checks;
 
 /// `tradewind validate PATH…`.
 pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {

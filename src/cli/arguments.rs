@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use tradewind_orchestrator::RolloutSetting;
 
 use super::acme::AcmeArguments;
 use super::author::{NoteArguments, WriteArguments};
@@ -31,8 +32,7 @@ use super::traces::TraceArguments;
 use super::values::{advertised, listener};
 use crate::lab::bench::command::BenchCommand;
 use crate::lab::demo::arguments::DemoArguments;
-use crate::model::release::RELEASE;
-use crate::orchestrator::RolloutSetting;
+use crate::program::RELEASE;
 
 /// A global, distributed HTTP proxy that keeps working when its control plane is gone.
 #[derive(Debug, Parser)]

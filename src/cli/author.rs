@@ -2,9 +2,8 @@
 
 use clap::Args;
 use http::HeaderName;
-
-use crate::model::commit_note::CommitNote;
-use crate::wire::commit_note::note_headers;
+use tradewind_control::wire::commit_note::note_headers;
+use tradewind_model::commit_note::CommitNote;
 
 /// For commands that write rules.
 #[derive(Clone, Debug, Args)]

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_model::certificate::Challenge;
+use tradewind_rules::schema::quantity::parse_duration;
 
 use super::connection::FleetArguments;
 use super::uploads::{self, PutArguments, RemoveArguments};
 use crate::console::client::{CertificateList, CertificateRow, Client};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
-use crate::model::certificate::Challenge;
-use crate::schema::quantity::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {

@@ -4,6 +4,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_platform::identity::grant;
+use tradewind_platform::identity::grant::{BadToken, Grant};
+use tradewind_platform::identity::group_token::JoinToken;
 
 use super::connection::{FleetArguments, HERE, ORCHESTRATOR};
 use super::values::entries;
@@ -13,8 +16,6 @@ use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::token;
-use crate::identity::grant::{self, BadToken, Grant};
-use crate::identity::group_token::JoinToken;
 
 #[derive(Debug, Args)]
 pub(crate) struct LoginArguments {

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use tradewind_model::plural::plural;
 
 use super::rollout_progress;
 use crate::console::client::{Applied, Client, Propagation, Staging, Started, Write};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::propagation_text;
-use crate::model::plural::plural;
 
 /// How a commit is made and shown.
 pub(super) struct Options {

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use tokio::net::TcpStream;
+use tradewind_model::ids::NodeId;
+use tradewind_platform::identity::grant::Grant;
 
 use super::completion;
 use super::values::entries;
@@ -16,8 +18,6 @@ use crate::console::credential::{Credential, local_operator};
 use crate::console::failure::Failure;
 use crate::console::http::{Http, check_url};
 use crate::console::output::Format;
-use crate::identity::grant::Grant;
-use crate::model::ids::NodeId;
 
 /// For commands that talk to an orchestrator only.
 #[derive(Clone, Debug, Args)]

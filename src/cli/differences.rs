@@ -5,6 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::plural::plural;
+use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
+use tradewind_rules::wire::secrets::{hide_json, is_hidden};
+use tradewind_rules::wire::yaml::to_yaml;
 
 use super::arguments::DiffArguments;
 use super::connection::ClientArguments;
@@ -14,13 +21,6 @@ use crate::console::client::{Client, Write};
 use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::plural::plural;
-use crate::model::readiness::is_drain_rule_id;
-use crate::wire::rules::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
-use crate::wire::rules::secrets::{hide_json, is_hidden};
-use crate::wire::rules::yaml::to_yaml;
 
 /// Which rules are deleted because no file has them.
 #[derive(Debug, Args)]

@@ -9,6 +9,10 @@ use std::time::Duration;
 
 use http::Method;
 use serde_json::{Value, json};
+use tradewind_control::wire::rules::readiness;
+use tradewind_model::ids::RuleId;
+use tradewind_model::readiness::{READINESS_FORMAT, drain_rule_id};
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use self::regions::Regions;
 use super::apply::print_written;
@@ -20,10 +24,6 @@ use crate::console::client::{Client, Fleet, Write};
 use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{Format, say};
-use crate::model::ids::RuleId;
-use crate::model::readiness::{READINESS_FORMAT, drain_rule_id};
-use crate::wire::rules::document::rule_data_from_json;
-use crate::wire::rules::readiness;
 
 /// How long to wait until all nodes have the rule in force.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);

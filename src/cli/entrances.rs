@@ -1,8 +1,7 @@
 //! The flags of `import` and `sync` that say which entrances of another proxy this fleet serves.
 
 use clap::Args;
-
-use crate::import::choices::Choices;
+use tradewind_import::choices::Choices;
 
 #[derive(Debug, Args)]
 pub(crate) struct TraefikEntrances {

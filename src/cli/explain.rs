@@ -3,6 +3,8 @@
 //! The node words the verdict and the steps, so that the dashboard shows the same text.
 
 use serde_json::Value;
+use tradewind_model::plural::plural;
+use tradewind_model::relay_problem::RelayName;
 
 use super::arguments::ExplainArguments;
 use super::inspect::{encode, list, word};
@@ -10,8 +12,6 @@ use super::pools;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
-use crate::model::plural::plural;
-use crate::model::relay_problem::RelayName;
 
 /// How many rules that do not match, or that the node rejects, are named.
 const MAX_NAMED: usize = 5;

@@ -1,6 +1,8 @@
 //! `status`, `propagation` and `check`: the fleet as the orchestrator sees it.
 
 use serde_json::json;
+use tradewind_model::plural::plural;
+use tradewind_rules::wire::yaml::to_yaml;
 
 use super::arguments::StatusArguments;
 use super::connection::{ClientArguments, FleetArguments};
@@ -10,8 +12,6 @@ use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::{ago, propagation_text};
-use crate::model::plural::plural;
-use crate::wire::rules::yaml::to_yaml;
 
 /// `tradewind status`.
 pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {

@@ -1,13 +1,13 @@
 //! Groups of nodes in the commands: their table in `status`, `forget --group` and `revoke --group`.
 
 use serde_json::json;
+use tradewind_model::plural::plural;
 
 use super::connection::FleetArguments;
 use super::uploads::exposure_warning;
 use crate::console::client::{Client, ForgottenGroup, GroupRow, RevokedGroup};
 use crate::console::failure::Failure;
 use crate::console::output;
-use crate::model::plural::plural;
 
 /// A line for each group.
 pub(super) fn table(groups: &[GroupRow]) -> String {

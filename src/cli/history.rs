@@ -2,6 +2,10 @@
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::wire::protection::is_site;
+use tradewind_rules::wire::rollout_proto::rollout_json;
 
 use super::author::WriteArguments;
 use super::commit::print_applied;
@@ -12,10 +16,6 @@ use crate::console::client::{Changed, Client, RuleChange, Stored, Write};
 use crate::console::confirm::{ask, can_ask};
 use crate::console::failure::Failure;
 use crate::console::output;
-use crate::model::ids::RuleId;
-use crate::wire::rules::document::rule_data_to_json;
-use crate::wire::rules::protection::is_site;
-use crate::wire::rules::rollout_proto::rollout_json;
 
 /// `tradewind rule history RULE`.
 pub(super) async fn show(id: &str, client: &FleetArguments) -> Result<(), Failure> {
@@ -245,9 +245,10 @@ const NAMED: usize = 3;
 mod tests {
     use std::time::Duration;
 
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::rollout::{Rollout, Scope, Unclear};
+
     use super::*;
-    use crate::model::moment::WallTime;
-    use crate::model::rollout::{Rollout, Scope, Unclear};
 
     fn stored(version: u64, data: Option<&'static str>, kind: &str) -> Stored {
         Stored {

@@ -6,6 +6,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
+use tradewind_model::group::GroupName;
+use tradewind_model::ids::NodeId;
+use tradewind_model::plural::plural;
+use tradewind_model::readiness::DRAIN_PREFIX;
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::identity::group_token::JoinToken;
+use tradewind_platform::storage::private_file;
+use tradewind_rules::schema::quantity::parse_duration;
 
 use super::connection::FleetArguments;
 use super::groups;
@@ -15,14 +23,6 @@ use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::Failure;
 use crate::console::output::{self, say};
 use crate::console::token;
-use crate::identity::grant::Grant;
-use crate::identity::group_token::JoinToken;
-use crate::model::group::GroupName;
-use crate::model::ids::NodeId;
-use crate::model::plural::plural;
-use crate::model::readiness::DRAIN_PREFIX;
-use crate::schema::quantity::parse_duration;
-use crate::storage::private_file;
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinTokenArguments {

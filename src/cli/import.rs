@@ -6,19 +6,19 @@ use std::path::Path;
 
 use clap::Args;
 use serde_json::Value;
+use tradewind_import::documents::Documents;
+use tradewind_import::host::Host;
+use tradewind_import::translation::Import;
+use tradewind_model::file_text;
+use tradewind_rules::wire::lines::problems_of_file;
+use tradewind_rules::wire::other_proxies::OtherProxy;
 
 use super::entrances::{KubernetesEntrances, TraefikEntrances};
 use super::rule_files::of_other_proxy;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
-use crate::import::documents::Documents;
-use crate::import::host::Host;
-use crate::import::translation::Import;
 use crate::sync::disk::{Disk, files_below};
-use crate::wire::file_text;
-use crate::wire::rules::lines::problems_of_file;
-use crate::wire::rules::other_proxies::OtherProxy;
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {

@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
+use tradewind_node::join_token::TokenSource;
+use tradewind_node::joining::admission;
+use tradewind_node::joining::admission::{Admission, JoinFlags};
+use tradewind_node::joining::error::JoinError;
+
 use super::node_arguments::NodeArguments;
 use super::values::entries;
 use crate::console::failure::Failure;
 use crate::console::runtime::wait_for;
-use crate::node::join_token::TokenSource;
-use crate::node::joining::admission::{self, Admission, JoinFlags};
-use crate::node::joining::error::JoinError;
 
 /// How the node starts; none in a cluster without a CA.
 pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, Failure> {

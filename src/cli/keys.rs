@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_orchestrator::keeping;
 
 use super::connection::FleetArguments;
 use crate::console::failure::Failure;
 use crate::console::local_data;
 use crate::console::output::{self, say};
-use crate::orchestrator::keeping;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]

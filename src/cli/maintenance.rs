@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::wire::document::{
+    rule_data_from_json, rule_data_to_json, rules_from_yaml_or_json,
+};
 
 use super::author::NoteArguments;
 use super::commit::{Options, Wait, commit};
@@ -15,10 +19,6 @@ use super::values;
 use crate::console::client::{Client, Stored, Write};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
-use crate::schema::quantity::parse_duration;
-use crate::wire::rules::document::{
-    rule_data_from_json, rule_data_to_json, rules_from_yaml_or_json,
-};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MaintenanceCommand {
@@ -243,8 +243,9 @@ const ID_BYTES: usize = 128;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::ids::RuleId;
+
     use super::*;
-    use crate::model::ids::RuleId;
 
     #[test]
     fn every_host_has_a_rule_id_of_its_own() {

@@ -64,14 +64,14 @@ mod uploads;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use arguments::{Arguments, Command};
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::wait_for;
 use crate::lab::{bench, demo};
-use crate::model::release::RELEASE;
-use arguments::{Arguments, Command};
+use crate::program::RELEASE;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tradewind_engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::outline::OutlineReader;
+use tradewind_model::plural::plural;
+use tradewind_routing::shadowing::Shadowing;
+use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
+use tradewind_rules::wire::protection::StoredRules;
 
 use crate::console::client::Client;
 use crate::console::failure::Failure;
-use crate::engine::protection::outline::OutlineReader;
-use crate::engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::plural::plural;
-use crate::routing::shadowing::Shadowing;
-use crate::wire::rules::document::{ParsedRule, decode_rule_data};
-use crate::wire::rules::protection::StoredRules;
 
 /// A rule that is in force: its data, and when it began to live, where that is known.
 pub(super) type Held<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);

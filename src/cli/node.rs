@@ -9,6 +9,25 @@ use std::time::Duration;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+use tradewind_control::port::background;
+use tradewind_engine::config::Pace;
+use tradewind_model::ids::{NodeId, PeerAddr};
+use tradewind_model::key::PublicKey;
+use tradewind_model::{file_text, limits};
+use tradewind_node::joined::Joined;
+use tradewind_node::joining::admission::Admission;
+use tradewind_node::joining::error::JoinError;
+use tradewind_node::joining::waiting;
+use tradewind_node::lifecycle::hand_over;
+use tradewind_node::lifecycle::hand_over::{HandoverSocket, OldProcess, TakeError};
+use tradewind_node::{Node, NodeError, NodeOptions, machine, rules_file};
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::net::sockets::{Inherited, all_interfaces};
+use tradewind_platform::telemetry::access_log::AccessLog;
+use tradewind_platform::telemetry::{logs, service};
+use tradewind_platform::tls::store::Certificates;
+use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::wire::schema::can_name_region;
 
 use super::joining;
 use super::node_arguments::NodeArguments;
@@ -17,26 +36,8 @@ use super::values::entries;
 use crate::console::failure::Failure;
 use crate::console::runtime::{Command, Signals, control_runtime};
 use crate::console::token;
-use crate::control_port::background;
-use crate::engine::config::Pace;
-use crate::identity::name::Identity;
 use crate::lab::distances::Distances;
-use crate::model::ids::{NodeId, PeerAddr};
-use crate::model::key::PublicKey;
-use crate::model::limits;
-use crate::node::joined::Joined;
-use crate::node::joining::admission::Admission;
-use crate::node::joining::error::JoinError;
-use crate::node::joining::waiting;
-use crate::node::lifecycle::hand_over::{self, HandoverSocket, OldProcess, TakeError};
-use crate::node::{Node, NodeError, NodeOptions, machine, rules_file};
-use crate::proxy::listener::sockets::{Inherited, all_interfaces};
-use crate::schema::quantity::parse_duration;
-use crate::telemetry::access_log::AccessLog;
-use crate::telemetry::{logs, service};
-use crate::tls::store::Certificates;
-use crate::wire::file_text;
-use crate::wire::rules::schema::can_name_region;
+use crate::program::RELEASE;
 
 /// `tradewind node`.
 pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
@@ -284,6 +285,7 @@ pub(super) fn node_options(
     }
     let simulated_delay = distances.map(|it| it.delays_from(region.clone()));
     Ok(NodeOptions {
+        release: RELEASE,
         id,
         region,
         labels,

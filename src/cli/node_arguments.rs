@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use tradewind_node::PeerAuth;
 
 use super::traffic::TrafficArguments;
 use super::values::listener;
-use crate::node::PeerAuth;
 
 #[derive(Debug, Args)]
 pub(crate) struct NodeArguments {

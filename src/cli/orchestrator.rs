@@ -3,17 +3,17 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use tradewind_orchestrator::{Orchestrator, OrchestratorOptions, keeping};
+use tradewind_platform::net::sockets::{Inherited, all_interfaces};
+use tradewind_platform::telemetry::{logs, service};
+
 use super::arguments::{OrchestratorArguments, OrchestratorCommand};
 use super::recovery;
 use crate::console::failure::Failure;
-use crate::console::local_data;
 use crate::console::output::say;
 use crate::console::runtime::{Signals, run_control, wait_for};
-use crate::console::token;
-use crate::orchestrator::keeping;
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::proxy::listener::sockets::{Inherited, all_interfaces};
-use crate::telemetry::{logs, service};
+use crate::console::{local_data, token};
+use crate::program::local_orchestrator;
 
 /// `tradewind orchestrator`.
 pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
@@ -46,7 +46,6 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
         let options = OrchestratorOptions {
             grpc_listen,
             http_listen,
-            data: arguments.data,
             keys: arguments.keys,
             cluster: arguments.cluster,
             token,
@@ -57,6 +56,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
             advertise: arguments.advertise.clone(),
             rollouts: arguments.rollouts,
             acme,
+            ..local_orchestrator(arguments.data)
         };
         let running = tokio::select! {
             started = Orchestrator::start_with(options, inherited) => started,

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::pool::{PoolEntry, UsedPools};
+use tradewind_model::rule::{Action, Rule};
+use tradewind_routing::pools::Pools;
+use tradewind_rules::wire::pools::{pool, pool_targets_json};
 
 use super::inspect::{list, word};
 use crate::console::client::Stored;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
-use crate::model::ids::RuleId;
-use crate::model::pool::{PoolEntry, UsedPools};
-use crate::model::rule::{Action, Rule};
-use crate::routing::pools::Pools;
-use crate::wire::rules::pools::{pool, pool_targets_json};
 
 /// The targets that a rule gets from its pools. For a pool rule they are those of the whole pool.
 pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<Value> {

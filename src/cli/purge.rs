@@ -3,15 +3,15 @@
 use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
+use tradewind_control::wire::purges::request::PurgeFields;
+use tradewind_model::plural::plural;
+use tradewind_rules::schema::quantity::parse_duration;
 
 use super::author::login;
 use super::connection::ClientArguments;
 use super::inspect::word;
 use crate::console::failure::Failure;
 use crate::console::output;
-use crate::model::plural::plural;
-use crate::schema::quantity::parse_duration;
-use crate::wire::purges::request::PurgeFields;
 
 /// The next step if the orchestrator does not take a purge.
 const AT_A_NODE: &str = "purge at any node instead: add --node http://HOST:7500";

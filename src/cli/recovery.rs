@@ -3,6 +3,11 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use tradewind_model::head::Position;
+use tradewind_model::plural::plural;
+use tradewind_orchestrator::keeping;
+use tradewind_orchestrator::keeping::{RecoverFailure, RecoverOptions};
+use tradewind_platform::telemetry::logs;
 
 use super::arguments::RecoverArguments;
 use super::author::WriteArguments;
@@ -13,10 +18,6 @@ use crate::console::client::{RecoverRequest, Recovery};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::token;
-use crate::model::head::Position;
-use crate::model::plural::plural;
-use crate::orchestrator::keeping::{self, RecoverFailure, RecoverOptions};
-use crate::telemetry::logs;
 
 /// `tradewind orchestrator recover`.
 pub(super) async fn run(arguments: RecoverArguments) -> Result<(), Failure> {

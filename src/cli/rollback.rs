@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_rules::wire::pools::is_pool;
 
 use super::author::WriteArguments;
 use super::commit::print_applied;
@@ -18,8 +20,6 @@ use crate::console::client::{Earlier, Stored, Write};
 use crate::console::confirm::confirm;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
-use crate::model::readiness::is_drain_rule_id;
-use crate::wire::rules::pools::is_pool;
 
 /// `tradewind rollback REVISION`.
 #[derive(Debug, Args)]

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use tradewind_model::plural::plural;
 
 use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::output::{Format, say};
-use crate::model::plural::plural;
 
 /// Polls until a rollout has ended; fails unless all nodes have the new version.
 pub(super) async fn wait(

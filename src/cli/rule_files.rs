@@ -8,19 +8,19 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tradewind_engine::protection::auth_services::auth_service_warning;
+use tradewind_model::file_text;
+use tradewind_model::ids::RuleId;
+use tradewind_model::outline::OutlineReader;
+use tradewind_model::rule::Action;
+use tradewind_rules::wire::document::{ParsedRule, rules_from_file};
+use tradewind_rules::wire::lines::problems_of_file;
+use tradewind_rules::wire::other_proxies::OtherProxy;
+use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::warnings::warnings;
 
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
-use crate::engine::protection::auth_services::auth_service_warning;
-use crate::engine::protection::outline::OutlineReader;
-use crate::model::ids::RuleId;
-use crate::model::rule::Action;
-use crate::wire::file_text;
-use crate::wire::rules::document::{ParsedRule, rules_from_file};
-use crate::wire::rules::lines::problems_of_file;
-use crate::wire::rules::other_proxies::OtherProxy;
-use crate::wire::rules::protection::StoredRules;
-use crate::wire::rules::warnings::warnings;
 
 #[derive(Debug, Args)]
 pub(crate) struct RulePaths {

@@ -5,6 +5,13 @@ use std::sync::Arc;
 
 use http::Method;
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rollout::Rollout;
+use tradewind_routing::table::{Route, Table};
+use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json, rule_to_yaml};
+use tradewind_rules::wire::pools::is_same_route;
+use tradewind_rules::wire::yaml::to_yaml;
 
 use super::apply::{condition, print_written};
 use super::arguments::{GetArguments, RuleArguments, RuleCommand};
@@ -13,20 +20,11 @@ use super::commit::print_applied;
 use super::connection::FleetArguments;
 use super::history::{self, shown};
 use super::inspect::list;
-use super::pools;
-use super::recovery;
-use super::sites;
 use super::values::rule_id;
+use super::{pools, recovery, sites};
 use crate::console::client::{Stored, Write};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::rollout::Rollout;
-use crate::routing::table::{Route, Table};
-use crate::wire::rules::document::{decode_rule_data, rule_data_to_json, rule_to_yaml};
-use crate::wire::rules::pools::is_same_route;
-use crate::wire::rules::yaml::to_yaml;
 
 /// `tradewind rule …`.
 pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {

@@ -1,8 +1,9 @@
 //! `tradewind schema`: prints the JSON Schema of rule files, for editors.
 
+use tradewind_rules::wire::json_schema::json_schema;
+
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
-use crate::wire::rules::json_schema::json_schema;
 
 /// Prints the schema to standard output.
 pub(super) fn print() -> Result<(), Failure> {

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, Command};
 use toml::{Table, Value};
+use tradewind_model::file_text;
+use tradewind_rules::schema::problems::did_you_mean;
 
 use crate::console::failure::Failure;
-use crate::schema::problems::did_you_mean;
-use crate::wire::file_text;
 
 /// The arguments, with those of the settings file after the name of the command. `is_set` reads
 /// environment variables.

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use tradewind_orchestrator::etcd::address::EtcdOptions;
+use tradewind_orchestrator::keeping;
 
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::token;
-use crate::orchestrator::etcd::address::EtcdOptions;
-use crate::orchestrator::keeping;
 
 /// How to authenticate to etcd.
 #[derive(Debug, Args)]

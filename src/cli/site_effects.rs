@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
+use tradewind_engine::protection::scope::{Scope, SiteIndex};
+use tradewind_model::ids::RuleId;
+use tradewind_model::outline::host_text;
+use tradewind_model::plural::plural;
+use tradewind_rules::wire::protection::is_site;
 
 use crate::console::output::{Format, say};
-use crate::engine::protection::outline::host_text;
-use crate::engine::protection::scope::{Scope, SiteIndex};
-use crate::model::ids::RuleId;
-use crate::model::plural::plural;
-use crate::wire::rules::protection::is_site;
-use crate::wire::rules::scope::{rule_scope, site_scope};
 
 /// How many hosts and rules of a site are named.
 const MAX_NAMED: usize = 5;

@@ -3,6 +3,13 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, HostPattern, Rule};
+use tradewind_platform::identity::hosts::covers;
+use tradewind_routing::table::{Route, Table};
+use tradewind_rules::wire::combined_settings::{Level, combined, settings_json};
+use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json};
 
 use super::inspect::word;
 use super::pools;
@@ -10,13 +17,6 @@ use crate::console::client::{Client, Stored};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
-use crate::identity::hosts::covers;
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::rule::{Action, HostPattern, Rule};
-use crate::routing::table::{Route, Table};
-use crate::wire::rules::combined_settings::{Level, combined, settings_json};
-use crate::wire::rules::document::{decode_rule_data, rule_data_to_json};
 
 /// `tradewind rule get RULE --effective`.
 pub(super) async fn show_effective(

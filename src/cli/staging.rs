@@ -1,12 +1,12 @@
 //! The flags that say how new versions take over: `--rollout`, `--stages` and others, `--now`.
 
 use clap::Args;
+use tradewind_model::rollout::Stage;
+use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::wire::rollout_proto::read_unclear;
 
 use crate::console::client::Staging;
 use crate::console::failure::Failure;
-use crate::model::rollout::Stage;
-use crate::schema::quantity::parse_duration;
-use crate::wire::rules::rollout_proto::read_unclear;
 
 /// For `apply`.
 #[derive(Debug, Args)]

@@ -4,6 +4,11 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
+use tradewind_import::choices::Choices;
+use tradewind_model::moment::WallTime;
+use tradewind_model::sync_source::HEARTBEAT_TIMEOUTS;
+use tradewind_platform::telemetry::logs;
+use tradewind_rules::schema::quantity::parse_duration;
 
 use super::author::{WriteArguments, headers};
 use super::connection::FleetArguments;
@@ -12,17 +17,12 @@ use super::sync_ingress::IngressArguments;
 use super::sync_pools::PoolArguments;
 use crate::console::failure::Failure;
 use crate::console::runtime::Signals;
-use crate::import::choices::Choices;
-use crate::model::moment::WallTime;
-use crate::model::sync_source::HEARTBEAT_TIMEOUTS;
-use crate::schema::quantity::parse_duration;
 use crate::sync::docker::daemon::Docker;
 use crate::sync::docker::files::TraefikFiles;
 use crate::sync::heartbeats::Heartbeats;
 use crate::sync::kubernetes::Kubernetes;
 use crate::sync::node_writer::NodeWriter;
 use crate::sync::prefix::{Claim, Prefix, Source};
-use crate::telemetry::logs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SyncCommand {

@@ -1,15 +1,15 @@
 //! The flags of `sync` for one service in several clusters: `--pools`, `--region`, `--via` and `--node`.
 
 use clap::Args;
+use tradewind_import::placement::Placement;
+use tradewind_model::limits::LABEL_BYTES;
+use tradewind_model::pool::PoolName;
+use tradewind_rules::schema::text;
 
 use super::connection::FleetArguments;
 use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::http::check_url;
-use crate::import::placement::Placement;
-use crate::model::limits::LABEL_BYTES;
-use crate::model::pool::PoolName;
-use crate::schema::text;
 
 #[derive(Debug, Args)]
 pub(crate) struct PoolArguments {

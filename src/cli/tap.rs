@@ -3,6 +3,7 @@
 use clap::Args;
 use serde_json::Value;
 use tokio::sync::mpsc;
+use tradewind_model::network::Network;
 
 use super::completion;
 use super::connection::ClientArguments;
@@ -10,7 +11,6 @@ use super::inspect::{encode, word};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
-use crate::model::network::Network;
 
 #[derive(Debug, Args)]
 pub(crate) struct TapArguments {

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::http_client::dialer::Dialer;
-use crate::telemetry::tracer::{Collector, TraceOptions};
+use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::telemetry::tracer::{Collector, TraceOptions};
 
 #[derive(Debug, Args)]
 pub(crate) struct TraceArguments {

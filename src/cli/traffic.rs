@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use tradewind_model::network::Network;
+use tradewind_node::{HttpsRedirect, NodeLimits, TrafficOptions};
+use tradewind_platform::tls::store::Certificates;
+use tradewind_proxy::exchange::shedding;
+use tradewind_rules::schema::quantity::{parse_duration, parse_size};
 
 use super::traces::TraceArguments;
 use super::values::{entries, listener, paths};
-use crate::model::network::Network;
-use crate::node::{HttpsRedirect, NodeLimits, TrafficOptions};
-use crate::proxy::exchange::shedding;
-use crate::schema::quantity::{parse_duration, parse_size};
-use crate::tls::store::Certificates;
 
 #[derive(Debug, Args)]
 pub(crate) struct TrafficArguments {

@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_model::certificate::MANUAL_SOURCE;
+use tradewind_model::plural::plural;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::tls::certified_key::{CertificateError, CertificateFiles, UnusableFile};
+use tradewind_platform::tls::files::certificate_files;
+use tradewind_platform::tls::upload::CertificatePair;
 
 use super::connection::FleetArguments;
 use crate::console::client::{CertificateList, UploadRow};
 use crate::console::failure::Failure;
 use crate::console::output;
-use crate::model::certificate::MANUAL_SOURCE;
-use crate::model::plural::plural;
-use crate::telemetry::clock::Clock;
-use crate::tls::certified_key::{CertificateError, CertificateFiles, UnusableFile};
-use crate::tls::files::certificate_files;
-use crate::tls::upload::CertificatePair;
 
 #[derive(Debug, Args)]
 pub(crate) struct PutArguments {

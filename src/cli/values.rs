@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::Command;
+use tradewind_model::ids::RuleId;
+use tradewind_platform::net::sockets::all_interfaces;
 
 use crate::console::failure::Failure;
-use crate::model::ids::RuleId;
-use crate::proxy::listener::sockets::all_interfaces;
 
 /// Reads the address of a listener: `ADDRESS:PORT`, `localhost:PORT`, or `:PORT` for all
 /// interfaces.

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::storage::private_file;
 
 use super::failure::Failure;
-use crate::identity::grant::Grant;
-use crate::storage::private_file;
 
 /// The file.
 #[derive(Debug, Default, Serialize, Deserialize)]

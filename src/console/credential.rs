@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use http::Uri;
 use tokio::net::TcpStream;
+use tradewind_node::net::connect::Connector;
+use tradewind_platform::identity::grant::{Grant, cluster_key_of};
+use tradewind_platform::identity::stream;
+use tradewind_platform::identity::tls::ControlTls;
 
 use super::clusters::Clusters;
 use super::failure::Failure;
 use super::{local_data, token};
-use crate::identity::grant::{Grant, cluster_key_of};
-use crate::identity::stream;
-use crate::identity::tls::ControlTls;
-use crate::node::net::connect::Connector;
 
 /// The tokens that a command may use.
 #[derive(Clone, Debug)]

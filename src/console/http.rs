@@ -7,15 +7,15 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderName, Method, Request, StatusCode};
 use http_body_util::BodyExt;
 use serde_json::Value;
+use tradewind_control::wire::problem_document::ProblemDocument;
+use tradewind_node::net::connect::Connector;
+use tradewind_platform::http_client::client::{HttpClient, Options};
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::identity::stream::OTHER_CLUSTER;
 
 use super::credential::{after_refusal, connector};
 use super::failure::Failure;
 use super::output;
-use crate::http_client::client::{HttpClient, Options};
-use crate::identity::grant::Grant;
-use crate::identity::stream::OTHER_CLUSTER;
-use crate::node::net::connect::Connector;
-use crate::wire::problem_document::ProblemDocument;
 
 /// A client of one server.
 #[derive(Clone)]

@@ -6,10 +6,10 @@ use clap::ValueEnum;
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Row, Table};
 use serde_json::Value;
+use tradewind_rules::wire::yaml::to_yaml;
 
 use super::escape::{one_line, printable};
 use super::failure::Failure;
-use crate::wire::rules::yaml::to_yaml;
 
 /// Prints a line to standard output, with control characters escaped. If the reader has closed the
 /// pipe (`… | head`), the process ends.

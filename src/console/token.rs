@@ -5,10 +5,10 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use rand::Rng;
+use tradewind_model::file_text;
 
 use super::failure::Failure;
 use super::output::say;
-use crate::wire::file_text;
 
 /// Reads the token, if a file is given.
 pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {

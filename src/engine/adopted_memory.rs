@@ -1,11 +1,10 @@
 //! Which overrides were settled lately: a second hand-in is neither adopted nor a conflict.
 
 use imbl::{OrdMap, OrdSet, Vector};
-
-use crate::model::ids::{NodeId, RuleId, Version};
-use crate::model::limits;
-use crate::model::overrides::Override;
-use crate::model::record::Body;
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::limits;
+use tradewind_model::overrides::Override;
+use tradewind_model::record::Body;
 
 /// Hashes of overrides settled lately, so that a second hand-in is not a conflict.
 #[derive(Clone, Debug, Default)]

@@ -8,18 +8,19 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::follow::{Settled, SettledOutcome};
+use tradewind_model::ids::{ClusterId, RuleId};
+use tradewind_model::ledger::Change;
+use tradewind_model::limits;
+use tradewind_model::marks::retirement_of_key;
+use tradewind_model::moment::WallTime;
+use tradewind_model::overrides::{AuthorCertificate, Override, Void};
+use tradewind_model::record::Record;
+
 use super::commits::{Commits, Filed, FiledKind};
 use super::protection::prerequisites::ready;
 use super::times::TIMES;
-use crate::model::commit_note::CommitNote;
-use crate::model::follow::{Settled, SettledOutcome};
-use crate::model::ids::{ClusterId, RuleId};
-use crate::model::ledger::Change;
-use crate::model::limits;
-use crate::model::marks::retirement_of_key;
-use crate::model::moment::WallTime;
-use crate::model::overrides::{AuthorCertificate, Override, Void};
-use crate::model::record::Record;
 
 /// What became of overrides that were handed in.
 #[derive(Clone, Debug, Default)]

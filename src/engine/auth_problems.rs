@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::login::{AuthFault, AuthProblem};
+use tradewind_model::moment::Moment;
+
 use super::fleet_traffic::FleetTraffic;
 use super::node_state::Severity;
 use super::problems::{Problem, named};
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::login::{AuthFault, AuthProblem};
-use crate::model::moment::Moment;
 
 /// One fault of one source, and the nodes that report it.
 pub(super) struct Reported<'a> {
@@ -87,8 +88,9 @@ impl Reported<'_> {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::traffic::TrafficSummary;
+
     use super::*;
-    use crate::model::traffic::TrafficSummary;
 
     #[test]
     fn one_source_at_many_nodes_is_one_problem_until_they_have_it() {

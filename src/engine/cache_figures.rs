@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use tradewind_model::cache_traffic::{CacheRequests, CacheSummary};
+use tradewind_model::ids::RuleId;
+use tradewind_model::traffic::share;
+
 use super::node_state::Severity;
 use super::problems::Problem;
-use crate::model::cache_traffic::{CacheRequests, CacheSummary};
-use crate::model::ids::RuleId;
-use crate::model::traffic::share;
 
 /// Rules that are kept for each second.
 const RULES_MAX: usize = 5_000;
@@ -131,8 +132,9 @@ impl RuleCacheSums {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::cache_traffic::RuleCacheTraffic;
+
     use super::*;
-    use crate::model::cache_traffic::RuleCacheTraffic;
 
     fn summary(hits: u64, hidden_failures: u64, misses: u64, reason: &str) -> CacheSummary {
         let by_result = [hits, hidden_failures, 0, 0, 0, misses, 0];

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_model::certificate::{FleetCertificate, ManagedName, Upload};
+use tradewind_model::expiry::{FileCertificate, is_ending};
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::rule::HostPattern;
+use tradewind_model::words;
+
 use super::fleet_traffic::FleetTraffic;
-use crate::model::certificate::{FleetCertificate, ManagedName, Upload};
-use crate::model::expiry::{FileCertificate, is_ending};
-use crate::model::ids::NodeId;
-use crate::model::moment::{Moment, WallTime};
-use crate::model::rule::HostPattern;
-use crate::model::words::words;
 
 words! {
     /// The state of the certificate for a name, the worst last.

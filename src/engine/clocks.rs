@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tradewind_model::limits;
+use tradewind_model::moment::{Moment, WallTime};
+
 use super::node_state::{Severity, span};
 use super::problems::{Problem, named};
-use crate::model::limits;
-use crate::model::moment::{Moment, WallTime};
 
 /// The last readings, by who said them.
 #[derive(Clone, Debug, Default)]

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tradewind_model::moment::Moment;
+
 use super::node_state::Severity;
 use super::problems::Problem;
-use crate::model::moment::Moment;
 
 /// What is known of them, by URL.
 #[derive(Clone, Debug, Default)]

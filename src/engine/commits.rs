@@ -8,6 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
+use tradewind_model::delta::Refusal;
+use tradewind_model::head::{Branch, Head, Position, SignedHead};
+use tradewind_model::ids::{Epoch, NodeId, RuleId, Version, WriteId};
+use tradewind_model::key::{PrivateKey, PublicKey, Signature};
+use tradewind_model::ledger::{Change, Ledger};
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::{Body, Record};
+use tradewind_model::trust::Trust;
+use tradewind_model::{limits, marks};
 
 use super::adopted_memory::{AdoptedMemory, settled_hash};
 use super::fence::Fence;
@@ -17,16 +26,6 @@ use super::unmerged::Unmerged;
 pub use super::write::{Answer, Intent, IntentResult, Outcome, Write};
 use super::write_error::{Fault, FaultKind, Faults, WriteError};
 use super::write_memory::{Remembered, WriteMemory, WritePrint};
-use crate::model::delta::Refusal;
-use crate::model::head::{Branch, Head, Position, SignedHead};
-use crate::model::ids::{Epoch, NodeId, RuleId, Version, WriteId};
-use crate::model::key::{PrivateKey, PublicKey, Signature};
-use crate::model::ledger::{Change, Ledger};
-use crate::model::limits;
-use crate::model::marks;
-use crate::model::moment::WallTime;
-use crate::model::record::{Body, Record};
-use crate::model::trust::Trust;
 
 /// The orchestrator's ledger and its memory of writes.
 #[derive(Clone, Debug)]
@@ -346,7 +345,7 @@ pub struct Decision {
 impl Default for Decision {
     fn default() -> Decision {
         let epoch = Epoch(1);
-        let position = Position { epoch, revision: crate::model::ids::Revision(0) };
+        let position = Position { epoch, revision: tradewind_model::ids::Revision(0) };
         let answer = Answer { results: Vec::new(), position };
         Decision { answer, filed: Vec::new(), repeated: false, remembered: None, forgotten: 0 }
     }

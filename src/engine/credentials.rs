@@ -43,9 +43,10 @@ pub fn peer_auth_problem(nodes: &Followers) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::follow::Hello;
+    use tradewind_model::samples::hello;
+
     use super::*;
-    use crate::engine::followers::tests::hello;
-    use crate::model::follow::Hello;
 
     #[test]
     fn signatures_are_recommended_once_every_node_accepts_them() {

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tradewind_model::expiry::Expiry;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::WallTime;
+
 use super::node_state::{Severity, span};
 use super::problems::{Problem, named};
-use crate::model::expiry::Expiry;
-use crate::model::ids::NodeId;
-use crate::model::moment::WallTime;
 
 /// The certificates that nodes report.
 pub fn certificate_problems<'a>(

@@ -3,11 +3,12 @@
 //! Only the verdicts; who raises a fence and who ends it is decided elsewhere. Invariant: only a
 //! head with a signature that counts ever fences anybody.
 
+use tradewind_model::head::{Head, Position, SignedHead};
+use tradewind_model::ids::{Epoch, NodeId, Revision};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::trust::Trust;
+
 use super::known_heads::{KnownHeads, Line};
-use crate::model::head::{Head, Position, SignedHead};
-use crate::model::ids::{Epoch, NodeId, Revision};
-use crate::model::ledger::Ledger;
-use crate::model::trust::Trust;
 
 /// Why an orchestrator takes no writes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,9 +1,9 @@
 //! One line in the history of a rule, and how it came there.
 
-use crate::model::commit_note::CommitNote;
-use crate::model::ids::NodeId;
-use crate::model::record::Record;
-use crate::model::words::words;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::NodeId;
+use tradewind_model::record::Record;
+use tradewind_model::words;
 
 /// One line in the history of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]

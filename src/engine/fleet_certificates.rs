@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use tradewind_model::certificate::{CA_UNAVAILABLE, FleetCertificate, ManagedName};
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::plural::plural;
+
 use super::node_state::{Severity, span};
 use super::problems::{Problem, named};
-use crate::model::certificate::{CA_UNAVAILABLE, FleetCertificate, ManagedName};
-use crate::model::ids::NodeId;
-use crate::model::moment::WallTime;
-use crate::model::plural::plural;
 
 /// A problem for each name without a certificate, or whose certificate is not renewed in time. `orders` says
 /// whether this orchestrator orders certificates.
@@ -164,9 +165,9 @@ fn again(state: &ManagedName, now: WallTime) -> String {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use tradewind_model::certificate::{NameOrigin, Sealed, SealingKeyId};
 
     use super::*;
-    use crate::model::certificate::{NameOrigin, Sealed, SealingKeyId};
 
     const DAY: u64 = 86_400_000;
 

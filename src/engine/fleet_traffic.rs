@@ -7,23 +7,24 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use tradewind_model::cache_traffic::CacheSize;
+use tradewind_model::expiry::{Expiry, FileCertificates};
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::latencies::Latencies;
+use tradewind_model::login::AuthProblem;
+use tradewind_model::moment::Moment;
+use tradewind_model::readiness::NotReady;
+use tradewind_model::relay_problem::RelayProblem;
+use tradewind_model::traffic::{
+    Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
+    TrafficSummary,
+};
+
 use super::cache_figures::{CacheFigures, CacheSums};
 use super::refusals::figures::{RefusalFigures, RefusalStep, RefusalSums};
 use super::refusals::history::RefusalHistory;
 use super::rollout::figures::RolloutTraffic;
 use super::times::TIMES;
-use crate::model::cache_traffic::CacheSize;
-use crate::model::expiry::{Expiry, FileCertificates};
-use crate::model::ids::{NodeId, RuleId, Version};
-use crate::model::latencies::Latencies;
-use crate::model::login::AuthProblem;
-use crate::model::moment::Moment;
-use crate::model::readiness::NotReady;
-use crate::model::relay_problem::RelayProblem;
-use crate::model::traffic::{
-    Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
-    TrafficSummary,
-};
 
 /// The traffic of all nodes that send summaries.
 #[derive(Clone, Debug, Default)]
@@ -285,7 +286,7 @@ impl FleetTraffic {
         }
         self.refusals.forget_before(second.saturating_sub(WINDOW.as_secs()), first);
         self.cache.forget_before(second.saturating_sub(WINDOW.as_secs()));
-        if self.nodes.len() >= crate::model::limits::FOLLOWERS {
+        if self.nodes.len() >= tradewind_model::limits::FOLLOWERS {
             self.nodes.retain(|_, node| now.since(node.heard) < WINDOW);
         }
     }

@@ -9,14 +9,15 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::follow::{Hello, RejectedRule, Report};
+use tradewind_model::head::Position;
+use tradewind_model::ids::{NodeId, PeerAddr, Revision};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+
 use super::propagation::Propagation;
 use super::times::TIMES;
-use crate::model::follow::{Hello, RejectedRule, Report};
-use crate::model::head::Position;
-use crate::model::ids::{NodeId, PeerAddr, Revision};
-use crate::model::ledger::Ledger;
-use crate::model::limits;
-use crate::model::moment::Moment;
 
 /// All nodes that ever said hello and were not forgotten.
 #[derive(Clone, Debug, Default)]
@@ -199,7 +200,7 @@ impl Followers {
         }
         self.streams += 1;
         let stream = StreamId(self.streams);
-        let is_same = |held: &Follower| !held.shut_down && held.hello.same_node_as(&hello);
+        let is_same = |held: &Follower| !held.shut_down && is_same_node(&held.hello, &hello);
         let is_new = !self.known.get(&hello.node).is_some_and(is_same);
         let first = || Follower::new(hello.clone());
         let follower = self.known.entry(hello.node.clone()).or_insert_with(first);
@@ -209,8 +210,8 @@ impl Followers {
         if is_open && follower.is_other_than(&hello) || follower.takeovers >= TAKEOVERS {
             follower.contested = Some(now);
         }
-        if is_open && follower.hello.addresses() != hello.addresses() {
-            follower.replaced = Some(follower.hello.addresses());
+        if is_open && addresses(&follower.hello) != addresses(&hello) {
+            follower.replaced = Some(addresses(&follower.hello));
         }
         (follower.hello, follower.stream, follower.via) = (hello, Some(stream), None);
         (follower.last_seen, follower.opened) = (Some(now), Some(now));
@@ -397,7 +398,7 @@ impl Follower {
     /// Whether this hello comes from another node of the same name: it has another key, or, where a
     /// machine was copied with its key, the addresses that this stream replaced.
     fn is_other_than(&self, hello: &Hello) -> bool {
-        self.hello.key != hello.key || self.replaced.as_ref() == Some(&hello.addresses())
+        self.hello.key != hello.key || self.replaced.as_ref() == Some(&addresses(hello))
     }
 
     /// Whether two nodes seem to go by this name: their streams replace each other.
@@ -451,22 +452,15 @@ impl Since {
     }
 }
 
-impl Hello {
-    /// Whether the node takes requests of other regions.
-    pub fn is_relay(&self) -> bool {
-        self.relay_address.parse::<SocketAddr>().is_ok()
-    }
+fn addresses(hello: &Hello) -> Addresses {
+    (hello.peer_address, hello.traffic_addresses.clone())
+}
 
-    fn addresses(&self) -> Addresses {
-        (self.peer_address, self.traffic_addresses.clone())
-    }
-
-    /// Whether it says the same about the node, whatever the node holds by now.
-    fn same_node_as(&self, other: &Hello) -> bool {
-        let stripped =
-            |hello: &Hello| Hello { head: None, link_serial: 0, beacon_tick: 0, ..hello.clone() };
-        stripped(self) == stripped(other)
-    }
+/// Whether both say the same about the node, whatever the node holds by now.
+fn is_same_node(one: &Hello, other: &Hello) -> bool {
+    let stripped =
+        |hello: &Hello| Hello { head: None, link_serial: 0, beacon_tick: 0, ..hello.clone() };
+    stripped(one) == stripped(other)
 }
 
 /// Over how long the nodes of a fleet spread their attempts to reconnect.
@@ -485,4 +479,4 @@ const TAKEOVERS: u32 = 4;
 
 #[cfg(test)]
 #[path = "tests/followers.rs"]
-pub(crate) mod tests;
+mod tests;

@@ -9,15 +9,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tradewind_model::group::{GroupMembership, GroupName, LOST_RETENTION};
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::key::PublicKey;
+use tradewind_model::moment::{Moment, WallTime};
+
 use super::expiry::{expires, expiry_problem};
 use super::followers::{Follower, Followers};
 use super::node_state::{NodeState, Observation, Severity, node_state, span};
 use super::problems::Problem;
 use super::relay_regions::names;
-use crate::model::group::{GroupMembership, GroupName, LOST_RETENTION};
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::key::PublicKey;
-use crate::model::moment::{Moment, WallTime};
 
 /// How long a group may be without nodes before that is an error. A hand-over, or the switch to another
 /// orchestrator, takes less.

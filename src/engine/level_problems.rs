@@ -3,12 +3,13 @@
 //!
 //! Pure. Cost: O(regions times targets) for each such rule with traffic.
 
+use tradewind_model::balance::RegionPreference;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Rule, Target};
+
 use super::node_state::Severity;
 use super::overview::{Overview, Rules};
 use super::problems::{Problem, named};
-use crate::model::balance::RegionPreference;
-use crate::model::ids::RuleId;
-use crate::model::rule::{Rule, Target};
 
 /// Problems that are listed.
 const MAX_LISTED: usize = 20;

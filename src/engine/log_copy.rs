@@ -3,16 +3,17 @@
 //! After etcd was restored, emptied or moved, its log and the orchestrators' copies may have gone
 //! different ways. Invariant: nothing that was acknowledged on either way is lost.
 
+use tradewind_model::delta::Refusal;
+use tradewind_model::ids::WriteId;
+use tradewind_model::key::PrivateKey;
+use tradewind_model::moment::WallTime;
+
 use super::commits::Commits;
 use super::fence::Fence;
 use super::filed::Filed;
 use super::known_heads::Line;
 use super::recovery::Offer;
 use super::write_memory::Remembered;
-use crate::model::delta::Refusal;
-use crate::model::ids::WriteId;
-use crate::model::key::PrivateKey;
-use crate::model::moment::WallTime;
 
 /// What a log takes over from a copy, besides its ledger.
 #[derive(Clone, Debug, Default)]

@@ -3,14 +3,15 @@
 //! Orchestrators that share a store agree on the order of entries and nothing else. Invariant: who
 //! has taken the same entries has the same ledger, the same answers and the same histories.
 
+use tradewind_model::delta::{Changes, Delta, Refusal};
+use tradewind_model::ids::{NodeId, WriteId};
+use tradewind_model::key::{KeyLink, PublicKey};
+
 use super::commits::Commits;
 use super::fence::Fence;
 use super::filed::{Filed, FiledKind};
 use super::known_heads::{KnownHeads, Line};
 use super::write_memory::Remembered;
-use crate::model::delta::{Changes, Delta, Refusal};
-use crate::model::ids::{NodeId, WriteId};
-use crate::model::key::{KeyLink, PublicKey};
 
 /// What one group of commits changes.
 #[derive(Clone, Debug, Default)]

@@ -9,13 +9,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::model::delta::Refusal;
-use crate::model::head::{Branch, Head, SignedHead};
-use crate::model::ids::{Epoch, Revision, RuleId, Version};
-use crate::model::ledger::{Change, Ledger};
-use crate::model::limits;
-use crate::model::moment::WallTime;
-use crate::model::record::{Body, Record};
+use tradewind_model::delta::Refusal;
+use tradewind_model::head::{Branch, Head, SignedHead};
+use tradewind_model::ids::{Epoch, Revision, RuleId, Version};
+use tradewind_model::ledger::{Change, Ledger};
+use tradewind_model::limits;
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::{Body, Record};
 
 /// What two ledgers come to: one of them, and what changes in it.
 #[derive(Clone, Debug)]

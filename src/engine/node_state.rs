@@ -5,14 +5,15 @@
 
 use std::time::Duration;
 
+use tradewind_model::follow::RejectedRule;
+use tradewind_model::group::LOST_RETENTION;
+use tradewind_model::head::Position;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::words;
+
 use super::followers::{Follower, Followers};
 use super::times::TIMES;
-use crate::model::follow::RejectedRule;
-use crate::model::group::LOST_RETENTION;
-use crate::model::head::Position;
-use crate::model::moment::Moment;
-use crate::model::rule::RULE_FORMAT;
-use crate::model::words::words;
 
 /// What a node is judged against.
 #[derive(Clone, Copy, Debug)]
@@ -221,7 +222,7 @@ fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
 }
 
 /// What to do about a rule that is rejected.
-pub(crate) fn correct(rejected: &RejectedRule, format: u32) -> String {
+pub fn correct(rejected: &RejectedRule, format: u32) -> String {
     if is_too_new(rejected, format) {
         return "update the node; until then it uses an earlier version, if it has one".to_owned();
     }

@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::latencies::Latencies;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Rule, TargetAddress};
+use tradewind_model::traffic::{Attempts, Requests, TargetCondition};
+use tradewind_model::words;
+
 use super::fleet_traffic::{FleetTraffic, RuleSums, Sums, TargetPlace};
 use super::refusals::figures::RefusalSums;
-use crate::model::ids::{NodeId, RuleId, Version};
-use crate::model::latencies::Latencies;
-use crate::model::moment::Moment;
-use crate::model::rule::{Rule, TargetAddress};
-use crate::model::traffic::{Attempts, Requests, TargetCondition};
-use crate::model::words::words;
 
 /// The rules that an overview is about, as they are in force.
 pub type Rules = BTreeMap<RuleId, (Version, Arc<Rule>)>;

@@ -8,25 +8,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::model::delta::Delta;
-use crate::model::digest::{Digest, DigestReply};
-use crate::model::follow::{Hello, RejectedRule, Report, Settled, Welcome};
-use crate::model::head::{Beacon, Position};
-use crate::model::ids::{NodeId, PeerAddr, RuleId, Version};
-use crate::model::key::KeyLink;
-use crate::model::ledger::Ledger;
-use crate::model::moment::{Moment, WallTime};
-use crate::model::overrides::Override;
-use crate::model::peer::PeerCard;
-use crate::model::purge_batch::PurgeUpdate;
-use crate::model::record::Body;
-use crate::model::writer::WriterKey;
-
-use super::purges::port::{PurgeEffect, PurgeInput};
+use tradewind_model::delta::Delta;
+use tradewind_model::digest::{Digest, DigestReply};
+use tradewind_model::follow::{Hello, RejectedRule, Report, Settled, Welcome};
+use tradewind_model::head::{Beacon, Position};
+use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
+use tradewind_model::key::KeyLink;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::overrides::Override;
+use tradewind_model::peer::PeerCard;
+use tradewind_model::purge_batch::PurgeUpdate;
+use tradewind_model::record::Body;
+use tradewind_model::writer::WriterKey;
 
 #[allow(deprecated, reason = "its former path")]
 pub use super::former_names::HandWrite;
+use super::purges::port::{PurgeEffect, PurgeInput};
 
 /// Pairs an effect with the input that ends it. Never reused in one life of an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -389,7 +387,7 @@ pub enum Event {
         /// How many rules changed.
         rules: usize,
         /// Which way it came.
-        path: crate::model::follow::Path,
+        path: tradewind_model::follow::Path,
         /// Whether it replaced the whole ledger.
         replaced: bool,
     },
@@ -405,7 +403,7 @@ pub enum Event {
     /// Overrides that the ledger has overtaken were dropped.
     OverrideVoid(RuleId, Version),
     /// The state of the stream changed.
-    Feed(crate::model::follow::FeedState),
+    Feed(tradewind_model::follow::FeedState),
     /// A neighbour was taken on.
     NeighbourUp(PeerAddr),
     /// A neighbour was given up.
@@ -413,5 +411,5 @@ pub enum Event {
     /// Two signed histories contradict each other, or the content was damaged; needs a look.
     Alarm(String),
     /// A key is trusted now that was not before.
-    Trusted(crate::model::key::PublicKey, crate::model::trust::TrustSource),
+    Trusted(tradewind_model::key::PublicKey, tradewind_model::trust::TrustSource),
 }

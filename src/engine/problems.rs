@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
+use tradewind_model::moment::Moment;
+
 use super::followers::{Follower, Followers};
 use super::next_command::next_command;
 use super::node_state::{
     Condition, NodeState, Observation, Severity, conditions, correct, is_lost, reason,
 };
-use crate::model::ids::{NodeId, Revision, RuleId, Version};
-use crate::model::moment::Moment;
 
 /// Something that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,7 +157,7 @@ fn names(nodes: &[&Follower]) -> String {
 }
 
 /// `fra1`, or `9 nodes (fra1, fra2, fra3 and 6 more)`.
-pub(crate) fn named(all: &[&str], what: &str) -> String {
+pub fn named(all: &[&str], what: &str) -> String {
     let first = || all.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
     match (all.len(), all.len().saturating_sub(NAMED)) {
         (1, _) => first(),

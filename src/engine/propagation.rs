@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::model::follow::Path;
-use crate::model::head::{Position, SignedHead};
-use crate::model::ids::NodeId;
-use crate::model::limits;
-use crate::model::moment::Moment;
+use tradewind_model::follow::Path;
+use tradewind_model::head::{Position, SignedHead};
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
 
 /// The last commits, and each node's way along them.
 #[derive(Clone, Debug, Default)]
@@ -156,11 +156,12 @@ impl Track {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::fingerprint::Fingerprint;
+    use tradewind_model::head::Head;
+    use tradewind_model::ids::{Epoch, Revision};
+    use tradewind_model::key::PrivateKey;
+
     use super::*;
-    use crate::model::fingerprint::Fingerprint;
-    use crate::model::head::Head;
-    use crate::model::ids::{Epoch, Revision};
-    use crate::model::key::PrivateKey;
 
     fn at(revision: u64) -> Position {
         Position { epoch: Epoch(1), revision: Revision(revision) }

@@ -5,18 +5,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tradewind_model::follow::Hello;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::moment::{Moment, WallTime, millis};
+use tradewind_model::readiness::{Drain, NotReady, NotReadyCause, READINESS_FORMAT};
+use tradewind_model::refusal::RefusalCause;
+use tradewind_model::rule::NodeSelector;
+
 use super::fleet_traffic::FleetTraffic;
 use super::followers::Followers;
 use super::node_state::Severity;
 use super::overview::Overview;
 use super::problems::{Problem, named};
 use super::refusals::rise::second;
-use crate::model::follow::Hello;
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::moment::{Moment, WallTime, millis};
-use crate::model::readiness::{Drain, NotReady, NotReadyCause, READINESS_FORMAT};
-use crate::model::refusal::RefusalCause;
-use crate::model::rule::NodeSelector;
 
 /// A rule with the action `ready`.
 #[derive(Clone, Debug, PartialEq, Eq)]

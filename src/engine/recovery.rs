@@ -7,21 +7,22 @@
 
 use std::sync::Arc;
 
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::delta::{Delta, Refusal};
+use tradewind_model::head::{Branch, Head, Position, SignedHead};
+use tradewind_model::ids::{ClusterId, Epoch, NodeId};
+use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::Record;
+use tradewind_model::trust::Trust;
+
 use super::commits::{Commits, unsigned};
 use super::fence::{Fence, HeadVerdict, judge_head, place_head};
 use super::filed::{Filed, FiledKind};
 use super::known_heads::{KnownHeads, Line};
 use super::merge::{Merge, merge};
 use super::unmerged::NOT_KNOWN;
-use crate::model::commit_note::CommitNote;
-use crate::model::delta::{Delta, Refusal};
-use crate::model::head::{Branch, Head, Position, SignedHead};
-use crate::model::ids::{ClusterId, Epoch, NodeId};
-use crate::model::key::PrivateKey;
-use crate::model::ledger::Ledger;
-use crate::model::moment::WallTime;
-use crate::model::record::Record;
-use crate::model::trust::Trust;
 
 /// A ledger that was handed in, and by which node.
 #[derive(Clone, Debug)]

@@ -10,6 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use tradewind_model::ids::{Revision, RuleId};
+use tradewind_model::moment::Moment;
+use tradewind_model::refusal::{RefusalCause, RefusalReason};
+
 use super::auth_problems::auth_problems;
 use super::fleet_traffic::FleetTraffic;
 use super::node_state::Severity;
@@ -20,9 +24,6 @@ use super::refusals::history::{Ongoing, RuleHistory};
 use super::refusals::rise::{
     NEARLY_ALL, RISE_MIN, Rise, are_real_clients, effective_from, find_lockout, find_rise, second,
 };
-use crate::model::ids::{Revision, RuleId};
-use crate::model::moment::Moment;
-use crate::model::refusal::{RefusalCause, RefusalReason};
 
 /// A rise is an error for this long after its commit. By then the refusals are probably intended, and
 /// it is a warning until `BLAME_PERIOD` ends.

@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+
 use super::fleet_traffic::FleetTraffic;
 use super::node_state::Severity;
 use super::problems::Problem;
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
 
 /// Those with the most requests beyond a limit, at all nodes together.
 pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
@@ -42,9 +43,10 @@ const SHOWN: usize = 3;
 mod tests {
     use std::time::Duration;
 
+    use tradewind_model::ids::NodeId;
+    use tradewind_model::traffic::{RefusedClient, TrafficSummary};
+
     use super::*;
-    use crate::model::ids::NodeId;
-    use crate::model::traffic::{RefusedClient, TrafficSummary};
 
     #[test]
     fn the_requests_of_a_client_at_all_nodes_count_together() {

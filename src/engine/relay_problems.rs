@@ -6,15 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::moment::Moment;
+use tradewind_model::relay_problem::{RelayFault, RelayProblem};
+use tradewind_model::rule::{Rule, TargetAddress};
+
 use super::fleet_traffic::FleetTraffic;
 use super::node_state::Severity;
 use super::overview::Overview;
 use super::problems::{Problem, named};
 use super::relay_regions::{Diagnosis, RelayRegions};
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::moment::Moment;
-use crate::model::relay_problem::{RelayFault, RelayProblem};
-use crate::model::rule::{Rule, TargetAddress};
 
 /// One problem, and the nodes that report it.
 pub(super) struct Reported<'a> {

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::relay_problem::{RelayName, RelayProblem};
+
 use super::followers::{Follower, Followers};
 use super::overview::Overview;
 use super::problems::{Problem, named};
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::model::relay_problem::{RelayName, RelayProblem};
 
 /// The regions of a fleet and their relays.
 pub struct RelayRegions<'a> {

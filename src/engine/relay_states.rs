@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::words;
+
 use super::fleet_traffic::FleetTraffic;
 use super::followers::{Follower, Followers};
 use super::problems::named;
 use super::relay_regions::relay_address;
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::model::words::words;
 
 words! {
     /// The state of a relay, the worst last.

@@ -4,16 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_model::balance::RegionPreference;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::relay_problem::{RelayFault, RelayProblem};
+use tradewind_model::rule::NodeSelector;
+
 use super::fleet_traffic::FleetTraffic;
 use super::followers::Follower;
 use super::protection::warnings::Warning;
 use super::relay_problems::reported;
 use super::relay_regions::{Diagnosis, RelayRegions, names};
-use crate::model::balance::RegionPreference;
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
-use crate::model::relay_problem::{RelayFault, RelayProblem};
-use crate::model::rule::NodeSelector;
 
 /// What a rule needs relays for.
 #[derive(Clone, Debug, PartialEq)]

@@ -8,19 +8,19 @@
 pub mod directory;
 pub mod health;
 pub mod parents;
-pub mod purged;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use tradewind_model::follow::{RelayList, RelayNode};
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits;
+use tradewind_model::marks::{JOINED, revocation_of_node};
+use tradewind_model::moment::Moment;
+
 use super::followers::{Follower, Followers};
-use crate::model::follow::{RelayList, RelayNode};
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::ledger::Ledger;
-use crate::model::limits;
-use crate::model::marks::{JOINED, revocation_of_node};
-use crate::model::moment::Moment;
 
 /// Everything that an orchestrator knows about relays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_model::release::split;
+
 use super::followers::Followers;
 use super::node_state::Severity;
 use super::problems::{Problem, named};
-use crate::model::release::split;
 
 /// A notice if the connected nodes and the orchestrator, which runs `own`, differ in their releases.
 pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Problem> {
@@ -39,9 +40,10 @@ const LISTED: usize = 5;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::follow::Hello;
+    use tradewind_model::samples::{hello, s};
+
     use super::*;
-    use crate::engine::followers::tests::{hello, s};
-    use crate::model::follow::Hello;
 
     fn node(name: &str, release: &str) -> Hello {
         Hello { program_version: release.to_owned(), ..hello(name) }

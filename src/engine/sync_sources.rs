@@ -6,11 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_model::moment::Moment;
+use tradewind_model::sync_source::{
+    Heartbeat, Marker, Markers, SourceKind, SyncFailure, SyncSource,
+};
+use tradewind_model::words;
+
 use super::node_state::{Severity, span};
 use super::problems::Problem;
-use crate::model::moment::Moment;
-use crate::model::sync_source::{Heartbeat, Marker, Markers, SourceKind, SyncFailure, SyncSource};
-use crate::model::words::words;
 
 /// The heartbeats that one orchestrator has received, by prefix.
 #[derive(Clone, Debug)]

@@ -6,6 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::TargetAddress;
+use tradewind_model::traffic::Requests;
+
 use super::auth_problems;
 use super::fleet_traffic::FleetTraffic;
 use super::level_problems::level_problems;
@@ -13,10 +18,6 @@ use super::node_state::Severity;
 use super::overview::{Failure, Overview, Rules, TargetState};
 use super::problems::Problem;
 use super::relay_problems::{self, is_hidden_by_relays, reported_for_rule};
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
-use crate::model::rule::TargetAddress;
-use crate::model::traffic::Requests;
 
 /// What is known to be wrong with the things that a failing rule depends on.
 struct Causes<'a> {

@@ -4,11 +4,11 @@
 //! beyond that a node is judged anew when it comes again.
 
 use imbl::{OrdMap, OrdSet};
+use tradewind_model::fingerprint::Fingerprint;
+use tradewind_model::head::{Head, Position};
+use tradewind_model::ids::{Epoch, NodeId};
 
 use super::fence::Fence;
-use crate::model::fingerprint::Fingerprint;
-use crate::model::head::{Head, Position};
-use crate::model::ids::{Epoch, NodeId};
 
 /// Heads that nodes hold and whose content the orchestrator lacks.
 #[derive(Clone, Debug, Default)]

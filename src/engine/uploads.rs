@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_model::certificate::{FleetCertificate, MANUAL_SOURCE, Upload};
+use tradewind_model::expiry::is_ending;
+use tradewind_model::moment::WallTime;
+
 use super::expiry::{expires, expiry_problem};
 use super::followers::Followers;
 use super::node_state::Severity;
 use super::problems::{Problem, named};
-use crate::model::certificate::{FleetCertificate, MANUAL_SOURCE, Upload};
-use crate::model::expiry::is_ending;
-use crate::model::moment::WallTime;
 
 /// Nodes that know this format of rules also serve uploaded certificates.
 const FIRST_FORMAT: u32 = 6;
@@ -132,9 +133,9 @@ pub fn older_nodes_problem(followers: &Followers) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use tradewind_model::certificate::{Sealed, SealingKeyId};
 
     use super::*;
-    use crate::model::certificate::{Sealed, SealingKeyId};
 
     const DAY: u64 = 86_400_000;
 

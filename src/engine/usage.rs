@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::model::ids::NodeId;
-use crate::model::limits::{FOLLOWERS, REPORT_BUCKETS, REPORTS_BUCKETS, USAGE_BUCKETS};
-use crate::model::rate_limit::{BucketId, RateLimit, Usage, UsageReport};
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits::{FOLLOWERS, REPORT_BUCKETS, REPORTS_BUCKETS, USAGE_BUCKETS};
+use tradewind_model::rate_limit::{BucketId, RateLimit, Usage, UsageReport};
 
 /// The last report of each node, so that none counts twice.
 #[derive(Clone, Debug, Default)]

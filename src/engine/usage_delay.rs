@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::model::ids::NodeId;
-use crate::model::limits::FOLLOWERS;
-use crate::model::moment::Moment;
-use crate::model::rate_limit::{REPORT_DELAY_MAX, Usage, UsageReport};
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits::FOLLOWERS;
+use tradewind_model::moment::Moment;
+use tradewind_model::rate_limit::{REPORT_DELAY_MAX, Usage, UsageReport};
 
 /// The delays of the messages of one process.
 #[derive(Clone, Debug, Default)]
@@ -82,8 +82,9 @@ const BACKLOG_DURATION_MAX: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::rate_limit::{BucketId, RateLimit};
+
     use super::*;
-    use crate::model::rate_limit::{BucketId, RateLimit};
 
     /// How many of five requests, at a limit of one a second, still count on arrival.
     fn counted(delays: &mut NodeDelays, started: u64, number: u64, arrival_ms: u64) -> u32 {

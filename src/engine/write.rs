@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::commit_note::CommitNote;
-use crate::model::head::Position;
-use crate::model::ids::{RuleId, Version, WriteId};
-use crate::model::moment::WallTime;
-use crate::model::record::Body;
-use crate::model::words::words;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{RuleId, Version, WriteId};
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::Body;
+use tradewind_model::words;
 
 /// A write as somebody asked for it: all or nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

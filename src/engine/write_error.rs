@@ -5,9 +5,10 @@
 
 use std::fmt;
 
+use tradewind_model::ids::{RuleId, WriteId};
+use tradewind_model::limits;
+
 use super::fence::Fence;
-use crate::model::ids::{RuleId, WriteId};
-use crate::model::limits;
 
 /// Why a write was refused. Nothing was touched.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,10 +4,10 @@
 //! oldest are forgotten first, here and there.
 
 use imbl::{OrdMap, Vector};
+use tradewind_model::ids::WriteId;
+use tradewind_model::limits;
 
 use super::write::{Answer, Intent};
-use crate::model::ids::WriteId;
-use crate::model::limits;
 
 /// Answers by write id, the oldest forgotten first.
 #[derive(Clone, Debug, Default)]
@@ -88,10 +88,11 @@ impl WriteMemory {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::ids::RuleId;
+
     use super::*;
-    use crate::engine::commits::Decision;
-    use crate::engine::write::{IntentResult, Outcome};
-    use crate::model::ids::RuleId;
+    use crate::commits::Decision;
+    use crate::write::{IntentResult, Outcome};
 
     fn named(number: usize) -> WriteId {
         WriteId::parse(&format!("w{number}")).unwrap()

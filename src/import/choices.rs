@@ -10,13 +10,13 @@ use super::placement::Placement;
 
 /// The entrances that the user has named. An empty list means that the flag was not given.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Choices {
-    pub(crate) entry_points: Vec<String>,
-    pub(crate) ingress_classes: Vec<String>,
+pub struct Choices {
+    pub entry_points: Vec<String>,
+    pub ingress_classes: Vec<String>,
     /// Each as `NAMESPACE/NAME` or `NAME`.
-    pub(crate) gateways: Vec<String>,
+    pub gateways: Vec<String>,
     /// How the targets behind these entrances are written.
-    pub(crate) placement: Placement,
+    pub placement: Placement,
 }
 
 /// A kind of entrance.
@@ -29,7 +29,7 @@ pub(crate) enum Entrance {
 
 /// A choice that the input needs and the user has not made.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct MissingChoice {
+pub struct MissingChoice {
     pub(crate) kind: Entrance,
     /// All entrances of this kind in the input.
     pub(crate) names: BTreeSet<String>,
@@ -37,7 +37,7 @@ pub(crate) struct MissingChoice {
 
 impl MissingChoice {
     /// What the user has to do.
-    pub(crate) fn next_step(&self) -> String {
+    pub fn next_step(&self) -> String {
         let flag = match self.kind {
             Entrance::EntryPoint => "--entry-point",
             Entrance::IngressClass => "--ingress-class",

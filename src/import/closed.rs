@@ -4,13 +4,13 @@
 //! requests of the route, and of its conditions it loses only those that are not valid.
 
 use serde_json::{Value, json};
+use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::wire::document::ParsedRule;
 
 use super::alternative::{Alternative, Path};
 use super::draft::Draft;
 use super::filters::Filters;
 use super::missing::Note;
-use crate::schema::problems::Problems;
-use crate::wire::rules::document::ParsedRule;
 
 /// The rule for a draft that gives no valid one. None if it has hosts and none of them is valid, so that
 /// no request is its own.

@@ -4,6 +4,9 @@
 use std::path::PathBuf;
 
 use serde_json::Value;
+use tradewind_rules::schema::problems::{ProblemCode, Problems};
+use tradewind_rules::schema::tree::Tree;
+use tradewind_rules::wire::text::parse_text;
 
 use super::choices::Choices;
 use super::compose::merge::with_tags_in_keys;
@@ -17,13 +20,10 @@ use super::kubernetes::{self, Cluster};
 use super::missing::Note;
 use super::template;
 use super::translation::Translation;
-use crate::schema::problems::{ProblemCode, Problems};
-use crate::schema::tree::Tree;
-use crate::wire::rules::text::parse_text;
 
 /// What the files hold.
 #[derive(Debug, Default)]
-pub(crate) struct Documents {
+pub struct Documents {
     traefik: Setup,
     cluster: Cluster,
     compose_files: Vec<projects::File>,
@@ -31,19 +31,19 @@ pub(crate) struct Documents {
 }
 
 /// The result of translating documents.
-pub(crate) struct Translated {
-    pub(crate) translation: Translation,
+pub struct Translated {
+    pub translation: Translation,
     /// Notes about files that Traefik reads and that were not given. They close all of its routes.
-    pub(crate) unread_files: Vec<Note>,
+    pub unread_files: Vec<Note>,
 }
 
 impl Documents {
-    pub(crate) fn new(choices: Choices) -> Documents {
+    pub fn new(choices: Choices) -> Documents {
         Documents { translation: Translation::new(choices), ..Documents::default() }
     }
 
     /// Reads a text. `name` is the path of its file, and `variables` are those for `{{ env }}`.
-    pub(crate) fn read(
+    pub fn read(
         &mut self,
         name: &str,
         text: &str,
@@ -79,7 +79,7 @@ impl Documents {
 
     /// Leaves out a text that `read` has refused, with a note. Returns false for what seems to be a
     /// dynamic file of Traefik, because its routers may protect others.
-    pub(crate) fn skip(&mut self, name: &str, text: &str) -> bool {
+    pub fn skip(&mut self, name: &str, text: &str) -> bool {
         if looks_dynamic(text) {
             return false;
         }
@@ -89,13 +89,13 @@ impl Documents {
     }
 
     /// Adds the containers of a daemon, and how those that run Traefik were started.
-    pub(crate) fn add_containers(&mut self, containers: Vec<Container>, instances: Vec<Instance>) {
+    pub fn add_containers(&mut self, containers: Vec<Container>, instances: Vec<Instance>) {
         self.traefik.containers.extend(containers);
         self.traefik.instances.extend(instances);
     }
 
     /// Whether one of the texts was a static configuration of Traefik.
-    pub(crate) fn has_static_file(&self) -> bool {
+    pub fn has_static_file(&self) -> bool {
         !self.traefik.static_files.is_empty()
     }
 
@@ -163,7 +163,7 @@ impl Documents {
     }
 
     /// Translates everything that was read. Fails if a Compose file refers to an unreadable file.
-    pub(crate) fn translate_on(self, host: &dyn Host) -> Result<Translated, Problems> {
+    pub fn translate_on(self, host: &dyn Host) -> Result<Translated, Problems> {
         let Documents { mut traefik, mut cluster, compose_files, mut translation } = self;
         cluster.has_traefik = !traefik.static_files.is_empty() || !traefik.installations.is_empty();
         let projects = projects::resolve(compose_files, host, &mut translation)?;

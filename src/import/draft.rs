@@ -1,6 +1,9 @@
 //! A rule in the making: what is known of it before it is checked.
 
 use serde_json::{Map, Value, json};
+use tradewind_model::pool::NO_ENDPOINTS_HOST;
+use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::wire::document::{ParsedRule, rules_from_yaml_or_json};
 
 use super::alternative::Alternative;
 use super::filters::Filters;
@@ -9,9 +12,6 @@ use super::order::Order;
 use super::placement::Regions;
 use super::sticky::cookie_name;
 use super::weights::{Set, targets};
-use crate::model::pool::NO_ENDPOINTS_HOST;
-use crate::schema::problems::Problems;
-use crate::wire::rules::document::{ParsedRule, rules_from_yaml_or_json};
 
 /// A rule that another configuration stands for.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The machine on which the configuration is stored.
-pub(crate) trait Host {
+pub trait Host {
     /// The value of an environment variable.
     fn variable(&self, name: &str) -> Option<String>;
     /// The text of a file, or none if the file does not exist.
@@ -19,7 +19,7 @@ pub(crate) trait Host {
 }
 
 /// Whether a YAML or TOML file has nothing but comments.
-pub(crate) fn is_blank(text: &str) -> bool {
+pub fn is_blank(text: &str) -> bool {
     text.lines().map(str::trim).all(|line| matches!(line, "" | "---") || line.starts_with('#'))
 }
 

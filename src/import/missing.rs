@@ -5,17 +5,17 @@
 
 /// A setting that became no part of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Note {
+pub struct Note {
     /// Which setting, and why.
-    pub(crate) what: String,
+    pub what: String,
     /// What to do.
-    pub(crate) instead: String,
+    pub instead: String,
     /// Without it the rule would let in whom it should not: it refuses everybody until it is
     /// edited.
-    pub(crate) closes: bool,
+    pub closes: bool,
     /// It says how to set up something beside the rules, such as certificates. Requests are routed and
     /// protected as before, so the route still counts as whole.
-    pub(crate) is_advice: bool,
+    pub is_advice: bool,
 }
 
 impl Note {
@@ -38,7 +38,7 @@ impl Note {
     }
 
     /// What messages about this note begin with.
-    pub(crate) fn heading(&self) -> &'static str {
+    pub fn heading(&self) -> &'static str {
         if self.is_advice { "set up" } else { "not taken over" }
     }
 

@@ -5,10 +5,10 @@
 //! some of these rules together with all others of the commit.
 
 use serde_json::json;
+use tradewind_rules::wire::document::ParsedRule;
 
 use super::draft::Draft;
 use super::missing::Note;
-use crate::wire::rules::document::ParsedRule;
 
 const WHY: &str = "the fleet has nodes or an orchestrator of an earlier release";
 const INSTEAD: &str = "upgrade them, or `tradewind forget` nodes that are gone";
@@ -17,10 +17,10 @@ const PRIMARY_WEIGHT: u64 = 999_999;
 
 /// A rule without the fields that earlier releases lack.
 #[derive(Debug)]
-pub(crate) struct Substitute {
-    pub(crate) rule: ParsedRule,
+pub struct Substitute {
+    pub rule: ParsedRule,
     /// How it differs.
-    pub(crate) notes: Vec<Note>,
+    pub notes: Vec<Note>,
 }
 
 /// The substitute for a valid draft; none if it needs none.

@@ -11,13 +11,13 @@ use std::rc::Rc;
 
 use regex_automata::meta::Regex;
 use serde_json::{Value, json};
+use tradewind_model::limits::CONDITIONS;
 
 use super::alternative::{Alternative, Path, condition_rank, negations, overlap, unmet};
 use super::draft::Draft;
 use super::expression::literal;
 use super::host_patterns;
 use super::missing::Note;
-use crate::model::limits::CONDITIONS;
 
 /// The place of a route in the order of its proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,12 +9,12 @@ use super::weights::Set;
 
 /// The flags `--pools`, `--region` and `--via` of `sync`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Placement {
+pub struct Placement {
     /// What the names of the pools begin with. Without it, routes list their own targets.
-    pub(crate) pools: Option<String>,
-    pub(crate) region: Option<String>,
+    pub pools: Option<String>,
+    pub region: Option<String>,
     /// Only the nodes of the region reach the targets. Invariant: only with a region.
-    pub(crate) is_relayed: bool,
+    pub is_relayed: bool,
 }
 
 /// The regions whose targets may get the requests that arrive at a node. The stricter is greater.
@@ -28,7 +28,7 @@ pub(super) enum Regions {
 }
 
 impl Placement {
-    pub(crate) fn has_pools(&self) -> bool {
+    pub fn has_pools(&self) -> bool {
         self.pools.is_some()
     }
 

@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use tradewind_model::limits::TARGETS_PER_RULE;
+use tradewind_model::rule::Action;
+use tradewind_rules::wire::document::ParsedRule;
 
 use super::draft::Draft;
 use super::missing::Note;
 use super::placement::Placement;
 use super::translation::{Import, Imported};
 use super::weights::{Set, scaled};
-use crate::model::limits::TARGETS_PER_RULE;
-use crate::model::rule::Action;
-use crate::wire::rules::document::ParsedRule;
 
 /// The longest part of a pool's name that is taken from the name of a service.
 const MAX_SEGMENT_BYTES: usize = 128;

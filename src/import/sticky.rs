@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use serde_json::json;
+use tradewind_rules::schema::quantity::show_duration;
+use tradewind_rules::schema::text;
 
 use super::draft::Draft;
 use super::missing::Note;
-use crate::schema::quantity::show_duration;
-use crate::schema::text;
 
 /// The longest `maxAge` that rules allow.
 const MAX_AGE: Duration = Duration::from_secs(86_400);

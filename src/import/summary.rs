@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use tradewind_model::plural::plural;
+
 use super::missing::Note;
-use crate::model::plural::plural;
 
 /// What became of the routes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Summary {
+pub struct Summary {
     pub(crate) whole: usize,
     pub(crate) changed: usize,
     pub(crate) closed: usize,
@@ -45,7 +46,7 @@ impl Summary {
     }
 
     /// Whether the rules do everything that the input says.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub fn is_whole(&self) -> bool {
         self.changed + self.closed + self.other_settings == 0
     }
 }

@@ -4,6 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use tradewind_model::invisible::is_invisible;
+use tradewind_model::rule::Action;
+use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::wire::document::{ParsedRule, rule_to_yaml};
+
 use super::choices::{Choices, MissingChoice};
 use super::draft::Draft;
 use super::missing::Note;
@@ -12,14 +17,10 @@ use super::pools::Pools;
 use super::summary::Summary;
 use super::weights::Set;
 use super::{auth_services, closed, order, shared_sites};
-use crate::model::rule::Action;
-use crate::schema::problems::Problems;
-use crate::wire::invisible::is_invisible;
-use crate::wire::rules::document::{ParsedRule, rule_to_yaml};
 
 /// What was translated so far.
 #[derive(Debug, Default)]
-pub(crate) struct Translation {
+pub struct Translation {
     pub(super) drafts: Vec<Draft>,
     /// Services that get a pool even if no route uses them.
     pub(super) services: Vec<Set>,
@@ -33,35 +34,35 @@ pub(crate) struct Translation {
 
 /// A rule and what could not be expressed of its source.
 #[derive(Debug)]
-pub(crate) struct Imported {
-    pub(crate) rule: ParsedRule,
-    pub(crate) source: String,
-    pub(crate) notes: Vec<Note>,
+pub struct Imported {
+    pub rule: ParsedRule,
+    pub source: String,
+    pub notes: Vec<Note>,
     /// What `sync` writes in its place while the fleet has earlier releases.
-    pub(crate) substitute: Option<Substitute>,
+    pub substitute: Option<Substitute>,
 }
 
 impl Imported {
-    pub(crate) fn new(rule: ParsedRule, source: String, notes: Vec<Note>) -> Imported {
+    pub fn new(rule: ParsedRule, source: String, notes: Vec<Note>) -> Imported {
         Imported { rule, source, notes, substitute: None }
     }
 
-    pub(crate) fn is_pool(&self) -> bool {
+    pub fn is_pool(&self) -> bool {
         matches!(self.rule.rule.action, Action::Pool(_))
     }
 }
 
 /// Everything that was found, checked.
 #[derive(Debug, Default)]
-pub(crate) struct Import {
-    pub(crate) rules: Vec<Imported>,
+pub struct Import {
+    pub rules: Vec<Imported>,
     pub(crate) notes: Vec<(String, Note)>,
-    pub(crate) missing_choices: Vec<MissingChoice>,
-    pub(crate) summary: Summary,
+    pub missing_choices: Vec<MissingChoice>,
+    pub summary: Summary,
 }
 
 impl Translation {
-    pub(crate) fn new(choices: Choices) -> Translation {
+    pub fn new(choices: Choices) -> Translation {
         Translation { choices, ..Translation::default() }
     }
 
@@ -70,7 +71,7 @@ impl Translation {
     }
 
     /// Gives each rule its id, and checks it. Ids begin with `prefix`.
-    pub(crate) fn finish(mut self, prefix: &str) -> Import {
+    pub fn finish(mut self, prefix: &str) -> Import {
         // A site is no route, but it counts as one if it changes or closes the routes of its hosts.
         let routes = self
             .drafts
@@ -202,7 +203,7 @@ fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> String {
 
 impl Import {
     /// A file of rules. Comments name the source of each, and what it could not take over.
-    pub(crate) fn to_yaml(&self) -> Result<String, Problems> {
+    pub fn to_yaml(&self) -> Result<String, Problems> {
         let mut documents = Vec::new();
         if !self.notes.is_empty() {
             let lines = self.notes.iter().map(|(place, note)| comment(&format!("{place}: "), note));
@@ -218,7 +219,7 @@ impl Import {
     }
 
     /// Every note with its place.
-    pub(crate) fn all_notes(&self) -> impl Iterator<Item = (&str, &Note)> {
+    pub fn all_notes(&self) -> impl Iterator<Item = (&str, &Note)> {
         let of_rules = self
             .rules
             .iter()
@@ -243,8 +244,9 @@ const ID_BYTES: usize = 128;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::ids::RuleId;
+
     use super::*;
-    use crate::model::ids::RuleId;
 
     #[test]
     fn ids_are_stable_valid_and_different() {

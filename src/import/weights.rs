@@ -1,8 +1,7 @@
 //! The services of a route, and their shares as weights of their targets.
 
 use serde_json::{Value, json};
-
-use crate::model::limits::TARGET_WEIGHT;
+use tradewind_model::limits::TARGET_WEIGHT;
 
 /// Targets that share a weight, such as the servers of a service.
 #[derive(Clone, Debug, Default)]

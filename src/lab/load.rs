@@ -7,7 +7,8 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -21,8 +22,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::{JoinSet, yield_now};
 use tokio_rustls::TlsConnector;
-
-use crate::http_client::stream::Stream;
+use tradewind_platform::http_client::stream::Stream;
 
 /// Why something that is measured, or measures, does not work.
 pub(crate) type AnyError = Box<dyn std::error::Error + Send + Sync>;

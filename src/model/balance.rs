@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::words::words;
+use crate::words;
 
 /// How a target is chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

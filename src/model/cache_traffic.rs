@@ -1,7 +1,7 @@
 //! What the response cache did with requests, as counts that add up over nodes.
 
 use super::ids::RuleId;
-use super::words::words;
+use crate::words;
 
 words! {
     /// How the cache answered a request of a rule with the filter `cache`.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::ids::RuleId;
 use super::marks;
 use super::moment::{WallTime, millis};
-use super::words::words;
+use crate::words;
 
 /// How `ManagedName::failure` begins if the cause is the CA or the way to it, and not the name.
 pub const CA_UNAVAILABLE: &str = "the certificate authority cannot be used";
@@ -283,7 +283,7 @@ const SHORT: Duration = Duration::from_secs(10 * 86_400);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::record_kind::RecordKind;
+    use crate::record_kind::RecordKind;
 
     const DAY: u64 = 86_400_000;
 

@@ -3,8 +3,8 @@
 //!
 //! Apart from `rule::Alternative`, so that a usual rule has one pointer for all of them.
 
-use crate::model::network::Network;
-use crate::model::rule::Alternative;
+use crate::network::Network;
+use crate::rule::Alternative;
 
 /// Further conditions of an alternative: everything given must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -90,7 +90,7 @@ pub(super) mod mixed {
     }
 
     /// How many so far.
-    pub(in crate::model) fn so_far() -> usize {
+    pub(crate) fn so_far() -> usize {
         MIXED.with(Cell::get)
     }
 }

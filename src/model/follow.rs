@@ -11,7 +11,7 @@ use super::ids::{ClusterId, NodeId, PeerAddr, RuleId, Version};
 use super::key::PublicKey;
 use super::overrides::{AuthorCertificate, OverrideMark};
 use super::purge::PurgePositions;
-use crate::model::words::words;
+use crate::words;
 
 /// The first message of a stream: who the node is and what it holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +58,13 @@ pub struct Hello {
     pub relay_address: String,
     /// Whether it has a response cache. Such a node uses parents, and may be one if it is a relay.
     pub caches: bool,
+}
+
+impl Hello {
+    /// Whether the node takes requests of other regions.
+    pub fn is_relay(&self) -> bool {
+        self.relay_address.parse::<SocketAddr>().is_ok()
+    }
 }
 
 /// A node that passes requests on to targets which only its region reaches.

@@ -163,7 +163,7 @@ impl Hello {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::record_kind::RecordKind;
+    use crate::record_kind::RecordKind;
 
     #[test]
     fn the_longest_name_of_a_group_gives_a_valid_name_of_a_node() {

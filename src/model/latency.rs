@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use crate::model::words::words;
+use crate::words;
 
 /// What one node knows about the latency of one target.
 #[derive(Clone, Debug, PartialEq)]

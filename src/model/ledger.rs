@@ -14,12 +14,11 @@ use super::delta::{Basis, Changes, Delta, Refusal};
 use super::fingerprint::{Fingerprint, Lattice};
 use super::head::{Branch, Head, Position, SignedHead};
 use super::ids::{ClusterId, Epoch, Revision, RuleId, Version};
-use super::limits;
-use super::marks;
 use super::moment::WallTime;
 use super::record::{Body, Record};
 use super::record_kind::RecordKind;
 use super::trust::Trust;
+use super::{limits, marks};
 
 /// The rules at one revision, with the head that vouches for them.
 #[derive(Clone, Debug)]

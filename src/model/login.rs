@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::ids::RuleId;
-use super::words::words;
+use crate::words;
 
 /// Somebody with a password.
 #[derive(Clone, Debug, PartialEq, Eq)]

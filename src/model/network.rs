@@ -14,7 +14,7 @@ pub struct Network {
 
 /// Any number of networks, in which an address is found by a binary search.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct NetworkSet {
+pub struct NetworkSet {
     // Invariant: the first and last address of each range, sorted, and no two ranges overlap.
     v4: Vec<(u128, u128)>,
     v6: Vec<(u128, u128)>,
@@ -58,7 +58,8 @@ impl Network {
 }
 
 impl NetworkSet {
-    pub(crate) fn new(networks: &[Network]) -> NetworkSet {
+    /// The union of these networks.
+    pub fn new(networks: &[Network]) -> NetworkSet {
         let mut set = NetworkSet::default();
         for &Network { base, bits } in networks {
             let (ranges, first, all) = match base {
@@ -75,12 +76,13 @@ impl NetworkSet {
         set
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether it contains no address.
+    pub fn is_empty(&self) -> bool {
         self.v4.is_empty() && self.v6.is_empty()
     }
 
     /// Whether `Network::contains` holds for one of the networks.
-    pub(crate) fn contains(&self, address: IpAddr) -> bool {
+    pub fn contains(&self, address: IpAddr) -> bool {
         let (ranges, address) = match address.to_canonical() {
             IpAddr::V4(address) => (&self.v4, address.to_bits().into()),
             IpAddr::V6(address) => (&self.v6, address.to_bits()),

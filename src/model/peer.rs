@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::ids::{NodeId, PeerAddr};
 use super::moment::Moment;
-use crate::model::words::words;
+use crate::words;
 
 /// A peer's identity and addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]

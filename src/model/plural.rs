@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 /// `1 node`, `2 nodes`. The noun has to form its plural with an s.
-pub(crate) fn plural<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+pub fn plural<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     let ending = if count == N::from(1) { "" } else { "s" };
     format!("{count} {noun}{ending}")
 }

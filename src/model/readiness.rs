@@ -1,7 +1,7 @@
 //! Readiness at the traffic port: why a `ready` rule answers 503, and the drain of a region.
 
 use super::ids::RuleId;
-use crate::model::words::words;
+use crate::words;
 
 /// What the ids of drain rules begin with; the region follows.
 pub const DRAIN_PREFIX: &str = "tradewind.drain.";

@@ -47,7 +47,8 @@ impl Body {
     }
 
     /// Feeds kind and data, length-prefixed, into a hash.
-    pub(crate) fn hash_into(&self, hasher: &mut blake3::Hasher) {
+    #[doc(hidden)]
+    pub fn hash_into(&self, hasher: &mut blake3::Hasher) {
         match self {
             Body::Live(data) => {
                 hasher.update(&[1]);

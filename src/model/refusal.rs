@@ -5,7 +5,7 @@
 
 use super::clients::{ClientSample, ClientSet};
 use super::ids::RuleId;
-use super::words::words;
+use crate::words;
 
 words! {
     /// Why a node has refused a request. Operators match these words, so they never change.

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use super::ids::RuleId;
-use super::words::words;
+use crate::words;
 
 /// What is wrong between one node and the relays of one region.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,21 +3,22 @@
 //! Not its text and not its bytes: `wire` turns YAML, JSON and protobuf into these types and back,
 //! and nothing past `wire` checks them again. Invariants are stated beside the fields.
 
-pub use crate::model::balance::{Balance, BalanceOptions, HashKey};
-use crate::model::balance::{RegionPreference, Sticky};
-use crate::model::condition::FurtherConditions;
-use crate::model::given::Given;
-use crate::model::ids::RuleId;
-use crate::model::pool::{Home, Pool, UsedPools};
-use crate::model::readiness::Drain;
-pub use crate::model::target::{Scheme, Target, TargetAddress};
-pub use crate::model::template::{RequestValue, TemplatePart, UrlTemplates};
-use crate::model::words::words;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
+
+pub use crate::balance::{Balance, BalanceOptions, HashKey};
+use crate::balance::{RegionPreference, Sticky};
+use crate::condition::FurtherConditions;
+use crate::given::Given;
+use crate::ids::RuleId;
+use crate::pool::{Home, Pool, UsedPools};
+use crate::readiness::Drain;
+pub use crate::target::{Scheme, Target, TargetAddress};
+pub use crate::template::{RequestValue, TemplatePart, UrlTemplates};
+use crate::words;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `wire/rules/format.rs` has the format of each field.
@@ -154,6 +155,12 @@ pub trait FilterSettings: Any + Debug + Send + Sync {
 /// Whether both settings are of one type and equal.
 pub fn same<T: Any + PartialEq>(one: &T, other: &dyn FilterSettings) -> bool {
     (other as &dyn Any).downcast_ref() == Some(one)
+}
+
+impl FilterSettings for Redirect {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
 }
 
 impl PartialEq for dyn FilterSettings {

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::ids::RuleId;
-use super::words::words;
+use crate::words;
 
 /// What follows the prefix in the ids of all marker rules. No router and no object gives a rule
 /// such a name.

@@ -1,9 +1,10 @@
 //! A target of a rule: its address, which is its identity, and what the rule says about it.
 
-use crate::model::words::words;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+
+use crate::words;
 
 /// An upstream address that a rule forwards to.
 #[derive(Clone, Debug, PartialEq)]

@@ -45,14 +45,16 @@ pub struct UrlTemplates {
 
 impl TemplatePart {
     /// Whether it is a header or a query parameter.
-    pub(crate) fn is_named_value(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_named_value(&self) -> bool {
         matches!(self, TemplatePart::Header(_) | TemplatePart::Parameter(_))
     }
 }
 
 impl UrlTemplates {
     /// The parts of both templates.
-    pub(crate) fn parts(&self) -> impl Iterator<Item = &TemplatePart> {
+    #[doc(hidden)]
+    pub fn parts(&self) -> impl Iterator<Item = &TemplatePart> {
         self.host.iter().chain(&self.path).flatten()
     }
 }
@@ -72,7 +74,8 @@ impl Rule {
 
 impl Filter {
     /// The parts of its templates for headers and URLs.
-    pub(crate) fn template_parts(&self) -> Box<dyn Iterator<Item = &TemplatePart> + '_> {
+    #[doc(hidden)]
+    pub fn template_parts(&self) -> Box<dyn Iterator<Item = &TemplatePart> + '_> {
         use super::rule::HeaderText;
         match self.parts().0 {
             Filter::RequestHeaders(edits) | Filter::ResponseHeaders(edits) => {

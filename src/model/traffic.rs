@@ -15,7 +15,7 @@ use super::readiness::NotReady;
 use super::refusal::RefusalSummary;
 use super::relay_problem::RelayProblem;
 use super::responses::{PLACES, Responses};
-use crate::model::words::words;
+use crate::words;
 
 /// The requests of one node since its last summary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

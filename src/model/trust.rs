@@ -9,7 +9,7 @@ use super::ids::{ClusterId, Epoch};
 use super::key::{KeyLink, PublicKey};
 use super::limits;
 use super::overrides::AuthorCertificate;
-use crate::model::words::words;
+use crate::words;
 
 /// Whose signature counts.
 #[derive(Clone, Debug, Default)]

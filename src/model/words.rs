@@ -1,6 +1,7 @@
 //! Enums whose values have a word each: on the wire, in documents and in metrics.
 
 /// Defines such enums, with the word of each value beside it.
+#[macro_export]
 macro_rules! words {
     ($($(#[$about:meta])* $access:vis enum $name:ident {
         $($(#[$doc:meta])* $value:ident = $word:literal,)+
@@ -25,5 +26,3 @@ macro_rules! words {
         }
     )+};
 }
-
-pub(crate) use words;

@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 
+use tradewind_proxy::listener::threads::ListenError;
+
 use super::disk::DiskError;
-use crate::proxy::listener::threads::ListenError;
 
 /// A node could not be started.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NodeError {
+pub enum NodeError {
     /// Invalid options: one message each.
     #[error("{}", .0.join("\n"))]
     Settings(Vec<String>),

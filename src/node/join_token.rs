@@ -6,14 +6,14 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::identity::grant::{Grant, PREFIX};
-use crate::identity::group_token::JoinToken;
-use crate::identity::name::Identity;
-use crate::model::group::GroupMembership;
-use crate::model::ids::ClusterId;
-use crate::model::key::PublicKey;
-use crate::model::moment::{WallTime, millis};
-use crate::telemetry::clock::Clock;
+use tradewind_model::group::GroupMembership;
+use tradewind_model::ids::ClusterId;
+use tradewind_model::key::PublicKey;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_platform::identity::grant::{Grant, PREFIX};
+use tradewind_platform::identity::group_token::JoinToken;
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::telemetry::clock::Clock;
 
 /// How much of a file is read: several times the longest token.
 const MAX_FILE_BYTES: u64 = 64 << 10;
@@ -21,7 +21,7 @@ const NO_TOKEN: &str = "this is no join token, and no file with one: copy it as 
 
 /// Where the token is.
 #[derive(Clone)]
-pub(crate) enum TokenSource {
+pub enum TokenSource {
     /// In a file, which is read again each time, because an operator may replace it.
     File(PathBuf),
     /// In the flag itself, or in a pipe that was read once.
@@ -37,7 +37,7 @@ pub(crate) struct SignedToken {
 
 impl TokenSource {
     /// The source that a value of `--join` names: a token, a file, or `-` for standard input.
-    pub(crate) fn of(given: &str) -> TokenSource {
+    pub fn of(given: &str) -> TokenSource {
         let once =
             |text: std::io::Result<String>| TokenSource::Text(text.unwrap_or_default().into());
         if given == "-" {

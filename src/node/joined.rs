@@ -12,33 +12,33 @@ use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tradewind_model::group::GroupMembership;
+use tradewind_model::key::PublicKey;
+use tradewind_model::marks::retirement_of_key;
+use tradewind_model::trust::keys_since;
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::identity::tls::{ControlTls, Credentials};
+use tradewind_platform::storage::private_file;
 
 use super::disk::MEMBERSHIP;
 use super::join_token::{SignedToken, TokenSource};
 use super::machine;
 use super::view::View;
-use crate::identity::name::Identity;
-use crate::identity::tls::{ControlTls, Credentials};
-use crate::model::group::GroupMembership;
-use crate::model::key::PublicKey;
-use crate::model::marks::retirement_of_key;
-use crate::model::trust::keys_since;
-use crate::storage::private_file;
 
 /// A certificate, and that of its CA.
 pub(crate) type Chain = Vec<CertificateDer<'static>>;
 
 /// A member of a cluster. Clones share the certificate.
 #[derive(Clone)]
-pub(crate) struct Joined {
+pub struct Joined {
     /// As of the start. The cluster, the name and the region never change in a running process.
-    pub(crate) identity: Identity,
+    pub identity: Identity,
     /// The gRPC URLs of the orchestrators that the flags, the token and the disk name.
-    pub(crate) orchestrators: Vec<String>,
+    pub orchestrators: Vec<String>,
     /// The cluster key.
-    pub(crate) key: PublicKey,
+    pub key: PublicKey,
     /// Without a certificate while the membership is provisional.
-    pub(crate) tls: Arc<ControlTls>,
+    pub tls: Arc<ControlTls>,
     /// For the peer port. It has a self-signed certificate while the membership is provisional, so
     /// that browsers and Prometheus can use TLS; no node accepts that certificate.
     pub(crate) port_tls: Arc<ControlTls>,
@@ -54,7 +54,7 @@ pub(crate) struct Joined {
 
 /// The file of the membership cannot be used; it was not changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ReadError {
+pub enum ReadError {
     #[error("{} is damaged: join again with a new token", .0.display())]
     Damaged(PathBuf),
     #[error("{} cannot be read: {}", .0.display(), .1)]
@@ -92,7 +92,7 @@ struct Stored {
 
 impl Joined {
     /// The membership in this directory, if there is one.
-    pub(crate) fn read(data: &Path) -> Result<Option<Joined>, ReadError> {
+    pub fn read(data: &Path) -> Result<Option<Joined>, ReadError> {
         let path = data.join(MEMBERSHIP);
         let text = match std::fs::read(&path) {
             Ok(text) => text,
@@ -121,7 +121,7 @@ impl Joined {
 
     /// Replaces the membership in this directory, without a token: `certify` makes the certificate for a
     /// public key. For a node whose orchestrator runs in the same process, at this address.
-    pub(crate) fn certified_by(
+    pub fn certified_by(
         data: &Path,
         address: String,
         cluster_key: PublicKey,
@@ -247,7 +247,7 @@ impl Joined {
     }
 
     /// Resolves with the reason when the provisional membership is refused.
-    pub(crate) async fn refused(&self) -> String {
+    pub async fn refused(&self) -> String {
         let mut refusal = self.refusal.subscribe();
         let why = refusal.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
         why.expect("`self` holds the sender")

@@ -10,7 +10,7 @@ pub(super) fn id() -> Option<String> {
 }
 
 /// The host name of the machine, or the name of the pod; none where it is not set.
-pub(crate) fn host_name() -> Option<String> {
+pub fn host_name() -> Option<String> {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     if name.is_empty() || name == "(none)" { None } else { Some(name) }
 }

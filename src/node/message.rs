@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use tradewind_engine::port::{Input, OverrideWrite, StreamMessage, Ticket, WriteRefused, Written};
+use tradewind_engine::purges::issuer::Receipt;
+use tradewind_engine::purges::port::PurgeRefused;
+use tradewind_model::digest::{Digest, DigestReply};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::Purge;
+use tradewind_model::rate_limit::UsageReport;
+use tradewind_model::traffic::TrafficSummary;
+use tradewind_model::writer::WriterKey;
 
 use super::activation::Activated;
 use super::subscriber::failure::FollowFailure;
-use crate::engine::port::{Input, OverrideWrite, StreamMessage, Ticket, WriteRefused, Written};
-use crate::engine::purges::issuer::Receipt;
-use crate::engine::purges::port::PurgeRefused;
-use crate::model::digest::{Digest, DigestReply};
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
-use crate::model::purge::Purge;
-use crate::model::rate_limit::UsageReport;
-use crate::model::traffic::TrafficSummary;
-use crate::model::writer::WriterKey;
 
 /// A message in the driver's mailbox.
 pub(crate) enum Message {

@@ -6,6 +6,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use tradewind_control::port::access::Access;
+use tradewind_control::port::own_address::OwnAddress;
+pub use tradewind_control::port::signature::PeerAuth;
+use tradewind_control::port::token::{ClusterState, Token};
+use tradewind_control::wire::stream::orchestrator_url;
+use tradewind_engine::config::Pace;
+use tradewind_model::ids::{ClusterId, NodeId, PeerAddr, RuleId};
+use tradewind_model::key::PublicKey;
+use tradewind_model::moment::WallTime;
+use tradewind_model::network::Network;
+use tradewind_model::rule::TargetAddress;
+use tradewind_platform::telemetry::access_log::AccessLog;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::upstream::dial::Distance;
+use tradewind_proxy::upstream::resolve::LocalTargets;
 
 use super::error::NodeError;
 use super::joined::Joined;
@@ -14,71 +29,58 @@ use super::peers::names;
 use super::traffic::options::{NEEDS_CERTIFICATE, TrafficOptions};
 use super::traffic::relays::NamedRelay;
 use super::view::View;
-use crate::control_port::access::Access;
-use crate::control_port::own_address::OwnAddress;
-pub(crate) use crate::control_port::signature::PeerAuth;
-use crate::control_port::token::{ClusterState, Token};
-use crate::engine::config::Pace;
-use crate::model::ids::{ClusterId, NodeId, PeerAddr, RuleId};
-use crate::model::key::PublicKey;
-use crate::model::moment::WallTime;
-use crate::model::network::Network;
-use crate::model::rule::TargetAddress;
-use crate::proxy::upstream::dial::Distance;
-use crate::proxy::upstream::resolve::LocalTargets;
-use crate::telemetry::access_log::AccessLog;
-use crate::telemetry::clock::Clock;
-use crate::wire::stream::orchestrator_url;
 
 /// Options of a node.
 #[derive(Clone)]
-pub(crate) struct NodeOptions {
-    pub(crate) id: NodeId,
-    pub(crate) region: String,
-    pub(crate) labels: BTreeMap<String, String>,
+pub struct NodeOptions {
+    pub id: NodeId,
+    /// The program's version, with its commit if that is known.
+    pub release: &'static str,
+    pub region: String,
+    pub labels: BTreeMap<String, String>,
     /// Addresses for clients over plain HTTP.
-    pub(crate) listen: Vec<SocketAddr>,
+    pub listen: Vec<SocketAddr>,
     /// TLS, trusted proxies and limits of the traffic ports.
-    pub(crate) traffic: TrafficOptions,
-    pub(crate) traffic_threads: usize,
+    pub traffic: TrafficOptions,
+    pub traffic_threads: usize,
     /// The address of the peer port.
-    pub(crate) peer_listen: SocketAddr,
+    pub peer_listen: SocketAddr,
     /// The address that peers use to reach it, if it differs.
-    pub(crate) peer_advertise: Option<PeerAddr>,
+    pub peer_advertise: Option<PeerAddr>,
     /// gRPC URLs of orchestrators.
-    pub(crate) orchestrators: Vec<String>,
+    pub orchestrators: Vec<String>,
     /// URLs of the first peers to contact.
-    pub(crate) seeds: Vec<String>,
+    pub seeds: Vec<String>,
     /// URLs of fixed neighbours; if empty, the node selects its neighbours.
-    pub(crate) neighbours: Vec<String>,
-    pub(crate) near: usize,
-    pub(crate) far: usize,
-    pub(crate) data: PathBuf,
+    pub neighbours: Vec<String>,
+    pub near: usize,
+    pub far: usize,
+    pub data: PathBuf,
     /// A rules file to watch.
-    pub(crate) rules: Option<PathBuf>,
+    pub rules: Option<PathBuf>,
     /// Trusted cluster keys; if empty, the node trusts the first key it sees.
-    pub(crate) trusted: Vec<PublicKey>,
-    pub(crate) token: Option<String>,
+    pub trusted: Vec<PublicKey>,
+    pub token: Option<String>,
     /// How this node and its peers prove that they have the token.
-    pub(crate) peer_auth: PeerAuth,
+    pub peer_auth: PeerAuth,
     /// The access log.
-    pub(crate) access_log: Option<Arc<AccessLog>>,
+    pub access_log: Option<Arc<AccessLog>>,
     /// The membership in a cluster with a CA.
-    pub(crate) joined: Option<Joined>,
+    pub joined: Option<Joined>,
     /// Loopback networks in which targets are allowed.
-    pub(crate) allow_targets: Vec<Network>,
+    pub allow_targets: Vec<Network>,
     /// Single targets on the loopback that are allowed besides.
-    pub(crate) local_targets: LocalTargets,
+    pub local_targets: LocalTargets,
     /// Relays of other regions, besides those that the orchestrator names.
-    pub(crate) relays: Vec<NamedRelay>,
+    pub relays: Vec<NamedRelay>,
     /// Adds a delay to connections, by the `HOST:PORT` that they go to; for demonstrations.
-    pub(crate) simulated_delay: Option<ControlDistance>,
-    pub(crate) pace: Pace,
+    pub simulated_delay: Option<ControlDistance>,
+    pub pace: Pace,
 }
 
 impl NodeOptions {
     /// Returns all invalid options and conflicts at once.
-    pub(crate) fn check(&self) -> Result<(), NodeError> {
+    pub fn check(&self) -> Result<(), NodeError> {
         let mut wrong = Vec::new();
         if !self.peer_listen.ip().is_loopback() && self.token.is_none() && self.joined.is_none() {
             wrong.push(format!(
@@ -120,7 +122,7 @@ impl NodeOptions {
         if self.near == 0 && self.neighbours.is_empty() {
             wrong.push("--near must be at least 1".to_string());
         }
-        if self.near + self.far > crate::model::limits::NEIGHBOURS / 2 {
+        if self.near + self.far > tradewind_model::limits::NEIGHBOURS / 2 {
             wrong.push("--near and --far together may be at most 16".to_string());
         }
         if wrong.is_empty() { Ok(()) } else { Err(NodeError::Settings(wrong)) }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tradewind_control::port::background;
+use tradewind_proxy::routes::readiness::ReadinessWatch;
 
 use super::peer_server::{PeerState, not_ready_cause};
-use crate::control_port::background;
-use crate::proxy::routes::readiness::ReadinessWatch;
 
 /// How often the health checks of the rules that `ready` rules name are read.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);

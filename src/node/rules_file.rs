@@ -15,14 +15,14 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
+use tradewind_engine::port::Input;
+use tradewind_model::file_text;
+use tradewind_model::ids::RuleId;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_rules::wire::document::{accepted_rules_from_file, rules_from_file};
 
 use super::blocking::run_blocking;
 use super::message::Message;
-use crate::engine::port::Input;
-use crate::model::ids::RuleId;
-use crate::telemetry::clock::Clock;
-use crate::wire::file_text;
-use crate::wire::rules::document::{accepted_rules_from_file, rules_from_file};
 
 /// Parses the text of a rules file; returns the rules by id, or all problems.
 ///
@@ -87,7 +87,7 @@ pub(crate) async fn watch_file(
 }
 
 /// A file that is read again when it has changed.
-pub(crate) struct WatchedFile {
+pub struct WatchedFile {
     path: PathBuf,
     changes: Changes,
     /// The hash of the content that was returned last, or none inside if that was an error.
@@ -95,13 +95,13 @@ pub(crate) struct WatchedFile {
 }
 
 impl WatchedFile {
-    pub(crate) fn new(path: PathBuf) -> WatchedFile {
+    pub fn new(path: PathBuf) -> WatchedFile {
         WatchedFile { path, changes: Changes::default(), last: None }
     }
 
     /// Returns the content: at once the first time, and later when it differs from the last one and
     /// the file is no longer being written.
-    pub(crate) async fn next_content(&mut self) -> std::io::Result<Vec<u8>> {
+    pub async fn next_content(&mut self) -> std::io::Result<Vec<u8>> {
         loop {
             // At first there are no rules that a half-written file could replace.
             let is_first = self.last.is_none();
@@ -124,7 +124,7 @@ impl WatchedFile {
 }
 
 /// Why the rules file of a node cannot be loaded, if so.
-pub(crate) fn check(path: &Path) -> Result<(), String> {
+pub fn check(path: &Path) -> Result<(), String> {
     load(std::fs::read(path), path).map(|_| ())
 }
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::engine::Engine;
-use crate::engine::config::Status;
-use crate::engine::purges::logs::PurgeLogs;
-use crate::model::head::Beacon;
-use crate::model::key::KeyLink;
-use crate::model::moment::{Moment, WallTime, millis};
-use crate::model::peer::Neighbour;
+use tradewind_engine::Engine;
+use tradewind_engine::config::Status;
+use tradewind_engine::purges::logs::PurgeLogs;
+use tradewind_model::head::Beacon;
+use tradewind_model::key::KeyLink;
+use tradewind_model::moment::{Moment, WallTime, millis};
+use tradewind_model::peer::Neighbour;
 
 /// The state of the engine after its last input.
 pub(crate) struct View {
@@ -68,10 +68,11 @@ impl View {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_engine::config::{EngineConfig, Pace, StoredState, Topology};
+    use tradewind_model::ids::PeerAddr;
+    use tradewind_model::samples;
+
     use super::*;
-    use crate::engine::config::{EngineConfig, Pace, StoredState, Topology};
-    use crate::model::ids::PeerAddr;
-    use crate::wire::samples;
 
     const DAY_MS: u64 = 86_400_000;
 

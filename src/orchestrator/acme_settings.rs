@@ -3,39 +3,39 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::Dialer;
 
 /// How certificates are ordered (ACME, RFC 8555).
 #[derive(Clone)]
-pub(crate) struct AcmeSettings {
+pub struct AcmeSettings {
     /// The URL of the CA's directory.
-    pub(crate) directory: String,
+    pub directory: String,
     /// Mail addresses for the CA.
-    pub(crate) contacts: Vec<String>,
+    pub contacts: Vec<String>,
     /// PEM file with the CAs of the directory's own certificate; none uses the public ones.
-    pub(crate) authorities: Option<PathBuf>,
+    pub authorities: Option<PathBuf>,
     /// An account that the operator has with the CA: its key id, and its key.
-    pub(crate) external_account: Option<(String, Vec<u8>)>,
+    pub external_account: Option<(String, Vec<u8>)>,
     /// The kind of certificate, of those that the CA offers.
-    pub(crate) profile: Option<String>,
+    pub profile: Option<String>,
     /// A program that changes DNS, for wildcards.
-    pub(crate) dns_hook: Option<PathBuf>,
+    pub dns_hook: Option<PathBuf>,
     /// Whether certificates are ordered for the hosts of rules, too.
-    pub(crate) from_rules: bool,
+    pub from_rules: bool,
     /// An application that decides about names that clients want: a URL.
-    pub(crate) ask: Option<String>,
+    pub ask: Option<String>,
     /// Connects to the application at `ask`.
-    pub(crate) ask_dialer: Dialer,
+    pub ask_dialer: Dialer,
     /// Whether a name is looked at before its first order.
-    pub(crate) rehearses: bool,
+    pub rehearses: bool,
     /// Where CAs send challenges.
-    pub(crate) http_port: u16,
-    pub(crate) pace: AcmePace,
+    pub http_port: u16,
+    pub pace: AcmePace,
 }
 
 /// How long things take; tests are faster.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AcmePace {
+pub struct AcmePace {
     /// For how long an order keeps other orchestrators from ordering the same.
     pub(crate) order: Duration,
     /// After the first failure; longer after the next ones.
@@ -46,7 +46,7 @@ pub(crate) struct AcmePace {
 
 impl AcmeSettings {
     /// The default settings for the CA with this directory.
-    pub(crate) fn at(directory: String) -> AcmeSettings {
+    pub fn at(directory: String) -> AcmeSettings {
         AcmeSettings {
             directory,
             contacts: Vec::new(),

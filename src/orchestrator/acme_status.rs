@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use tradewind_model::certificate::AcmeAccount;
+use tradewind_model::moment::WallTime;
+
 use super::acme_settings::AcmeSettings;
-use crate::model::certificate::AcmeAccount;
-use crate::model::moment::WallTime;
 
 /// Failures that belong to no managed name, and whether this orchestrator's CA is the fleet's.
 #[derive(Debug, Default)]

@@ -1,21 +1,21 @@
 //! What the driver is asked for, and what it answers.
 
 use tokio::sync::oneshot;
+use tradewind_control::wire::rules::readiness::NoHealthCheck;
+use tradewind_engine::followers::Forgetting;
+use tradewind_engine::protection::older_nodes::NodesTooOld;
+use tradewind_engine::recovery::{Consent, Offer, RecoverError, Recovered};
+use tradewind_engine::write::{Answer, Write};
+use tradewind_engine::write_error::WriteError;
+use tradewind_model::follow::{Hello, Settled};
+use tradewind_model::head::{Head, Position, SignedHead};
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::overrides::Override;
 
 use super::etcd::log::News;
 use super::expressions::TooLarge;
-use crate::engine::followers::Forgetting;
-use crate::engine::protection::older_nodes::NodesTooOld;
-use crate::engine::recovery::{Consent, Offer, RecoverError, Recovered};
-use crate::engine::write::{Answer, Write};
-use crate::engine::write_error::WriteError;
-use crate::model::follow::{Hello, Settled};
-use crate::model::head::{Head, Position, SignedHead};
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::overrides::Override;
-use crate::orchestrator::indexes::balance::BalanceUnknown;
-use crate::orchestrator::indexes::pools::PoolsUnknown;
-use crate::wire::rules::readiness::NoHealthCheck;
+use crate::indexes::balance::BalanceUnknown;
+use crate::indexes::pools::PoolsUnknown;
 
 /// What the driver is asked for.
 pub(crate) enum Command {

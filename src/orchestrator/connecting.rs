@@ -5,8 +5,7 @@ use std::io;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-
-use crate::http_client::stream::Stream;
+use tradewind_platform::http_client::stream::Stream;
 
 /// As tonic takes it from a connector.
 pub(crate) type Connected = io::Result<TokioIo<Box<dyn Stream>>>;

@@ -11,12 +11,12 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tradewind_engine::node_state::Severity;
+use tradewind_engine::problems::Problem;
+use tradewind_model::moment::Moment;
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::etcd::address::EtcdOptions;
-use crate::engine::node_state::Severity;
-use crate::engine::problems::Problem;
-use crate::model::moment::Moment;
-use crate::telemetry::clock::Clock;
 
 /// What was found.
 pub(crate) struct Dependencies {

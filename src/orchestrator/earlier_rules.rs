@@ -1,12 +1,13 @@
 //! What rules said after an earlier revision, from their histories: for `tradewind rollback`.
 
+use tradewind_engine::filed::{Filed, FiledKind};
+use tradewind_model::ids::Revision;
+use tradewind_model::limits;
+use tradewind_model::record::Record;
+use tradewind_model::record_kind::RecordKind;
+
 use super::records::Records;
 use super::store::error::StoreError;
-use crate::engine::filed::{Filed, FiledKind};
-use crate::model::ids::Revision;
-use crate::model::limits;
-use crate::model::record::Record;
-use crate::model::record_kind::RecordKind;
 
 /// Which rules, and when.
 pub(crate) struct Since {
@@ -91,12 +92,12 @@ fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) ->
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use tradewind_model::commit_note::CommitNote;
+    use tradewind_model::ids::{RuleId, Version};
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::record::Body;
 
     use super::*;
-    use crate::model::commit_note::CommitNote;
-    use crate::model::ids::{RuleId, Version};
-    use crate::model::moment::WallTime;
-    use crate::model::record::Body;
 
     fn filed(revision: u64, text: &str, kind: FiledKind) -> Filed {
         let body = match text {

@@ -5,15 +5,15 @@
 //! in the ledger already counts and is never refused.
 
 use bytes::Bytes;
-
-use crate::engine::write::Intent;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::limits;
-use crate::model::record::Body;
-use crate::routing::regex_sizes::{self, RegexSizes};
-use crate::wire::rules::document::{decode_rule_data, has_expressions};
-use crate::wire::rules::rollout_proto::decode;
+use tradewind_engine::write::Intent;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits;
+use tradewind_model::record::Body;
+use tradewind_routing::regex_sizes;
+use tradewind_routing::regex_sizes::RegexSizes;
+use tradewind_rules::wire::document::{decode_rule_data, has_expressions};
+use tradewind_rules::wire::rollout_proto::decode;
 
 /// The memory that the path expressions of all rules take.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ impl Expressions {
         let mut next = self.clone();
         for Intent { id, body, .. } in intents {
             let bytes = bytes_of(body);
-            let refused = |why: crate::routing::expression::RegexRefused| why.reason;
+            let refused = |why: tradewind_routing::expression::RegexRefused| why.reason;
             let fits = next.0.check(id, bytes).map_err(refused);
             fits.map_err(|reason| TooLarge { rule: id.clone(), reason })?;
             next.0.set(id, bytes);

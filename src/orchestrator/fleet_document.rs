@@ -3,23 +3,23 @@
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_control::wire::fleet_document::{FleetFacts, NodeRow, fleet_document};
+use tradewind_control::wire::groups_proto::{group_json, group_rows};
+use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
+use tradewind_control::wire::readiness_document::add_readiness;
+use tradewind_engine::followers::{Follower, Followers};
+use tradewind_engine::groups::groups;
+use tradewind_engine::node_state::{Observation, is_lost, node_state};
+use tradewind_engine::relay_regions::relay_address;
+use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::Moment;
 
 use super::fleet::document_cache::Reader;
 use super::inventory;
 use super::problems::problems_with;
 use super::shared::Shared;
 use super::store::recent_changes::RecentChange;
-use crate::engine::followers::{Follower, Followers};
-use crate::engine::groups::groups;
-use crate::engine::node_state::{Observation, is_lost, node_state};
-use crate::engine::relay_regions::relay_address;
-use crate::model::ids::NodeId;
-use crate::model::ledger::Ledger;
-use crate::model::moment::Moment;
-use crate::wire::fleet_document::{FleetFacts, NodeRow, fleet_document};
-use crate::wire::groups_proto::{group_json, group_rows};
-use crate::wire::purges::response::{DASHBOARD_PURGES, list_json};
-use crate::wire::readiness_document::add_readiness;
 
 /// The document as JSON text.
 pub(crate) fn text(shared: &Shared, reader: Reader) -> Bytes {
@@ -45,6 +45,7 @@ fn make(shared: &Shared, now: Moment) -> Value {
     let traffic = shared.fleet.traffic();
     let mut document = fleet_document(FleetFacts {
         source: ("orchestrator", &shared.cluster.name),
+        release: shared.release,
         cluster: shared.cluster.id.to_string(),
         position: view.ledger.position(),
         now,

@@ -8,24 +8,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use tradewind_control::port::token::{ClusterState, Token};
+use tradewind_engine::followers::Followers;
+use tradewind_engine::groups::groups_with_token_of;
+use tradewind_model::ids::{ClusterId, RuleId};
+use tradewind_model::key::{PrivateKey, PublicKey};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::marks::retirement_of_key;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::trust::Trust;
+use tradewind_platform::identity::authority::{Authority, SKEW, Voucher};
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::identity::name::{Identity, Role, revocation};
+use tradewind_platform::identity::tls::ControlTls;
+use tradewind_platform::storage::private_file;
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::store::key_file::ClusterKeys;
 use super::view::Published;
-use crate::control_port::token::{ClusterState, Token};
-use crate::engine::followers::Followers;
-use crate::engine::groups::groups_with_token_of;
-use crate::identity::authority::{Authority, SKEW, Voucher};
-use crate::identity::grant::Grant;
-use crate::identity::name::{Identity, Role, revocation};
-use crate::identity::tls::ControlTls;
-use crate::model::ids::{ClusterId, RuleId};
-use crate::model::key::{PrivateKey, PublicKey};
-use crate::model::ledger::Ledger;
-use crate::model::marks::retirement_of_key;
-use crate::model::moment::{WallTime, millis};
-use crate::model::trust::Trust;
-use crate::storage::private_file;
-use crate::telemetry::clock::Clock;
 
 /// What an orchestrator with a CA has.
 pub(crate) struct OwnIdentity {
@@ -89,7 +89,7 @@ fn own(
     cluster: ClusterId,
     advertised: &str,
     issued: WallTime,
-) -> io::Result<crate::identity::tls::Credentials> {
+) -> io::Result<tradewind_platform::identity::tls::Credentials> {
     let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
     let identity = identity(cluster, Role::Orchestrator, "orchestrator", issued);
     let host = host.trim_start_matches('[').trim_end_matches(']');

@@ -1,20 +1,21 @@
 //! What an orchestrator does for a node in its own process, which needs no credentials for it.
 
 use rustls::pki_types::CertificateDer;
+use tradewind_engine::write::Write;
+use tradewind_model::certificate::NameOrigin;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::key::PublicKey;
+use tradewind_platform::identity::name::{Identity, Role};
 
 use super::certificates::names;
 use super::server::Orchestrator;
 use super::service::identity::NODE_CERTIFICATE;
-use crate::engine::write::Write;
-use crate::identity::name::{Identity, Role};
-use crate::model::certificate::NameOrigin;
-use crate::model::commit_note::CommitNote;
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::key::PublicKey;
 
 impl Orchestrator {
     /// The first key of the cluster, from which a node can follow every rotation.
-    pub(crate) fn first_key(&self) -> PublicKey {
+    #[doc(hidden)]
+    pub fn first_key(&self) -> PublicKey {
         self.shared()
             .cluster
             .trust()
@@ -26,7 +27,8 @@ impl Orchestrator {
 
     /// Issues a certificate for the node with this P-256 key. That writes nothing, so it also works while
     /// the orchestrator takes no writes.
-    pub(crate) fn certify_node(
+    #[doc(hidden)]
+    pub fn certify_node(
         &self,
         node: &NodeId,
         region: &str,
@@ -47,7 +49,8 @@ impl Orchestrator {
     }
 
     /// Records that this node has joined, unless the ledger says so, so that no other gets its name.
-    pub(crate) async fn record_join(&self, node: &Identity) -> Result<(), String> {
+    #[doc(hidden)]
+    pub async fn record_join(&self, node: &Identity) -> Result<(), String> {
         let shared = self.shared();
         let written = |id: Option<RuleId>| Some(shared.records.view().ledger.record(&id?)?.created);
         if written(node.joining()) > written(node.revocation()) {
@@ -60,7 +63,8 @@ impl Orchestrator {
 
     /// Orders certificates for these hosts of rules now, and renews them while a rule has the host.
     /// A wildcard is renewed until an operator removes it.
-    pub(crate) async fn order_certificates(&self, hosts: Vec<String>) -> Result<(), String> {
+    #[doc(hidden)]
+    pub async fn order_certificates(&self, hosts: Vec<String>) -> Result<(), String> {
         let (wildcards, exact): (Vec<String>, Vec<String>) =
             hosts.into_iter().partition(|host| host.starts_with('*'));
         for (hosts, origin) in [(exact, NameOrigin::Rule), (wildcards, NameOrigin::Operator)] {

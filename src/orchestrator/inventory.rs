@@ -4,15 +4,17 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use tradewind_control::wire::fleet_inventory::Inventory;
+use tradewind_engine::certificate_states::{
+    CertificateState, CertificateStates, CertificateStatus,
+};
+use tradewind_engine::overview::Rules;
+use tradewind_engine::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
+use tradewind_engine::sync_sources::SourceState;
+use tradewind_model::ledger::Ledger;
+use tradewind_platform::telemetry::metric_text::samples;
 
 use super::shared::Shared;
-use crate::engine::certificate_states::{CertificateState, CertificateStates, CertificateStatus};
-use crate::engine::overview::Rules;
-use crate::engine::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
-use crate::engine::sync_sources::SourceState;
-use crate::model::ledger::Ledger;
-use crate::telemetry::metric_text::samples;
-use crate::wire::fleet_inventory::Inventory;
 
 /// Adds their keys to a fleet document that lists these `rules`. The caller holds no lock.
 pub(super) fn add_to_document(shared: &Shared, rules: &Rules, document: &mut Value) {

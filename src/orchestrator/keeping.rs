@@ -4,10 +4,18 @@
 //! Decides nothing about history: `recover` runs the orchestrator on ports of its own and asks it
 //! to mend itself. Invariant: nothing that is there already is ever overwritten.
 
-use std::fmt;
 use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use tradewind_engine::recovery::{Consent, RecoverError};
+use tradewind_model::head::Position;
+use tradewind_model::ids::Epoch;
+use tradewind_model::key::{KeyLink, PublicKey};
+use tradewind_model::limits;
+use tradewind_platform::identity::authority::{Voucher, begin_renewal, finish_renewal};
+use tradewind_platform::identity::sealing::SealingKey;
+use tradewind_platform::storage::private_file;
 
 use super::command::Request;
 pub use super::opening::{move_from_etcd, move_to_etcd};
@@ -16,14 +24,6 @@ use super::server::{Orchestrator, OrchestratorError, OrchestratorOptions};
 use super::store::error::StoreError;
 use super::store::key_file::{ClusterKeys, KeyFile, new_key};
 use super::store::{STORE, Store};
-use crate::engine::recovery::{Consent, RecoverError};
-use crate::identity::authority::{Voucher, begin_renewal, finish_renewal};
-use crate::identity::sealing::SealingKey;
-use crate::model::head::Position;
-use crate::model::ids::Epoch;
-use crate::model::key::{KeyLink, PublicKey};
-use crate::model::limits;
-use crate::storage::private_file;
 
 /// How to recover a stopped orchestrator.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::telemetry::histogram::{Count, FROM_A_MILLISECOND, Histogram};
+use tradewind_platform::telemetry::histogram::{Count, FROM_A_MILLISECOND, Histogram};
 
 /// What is counted; the driver alone writes the counters.
 pub(crate) struct Metrics {

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tradewind_engine::fence::Fence;
+use tradewind_model::moment::WallTime;
+
 use super::etcd::address::EtcdOptions;
 use super::etcd::log::{LogError, Place, SharedLog};
 use super::store::error::StoreError;
 use super::store::recent_changes::RecentChanges;
 use super::store::{Opened, STORE, Store};
-use crate::engine::fence::Fence;
-use crate::model::moment::WallTime;
 
 /// Where an orchestrator keeps its data.
 #[derive(Clone, Debug)]
@@ -175,7 +176,7 @@ pub async fn move_to_etcd(
         Ok((opened, entries))
     })
     .await?;
-    let base = crate::wire::log_proto::join_entries(&entries);
+    let base = tradewind_control::wire::log_proto::join_entries(&entries);
     let place = log.begin(opened.keys.key.public(), Some(base)).await?;
     let place = place.ok_or_else(|| StoreError::Log(BEGUN.to_owned()))?;
     blocking(move || {

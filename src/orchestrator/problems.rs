@@ -5,6 +5,29 @@
 
 use std::net::IpAddr;
 
+use tradewind_control::wire::rules::readiness::required_rule;
+use tradewind_engine::auth_problems::auth_problems;
+use tradewind_engine::credentials::{former_key_problem, old_token_problems, peer_auth_problem};
+use tradewind_engine::expiry::{certificate_problems, token_problems};
+use tradewind_engine::fence::Fence;
+use tradewind_engine::filed::Filed;
+use tradewind_engine::groups::{group_problems, groups};
+use tradewind_engine::node_state::Severity;
+use tradewind_engine::overview::{Overview, Rules};
+use tradewind_engine::problems::{Problem, node_problems};
+use tradewind_engine::readiness::{
+    drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
+    refused_check_problems, unreported_nodes,
+};
+use tradewind_engine::refused_clients::refused_clients;
+use tradewind_engine::relay_problems::relay_problems;
+use tradewind_engine::releases::mixed_releases;
+use tradewind_engine::sync_sources::source_problems;
+use tradewind_engine::traffic_problems::traffic_problems;
+use tradewind_engine::{fleet_certificates, uploads};
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::moment::Moment;
+
 use super::certificates::uploads::UploadKeys;
 use super::dependencies::Dependencies;
 use super::fleet::state::relay_regions;
@@ -12,30 +35,6 @@ use super::indexes::certificate_records::HeldCertificates;
 use super::records::Records;
 use super::refusal_problems;
 use super::shared::Shared;
-use crate::engine::auth_problems::auth_problems;
-use crate::engine::credentials::{former_key_problem, old_token_problems, peer_auth_problem};
-use crate::engine::expiry::{certificate_problems, token_problems};
-use crate::engine::fence::Fence;
-use crate::engine::filed::Filed;
-use crate::engine::fleet_certificates;
-use crate::engine::groups::{group_problems, groups};
-use crate::engine::node_state::Severity;
-use crate::engine::overview::{Overview, Rules};
-use crate::engine::problems::{Problem, node_problems};
-use crate::engine::readiness::{
-    drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
-    refused_check_problems, unreported_nodes,
-};
-use crate::engine::refused_clients::refused_clients;
-use crate::engine::relay_problems::relay_problems;
-use crate::engine::releases::mixed_releases;
-use crate::engine::sync_sources::source_problems;
-use crate::engine::traffic_problems::traffic_problems;
-use crate::engine::uploads;
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::moment::Moment;
-use crate::model::release::RELEASE;
-use crate::wire::rules::readiness::required_rule;
 
 /// Everything that needs attention now, the worst first; at most `PROBLEMS`.
 pub(crate) fn problems(shared: &Shared) -> Vec<Problem> {
@@ -76,7 +75,7 @@ pub(crate) fn problems_with(
         let retired = shared.cluster.retired_keys();
         problems.extend(groups.iter().filter_map(|group| group.retired_token(&retired)));
         problems.extend(peer_auth_problem(&followers));
-        problems.extend(mixed_releases(RELEASE, &followers));
+        problems.extend(mixed_releases(shared.release, &followers));
     }
     {
         let (traffic, wall) = (shared.fleet.traffic(), shared.clock.wall());

@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use tradewind_control::wire::purges::batch_proto::{decode_batch, encode_batch};
+use tradewind_control::wire::purges::request::PurgeRequest;
+use tradewind_control::wire::purges::response::{Purged, limit_warnings};
+use tradewind_engine::purges::issuer::{BatchSigner, Issuer, Receipt};
+use tradewind_engine::purges::logs::{Inserted, PurgeLogs, RETAINED_BYTES};
+use tradewind_engine::purges::port::PurgeRefused;
+use tradewind_engine::purges::progress::Progress;
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::{Purge, PurgePositions};
+use tradewind_model::purge_batch::PurgeBatch;
+use tradewind_platform::storage::journal::Journal;
 
 use super::fleet::state::FleetState;
 use super::identity::ClusterIdentity;
 use super::indexes::cached_hosts::CachedHosts;
 use super::records::Records;
-use crate::engine::purges::issuer::{BatchSigner, Issuer, Receipt};
-use crate::engine::purges::logs::{Inserted, PurgeLogs, RETAINED_BYTES};
-use crate::engine::purges::port::PurgeRefused;
-use crate::engine::purges::progress::Progress;
-use crate::model::moment::Moment;
-use crate::model::purge::{Purge, PurgePositions};
-use crate::model::purge_batch::PurgeBatch;
-use crate::storage::journal::Journal;
-use crate::wire::purges::batch_proto::{decode_batch, encode_batch};
-use crate::wire::purges::request::PurgeRequest;
-use crate::wire::purges::response::{Purged, limit_warnings};
 
 /// The file of the batches, in the data directory.
 const FILE_NAME: &str = "purges.log";

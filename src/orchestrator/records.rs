@@ -4,6 +4,10 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{mpsc, oneshot};
+use tradewind_engine::readiness::DrainedRegion;
+use tradewind_engine::write::{Answer, Write};
+use tradewind_model::moment::WallTime;
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::command::{Command, DriverError};
 use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, HeldUploads};
@@ -17,10 +21,6 @@ use super::indexes::staged_rules::{Group, Rollouts};
 use super::store::Store;
 use super::store::recent_changes::{RecentChange, RecentChanges};
 use super::view::{Published, View};
-use crate::engine::readiness::DrainedRegion;
-use crate::engine::write::{Answer, Write};
-use crate::model::moment::WallTime;
-use crate::telemetry::clock::Clock;
 
 /// Reads and writes the records of the ledger.
 pub(crate) struct Records {

@@ -9,18 +9,18 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tradewind_control::wire::peer::pull::PullDecoder;
+use tradewind_engine::recovery::{Offer, RecoverError, named_ledger};
+use tradewind_model::delta::Delta;
+use tradewind_model::exchange::PullFrame;
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
+use tradewind_platform::http_client::dialer::Dialer;
 
 use super::command::{Command, DriverError, Outcome, Request};
 use super::shared::Shared;
-use crate::engine::recovery::{Offer, RecoverError, named_ledger};
-use crate::http_client::client::{HttpClient, HttpError, Options};
-use crate::http_client::dialer::Dialer;
-use crate::model::delta::Delta;
-use crate::model::exchange::PullFrame;
-use crate::model::ids::NodeId;
-use crate::model::limits;
-use crate::model::moment::Moment;
-use crate::wire::peer::pull::PullDecoder;
 
 /// A recovery that worked.
 pub(crate) struct Done {
@@ -51,11 +51,11 @@ enum PullError {
     #[error("broke off: {0}")]
     Body(hyper::Error),
     #[error("answered something else: {0}")]
-    Wire(crate::wire::error::WireError),
+    Wire(tradewind_proto::error::WireError),
     #[error("holds no ledger")]
     NoLedger,
     #[error("its ledger {0}")]
-    Refused(crate::model::delta::Refusal),
+    Refused(tradewind_model::delta::Refusal),
     #[error("took too long")]
     Late,
 }

@@ -7,19 +7,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tradewind_engine::filed::Filed;
+use tradewind_engine::problems::Problem;
+use tradewind_engine::refusal_problems::{Versions, refusal_problems, suspects};
+use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion};
+use tradewind_model::ids::{Revision, RuleId, Version};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
+use tradewind_model::record::Record;
+use tradewind_rules::wire::protection::{StoredRules, newest};
+use tradewind_rules::wire::rollout_proto::rollout_of;
+
 use super::fleet::state::FleetState;
 use super::records::Records;
-use crate::engine::filed::Filed;
-use crate::engine::problems::Problem;
-use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
-use crate::engine::refusal_problems::{Versions, refusal_problems, suspects};
-use crate::engine::refusals::changes::{BLAME_PERIOD, PastVersion};
-use crate::model::ids::{Revision, RuleId, Version};
-use crate::model::ledger::Ledger;
-use crate::model::moment::{Moment, WallTime};
-use crate::model::record::Record;
-use crate::wire::rules::protection::{StoredRules, newest};
-use crate::wire::rules::rollout_proto::rollout_of;
 
 /// Histories that are read for one list of problems.
 const SUSPECTS_MAX: usize = 20;

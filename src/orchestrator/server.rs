@@ -14,6 +14,20 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
+use tradewind_control::port::access::Access;
+use tradewind_control::port::explain::Explain;
+use tradewind_control::port::token::Token;
+use tradewind_control::port::{background, connections};
+use tradewind_engine::fence::Fence;
+use tradewind_engine::followers::Followers;
+use tradewind_engine::relays::{AnnouncedRelays, is_revoked};
+use tradewind_model::head::SignedHead;
+use tradewind_model::ids::ClusterId;
+use tradewind_model::key::PublicKey;
+use tradewind_model::release::VERSION;
+use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::tracer::{TraceOptions, Tracer};
 
 use super::acme_settings::AcmeSettings;
 use super::certificates::keeper;
@@ -25,9 +39,8 @@ use super::commit::log_writer::Sharing;
 use super::dependencies::{self, Dependencies};
 use super::etcd::address::EtcdOptions;
 use super::fleet::others::Others;
-use super::fleet::relays;
-use super::fleet::shared_limits;
 use super::fleet::state::FleetState;
+use super::fleet::{relays, shared_limits};
 use super::http::router;
 use super::identity::{self, ClusterIdentity, OwnIdentity, Verifier};
 use super::indexes::certificate_records::CertificateRecords;
@@ -52,20 +65,6 @@ use super::store::node_table::StoredNodes;
 use super::store::recent_changes::RecentChanges;
 use super::store::{Held, Opened};
 use super::view::{Published, View};
-use crate::control_port::access::Access;
-use crate::control_port::background;
-use crate::control_port::connections;
-use crate::control_port::token::Token;
-use crate::engine::fence::Fence;
-use crate::engine::followers::Followers;
-use crate::engine::relays::{AnnouncedRelays, is_revoked};
-use crate::model::head::SignedHead;
-use crate::model::ids::ClusterId;
-use crate::model::key::PublicKey;
-use crate::model::release::RELEASE;
-use crate::proxy::listener::sockets::Inherited;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::tracer::{TraceOptions, Tracer};
 
 /// How to run an orchestrator.
 #[derive(Clone)]
@@ -87,14 +86,22 @@ pub struct OrchestratorOptions {
     /// The time between two beacons.
     pub beacon_interval: Duration,
     /// Where traces of writes go; none exports none.
-    pub(crate) traces: Option<TraceOptions>,
+    #[doc(hidden)]
+    pub traces: Option<TraceOptions>,
     /// Where other machines reach this one, `HOST` or `HOST:PORT`: creates a CA, and serves
     /// with TLS.
     pub advertise: Option<String>,
     /// Which rules are rolled out in stages without being asked for.
     pub rollouts: Vec<RolloutSetting>,
     /// Where certificates for the fleet are ordered; none orders none.
-    pub(crate) acme: Option<AcmeSettings>,
+    #[doc(hidden)]
+    pub acme: Option<AcmeSettings>,
+    /// The program's version, with its commit if that is known.
+    #[doc(hidden)]
+    pub release: &'static str,
+    /// What answers `GET /v1/explain`; without it, that endpoint does not exist.
+    #[doc(hidden)]
+    pub explain: Option<Explain>,
 }
 
 /// A running orchestrator.
@@ -149,6 +156,8 @@ impl OrchestratorOptions {
             advertise: None,
             rollouts: Vec::new(),
             acme: None,
+            release: VERSION,
+            explain: None,
         }
     }
 
@@ -172,7 +181,8 @@ impl Orchestrator {
     }
 
     /// Starts with sockets that listen already, and closes those that it does not use.
-    pub(crate) async fn start_with(
+    #[doc(hidden)]
+    pub async fn start_with(
         options: OrchestratorOptions,
         mut inherited: Inherited,
     ) -> Result<Orchestrator, OrchestratorError> {
@@ -362,6 +372,8 @@ fn share(
         tracer,
         acme: options.acme.clone(),
         acme_status: Arc::default(),
+        release: options.release,
+        explain: options.explain,
         clock,
         stopping: CancellationToken::new(),
     };
@@ -435,7 +447,7 @@ fn start_tracer(
     let resource = vec![
         ("service.name", "tradewind-orchestrator".to_owned()),
         ("service.instance.id", options.cluster.clone()),
-        ("service.version", RELEASE.to_owned()),
+        ("service.version", options.release.to_owned()),
     ];
     Tracer::start(traces, resource, clock, Arc::default()).map(Some)
 }

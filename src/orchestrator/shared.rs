@@ -6,6 +6,12 @@
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
+use tradewind_control::port::explain::Explain;
+use tradewind_engine::overview::{Overview, Rules};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::Moment;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::tracer::Tracer;
 
 use super::acme_settings::AcmeSettings;
 use super::acme_status::AcmeStatus;
@@ -16,11 +22,6 @@ use super::identity::ClusterIdentity;
 use super::metrics::Metrics;
 use super::purges::Purges;
 use super::records::Records;
-use crate::engine::overview::{Overview, Rules};
-use crate::model::ledger::Ledger;
-use crate::model::moment::Moment;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::tracer::Tracer;
 
 /// One orchestrator's shared state.
 pub(crate) struct Shared {
@@ -35,6 +36,8 @@ pub(crate) struct Shared {
     /// Where this orchestrator orders certificates; none if it does not.
     pub(crate) acme: Option<AcmeSettings>,
     pub(crate) acme_status: Arc<AcmeStatus>,
+    pub(crate) release: &'static str,
+    pub(crate) explain: Option<Explain>,
     pub(crate) clock: Clock,
     pub(crate) stopping: CancellationToken,
 }

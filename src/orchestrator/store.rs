@@ -17,33 +17,33 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use redb::{
-    Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
-    TableDefinition, WriteTransaction,
-};
-
-use super::etcd::log::Place;
-use crate::engine::commits::{Commits, Filed, FiledKind};
-use crate::engine::fence::Fence;
-use crate::engine::recovery::named_ledger;
-use crate::engine::write_memory::Remembered;
-use crate::model::delta::{Basis, Delta};
-use crate::model::head::SignedHead;
-use crate::model::ids::{NodeId, WriteId};
-use crate::model::key::PublicKey;
-use crate::model::ledger::Ledger;
-use crate::model::limits;
-use crate::model::record::Record;
-use crate::model::trust::Trust;
-use crate::storage::creation::open_or_create;
-use crate::storage::format::{self, FORMAT_NAME, META, NewerFormat};
-use crate::storage::private_file;
-use crate::wire::admin_proto::{decode_remembered, encode_remembered};
-use crate::wire::ledger_proto as coding;
 use error::StoreError;
 use history::{HISTORY, read_filed};
 use key_file::{ClusterKeys, KeyFile};
 use node_table::{NodeChange, StoredNodes, read_nodes, write_nodes};
+use redb::{
+    Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
+    TableDefinition, WriteTransaction,
+};
+use tradewind_control::wire::admin_proto::{decode_remembered, encode_remembered};
+use tradewind_control::wire::ledger_proto as coding;
+use tradewind_engine::commits::{Commits, Filed, FiledKind};
+use tradewind_engine::fence::Fence;
+use tradewind_engine::recovery::named_ledger;
+use tradewind_engine::write_memory::Remembered;
+use tradewind_model::delta::{Basis, Delta};
+use tradewind_model::head::SignedHead;
+use tradewind_model::ids::{NodeId, WriteId};
+use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits;
+use tradewind_model::record::Record;
+use tradewind_model::trust::Trust;
+use tradewind_platform::storage::creation::open_or_create;
+use tradewind_platform::storage::format::{FORMAT_NAME, META, NewerFormat};
+use tradewind_platform::storage::{format, private_file};
+
+use super::etcd::log::Place;
 
 /// An open store; one per directory.
 pub(crate) struct Store {

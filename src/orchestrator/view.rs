@@ -10,17 +10,16 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use imbl::Vector;
 use tokio::sync::watch;
-
-use crate::engine::commits::Commits;
-use crate::engine::fence::Fence;
-use crate::engine::known_heads::KnownHeads;
-use crate::model::delta::{Changes, Delta};
-use crate::model::exchange::FromOrchestrator;
-use crate::model::head::{Beacon, Position, SignedHead};
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::moment::WallTime;
-use crate::wire::stream::follow_proto::{delta_frames, follow_frames};
+use tradewind_control::wire::stream::follow_proto::{delta_frames, follow_frames};
+use tradewind_engine::commits::Commits;
+use tradewind_engine::fence::Fence;
+use tradewind_engine::known_heads::KnownHeads;
+use tradewind_model::delta::{Changes, Delta};
+use tradewind_model::exchange::FromOrchestrator;
+use tradewind_model::head::{Beacon, Position, SignedHead};
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::WallTime;
 
 /// One state of the orchestrator.
 pub(crate) struct View {

@@ -7,19 +7,18 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
-
-use crate::model::purge::AppliedPurges;
+use tradewind_model::purge::AppliedPurges;
 
 /// The positions that the cache has applied. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PurgeProgress {
+pub struct PurgeProgress {
     announced: Arc<ArcSwap<AppliedPurges>>,
     applied: watch::Sender<Arc<AppliedPurges>>,
 }
 
 impl PurgeProgress {
     /// The positions that the cache has applied.
-    pub(crate) fn current(&self) -> Arc<AppliedPurges> {
+    pub fn current(&self) -> Arc<AppliedPurges> {
         Arc::clone(&self.applied.borrow())
     }
 
@@ -30,17 +29,17 @@ impl PurgeProgress {
     }
 
     /// A receiver with which to wait for later positions.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<AppliedPurges>> {
+    pub fn subscribe(&self) -> watch::Receiver<Arc<AppliedPurges>> {
         self.applied.subscribe()
     }
 
     /// States the positions whose batches the cache is about to apply.
-    pub(crate) fn announce(&self, positions: Arc<AppliedPurges>) {
+    pub fn announce(&self, positions: Arc<AppliedPurges>) {
         self.announced.store(positions);
     }
 
     /// Publishes positions whose batches the cache has applied.
-    pub(crate) fn publish(&self, positions: Arc<AppliedPurges>) {
+    pub fn publish(&self, positions: Arc<AppliedPurges>) {
         self.applied.send_replace(positions);
     }
 }

@@ -29,36 +29,36 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
+use tradewind_model::moment::WallTime;
+use tradewind_model::network::Network;
+use tradewind_model::rule::Scheme;
+use tradewind_platform::net::sockets::Sockets;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
 use self::judge::{Seen, judge, judge_http2};
 use self::wire::{Received, Recorded, Sent, until_quiet};
-use crate::model::moment::WallTime;
-use crate::model::network::Network;
-use crate::model::rule::Scheme;
-use crate::proxy::cache::Cache;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::exchange::client::{Client, Gateway};
-use crate::proxy::exchange::reply::Reply;
-use crate::proxy::exchange::shedding::Shedding;
-use crate::proxy::forward::attempt::TargetAttempt;
-use crate::proxy::listener::sockets::Sockets;
-use crate::proxy::listener::threads::{ProxyConfig, pipeline};
-use crate::proxy::phases::observe;
-use crate::proxy::pipeline::Pipeline;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::routes::table::{RouteChange, RoutesState};
-use crate::proxy::transport::body::{BodyTimeouts, Progress, RequestBody};
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::upstream::http1::connection::Connection;
-use crate::proxy::upstream::http1::request::BodyFraming;
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::AddressPolicy;
-use crate::proxy::upstream::tls::TargetTls;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::request_metrics::RequestMetrics;
-use crate::wire::rules::document::rules_from_yaml_or_json;
+use crate::cache::Cache;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::bounds::Bounds;
+use crate::exchange::client::{Client, Gateway};
+use crate::exchange::reply::Reply;
+use crate::exchange::shedding::Shedding;
+use crate::forward::attempt::TargetAttempt;
+use crate::listener::threads::{ProxyConfig, pipeline};
+use crate::phases::observe;
+use crate::pipeline::Pipeline;
+use crate::routes::active::ActiveRoute;
+use crate::routes::table::{RouteChange, RoutesState};
+use crate::transport::body::{BodyTimeouts, Progress, RequestBody};
+use crate::transport::client_body::ClientBody;
+use crate::upstream::http1::connection::Connection;
+use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::AddressPolicy;
+use crate::upstream::tls::TargetTls;
 
 /// Reads bytes as the stream of a request over HTTP/3; whether they hold the head of one.
 ///
@@ -101,7 +101,7 @@ impl Bench {
         let metrics = Arc::new(RequestMetrics::default());
         let mut state = RoutesState::new(metrics.clone());
         let rules = rules_from_yaml_or_json(RULES).unwrap_or_else(|problems| panic!("{problems}"));
-        let change = |parsed: crate::wire::rules::document::ParsedRule| RouteChange {
+        let change = |parsed: tradewind_rules::wire::document::ParsedRule| RouteChange {
             id: parsed.id,
             version: None,
             rule: Some(Arc::new(parsed.rule)),
@@ -111,6 +111,8 @@ impl Bench {
         state.publish();
         let tls = TargetTls::new(&[], None).expect("the roots of the web are there");
         let config = ProxyConfig {
+            #[cfg(test)]
+            records: std::sync::mpsc::channel().0,
             http3: None,
             node: "edge".to_string(),
             sockets: Sockets { addresses: Vec::new(), rows: Vec::new() },

@@ -11,24 +11,25 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use http::{Response, Version, request};
 
-use crate::proxy::cache::{self, Cache};
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::client::Client;
-use crate::proxy::exchange::reply::{self, Reply};
-use crate::proxy::exchange::spliced;
-use crate::proxy::exchange::worker::Worker;
-use crate::proxy::forward::attempts;
-use crate::proxy::phases::acme::{self, Challenges};
-use crate::proxy::phases::alt_svc::AltSvc;
-use crate::proxy::phases::auth::{self, state::AuthState};
-use crate::proxy::phases::rate_limit::{self, limiter::RateLimiter};
-use crate::proxy::phases::{
-    access, admission, affinity, compress, edit_response, error_page, keep_alive, local, observe,
-    preconditions, ready, redirect, refusal, relayed, rewrite, route, sticky,
+use crate::cache;
+use crate::cache::Cache;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::client::Client;
+use crate::exchange::reply::Reply;
+use crate::exchange::worker::Worker;
+use crate::exchange::{Exchange, reply, spliced};
+use crate::forward::attempts;
+use crate::phases::acme::Challenges;
+use crate::phases::alt_svc::AltSvc;
+use crate::phases::auth::state::AuthState;
+use crate::phases::rate_limit::limiter::RateLimiter;
+use crate::phases::{
+    access, acme, admission, affinity, auth, compress, edit_response, error_page, keep_alive,
+    local, observe, preconditions, rate_limit, ready, redirect, refusal, relayed, rewrite, route,
+    sticky,
 };
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::failure::Failure;
+use crate::transport::client_body::ClientBody;
+use crate::transport::failure::Failure;
 
 /// The phases of one traffic thread, with the state of those that have any.
 pub(crate) struct Pipeline {

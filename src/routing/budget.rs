@@ -5,10 +5,11 @@
 //! The idea is Finagle's: a share of the load cannot turn an overload into a storm of repeats, a
 //! number per request can.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 
-use crate::model::moment::Moment;
-use crate::model::rule::RetryBudget;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::RetryBudget;
 
 /// What one rule's traffic has earned and spent lately. What requests write that are not repeated
 /// is first, and together.

@@ -2,10 +2,11 @@
 //!
 //! Types only; `pick` chooses.
 
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Balance, Outlier};
+
 use super::cell::{Standing, TargetCell};
 use super::selector::SetNumber;
-use crate::model::moment::Moment;
-use crate::model::rule::{Balance, Outlier};
 
 /// One target of a rule.
 #[derive(Clone, Copy, Debug)]

@@ -5,10 +5,10 @@
 
 use regex_automata::meta::Regex;
 use regex_automata::util::primitives::PatternID;
+use tradewind_model::rule::{Alternative, HostPattern, PathMatch, Rule};
 
 use super::expression::{self, RegexRefused};
 use super::matcher::MatchInput;
-use crate::model::rule::{Alternative, HostPattern, PathMatch, Rule};
 
 /// The name of what `*.` stands for.
 pub const SUBDOMAIN: &str = "subdomain";

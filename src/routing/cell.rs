@@ -7,10 +7,18 @@
 //! target is in service, and `pick` which target a request goes to.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
+use tradewind_model::latency::LatencySource;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Outlier;
+use tradewind_model::words;
+
+pub use super::ejection::Witness;
 use super::ejection::{Ejection, Failure, State};
+pub use super::estimate::TTL;
 use super::estimate::distance::Distance;
 use super::estimate::durations::{MIN_SERVICE_MS, Profile};
 use super::estimate::errors::Errors;
@@ -22,13 +30,6 @@ use super::outcome::Outcome;
 use super::prior::Prior;
 use super::readings::Readings;
 use super::selector::Selector;
-use crate::model::latency::LatencySource;
-use crate::model::moment::Moment;
-use crate::model::rule::Outlier;
-use crate::model::words::words;
-
-pub use super::ejection::Witness;
-pub use super::estimate::TTL;
 
 words! {
     /// Whether a target may be sent to.

@@ -11,12 +11,12 @@ use http::{HeaderMap, HeaderName};
 use memchr::memchr2_iter;
 use percent_encoding::percent_decode;
 use regex_automata::meta::Regex;
+use tradewind_model::condition::{FurtherConditions, TextCondition, TextMatch};
+use tradewind_model::network::NetworkSet;
+use tradewind_model::rule::{Alternative, PathMatch};
 
 use super::expression::{self, RegexRefused};
 use super::matcher::{self, MatchInput};
-use crate::model::condition::{FurtherConditions, TextCondition, TextMatch};
-use crate::model::network::NetworkSet;
-use crate::model::rule::{Alternative, PathMatch};
 
 /// Alternatives, of which one is enough.
 #[derive(Debug)]
@@ -239,7 +239,7 @@ pub(super) fn parameters<'q>(
 }
 
 /// The first of these values; empty if there is none.
-pub(crate) fn first_parameter<'q>(query: Option<&'q str>, name: &str) -> Cow<'q, [u8]> {
+pub fn first_parameter<'q>(query: Option<&'q str>, name: &str) -> Cow<'q, [u8]> {
     parameters(query, name.as_bytes()).next().unwrap_or_default()
 }
 

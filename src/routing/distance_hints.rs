@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::rule::Target;
+use tradewind_model::rule::Target;
 
 /// The expected round trip to another region. It is longer than most, so that a near target which is
 /// slow to answer at first is not left for a far one.
@@ -10,7 +10,7 @@ const REMOTE_ROUND_TRIP: Duration = Duration::from_millis(250);
 
 /// If a target is in the node's region, gives those in other regions a long `latency_hint`, so that
 /// the first requests do not have to find out that they are far away.
-pub(crate) fn expect_distances(targets: &mut [Target], region: &str) {
+pub fn expect_distances(targets: &mut [Target], region: &str) {
     let is_here = |target: &Target| target.region.eq_ignore_ascii_case(region);
     if region.is_empty() || !targets.iter().any(is_here) {
         return;

@@ -15,11 +15,12 @@
 //! must not move all others. If such errors go on without any success, the path is tried elsewhere.
 //! Knows no latencies. Traffic threads share this without a lock: the state is one atomic word.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
-use crate::model::moment::Moment;
-use crate::model::rule::Outlier;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Outlier;
 
 /// Whether a target is in service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,12 +2,13 @@
 //!
 //! Not which one is taken, that is `pick`'s. Nothing is allocated.
 
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Outlier;
+
 use super::candidate::{Candidate, NoneReady};
 use super::cell::Standing;
 use super::ejection::KeptOut;
 use super::selector::SetNumber;
-use crate::model::moment::Moment;
-use crate::model::rule::Outlier;
 
 /// The candidates of one choice, and what rules some of them out.
 pub(super) struct Eligible<'a> {

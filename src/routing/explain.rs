@@ -3,6 +3,9 @@
 //!
 //! Chooses no target and changes nothing.
 
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Balance;
+
 use super::by_latency::Cheapest;
 use super::cell::Standing;
 use super::eligible::Eligible;
@@ -12,8 +15,6 @@ use super::levels::Levels;
 use super::pick::{Candidate, Criteria};
 use super::selector::Selector;
 use super::sets::Sets;
-use crate::model::moment::Moment;
-use crate::model::rule::Balance;
 
 /// A target as it stands.
 #[derive(Clone, Copy, Debug, PartialEq)]

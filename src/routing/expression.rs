@@ -13,8 +13,7 @@ use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input};
 use regex_syntax::hir::Hir;
-
-use crate::model::limits::REGEX_NFA_BYTES;
+use tradewind_model::limits::REGEX_NFA_BYTES;
 
 /// A path expression can't be used.
 #[derive(Debug)]

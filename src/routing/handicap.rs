@@ -4,11 +4,12 @@
 
 use std::fmt;
 
+use tradewind_model::moment::Moment;
+
 use super::by_latency::is_nearby;
 use super::cell::{Standing, TargetCell};
 use super::estimate::Cost;
 use super::explain::Explained;
-use crate::model::moment::Moment;
 
 /// The main reason against a target.
 #[derive(Clone, Copy, Debug, PartialEq)]

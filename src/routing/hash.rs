@@ -66,9 +66,10 @@ const FLOOR: f64 = 8.0;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::moment::Moment;
+
     use super::*;
-    use crate::model::moment::Moment;
-    use crate::routing::cell::TargetCell;
+    use crate::cell::TargetCell;
 
     const KEYS: u64 = 20_000;
 

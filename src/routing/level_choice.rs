@@ -11,6 +11,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use rand::Rng;
+use tradewind_model::limits::REGION_STEPS;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Balance;
 
 use super::candidate::{Candidate, Criteria, NoneReady};
 use super::cell::Standing;
@@ -19,9 +22,6 @@ use super::eligible::Eligible;
 use super::levels::{Levels, RANKS, Weights, is_available};
 use super::selector::{Selector, SetNumber};
 use super::sets::{Sets, Turn};
-use crate::model::limits::REGION_STEPS;
-use crate::model::moment::Moment;
-use crate::model::rule::Balance;
 
 /// For how long after an ejection a later level takes what the slow start holds back. Later on, a
 /// standby must not get requests because of a burst.

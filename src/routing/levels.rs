@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use tradewind_model::balance::RegionPreference;
+use tradewind_model::limits::MAX_PRIORITY;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Outlier, Rule, Target};
+
 use super::candidate::Candidate;
 use super::cell::Standing;
-use crate::model::balance::RegionPreference;
-use crate::model::limits::MAX_PRIORITY;
-use crate::model::moment::Moment;
-use crate::model::rule::{Outlier, Rule, Target};
 
 /// The priorities of ordinary targets, and then those of leaving ones.
 pub(super) const RANKS: usize = 2 * PRIORITIES;

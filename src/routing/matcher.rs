@@ -8,11 +8,11 @@ use std::fmt::Write;
 use std::net::IpAddr;
 
 use http::HeaderMap;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::Alternative;
 
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::rule::Alternative;
-pub use crate::routing::expression::{RegexRefused, compile};
+pub use crate::expression::{RegexRefused, compile};
 
 /// What matching looks at. Host in lower case, without port and trailing dot.
 #[derive(Clone, Copy, Debug, Default)]

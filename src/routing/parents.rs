@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::moment::Moment;
+
 use super::cache::settings::ParentChoice;
 use super::hash::mix;
-use crate::model::moment::Moment;
 
 /// Parents that a miss is sent to, one after the other, before it goes to the target.
 pub const TRIED_PARENTS: usize = 2;

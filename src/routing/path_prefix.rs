@@ -2,11 +2,11 @@
 //!
 //! Rules match the normal form of a path; what is sent on keeps every byte behind the prefix.
 
-use crate::routing::matcher;
+use crate::matcher;
 
 /// Replaces the prefix that matched, `taken` from the normal path. The rest stays as the client
 /// sent it, byte by byte: the URL may be signed.
-pub(crate) fn replace(sent: &str, taken: &str, new: &str) -> String {
+pub fn replace(sent: &str, taken: &str, new: &str) -> String {
     let rest = &sent[end(sent, taken)..];
     if rest.is_empty() {
         return new.to_string();

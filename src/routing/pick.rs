@@ -4,7 +4,10 @@
 //! attempt is the caller's. No lock, and for a rule without levels no allocation below 33 targets.
 
 use rand::Rng;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Balance;
 
+pub use super::candidate::{Candidate, Criteria, NoneReady};
 use super::cell::Standing;
 use super::draw::{better_of_two, draw};
 use super::eligible::Eligible;
@@ -13,10 +16,6 @@ use super::level_choice::LevelChoice;
 use super::levels::Levels;
 use super::selector::{Selector, SetNumber};
 use super::sets::{Position, Sets};
-use crate::model::moment::Moment;
-use crate::model::rule::Balance;
-
-pub use super::candidate::{Candidate, Criteria, NoneReady};
 
 /// The name of [`Criteria`] in release 0.1.0.
 #[deprecated(note = "now `Criteria`")]

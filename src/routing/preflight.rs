@@ -8,26 +8,26 @@ use std::collections::BTreeSet;
 
 use http::header::{ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN};
 use http::{HeaderMap, Method};
+use tradewind_model::condition::{TextCondition, TextMatch};
+use tradewind_model::rule::Alternative;
 
 use super::condition::{Condition, FurtherMatcher};
 use super::matcher::{self, MatchInput};
 use super::protection::conditions::Sense;
 use super::table::{Matched, Route, Table};
-use crate::model::condition::{TextCondition, TextMatch};
-use crate::model::rule::Alternative;
 
 /// Headers that a browser may send although the preflight has not announced them.
 const UNANNOUNCED: [&str; 6] =
     ["accept", "accept-language", "content-language", "content-type", "cookie", "range"];
 
 /// A preflight, and what it says about the request that follows.
-pub(crate) struct Preflight<'r> {
+pub struct Preflight<'r> {
     /// The method of the request that follows.
-    pub(crate) method: Method,
+    pub method: Method,
     /// The names of its headers, in lower case.
-    pub(crate) announced: BTreeSet<String>,
+    pub announced: BTreeSet<String>,
     /// The headers of the preflight itself.
-    pub(crate) headers: &'r HeaderMap,
+    pub headers: &'r HeaderMap,
     input: MatchInput<'r>,
     /// Further headers that the request is assumed to have with any value, or not at all.
     unannounced: &'static [&'static str],
@@ -36,7 +36,7 @@ pub(crate) struct Preflight<'r> {
 impl<'r> Preflight<'r> {
     /// The headers of a request, if it is a preflight.
     #[inline]
-    pub(crate) fn headers_of(request: &MatchInput<'r>) -> Option<&'r HeaderMap> {
+    pub fn headers_of(request: &MatchInput<'r>) -> Option<&'r HeaderMap> {
         if request.method != "OPTIONS" {
             return None;
         }
@@ -47,7 +47,7 @@ impl<'r> Preflight<'r> {
 
     /// Reads a request; `None` if it is no preflight.
     #[inline]
-    pub(crate) fn of(request: &MatchInput<'r>) -> Option<Preflight<'r>> {
+    pub fn of(request: &MatchInput<'r>) -> Option<Preflight<'r>> {
         let headers = Preflight::headers_of(request)?;
         let method = headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
         let method = Method::from_bytes(method.as_bytes()).ok()?;
@@ -60,17 +60,17 @@ impl<'r> Preflight<'r> {
 
     /// The same preflight for a request that may also have cookies and the other headers that browsers
     /// do not announce.
-    pub(crate) fn with_unannounced_headers(self) -> Preflight<'r> {
+    pub fn with_unannounced_headers(self) -> Preflight<'r> {
         Preflight { unannounced: &UNANNOUNCED, ..self }
     }
 
     /// The request that follows, with the headers of the preflight.
-    pub(crate) fn next_request(&self) -> MatchInput<'_> {
+    pub fn next_request(&self) -> MatchInput<'_> {
         MatchInput { method: self.method.as_str(), ..self.input }
     }
 
     /// The first `wanted` rule, in the order of precedence, that may match the request that follows.
-    pub(crate) fn find<'t, T>(
+    pub fn find<'t, T>(
         &self,
         table: &'t Table<T>,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
@@ -82,7 +82,7 @@ impl<'r> Preflight<'r> {
     }
 
     /// Whether a rule that `find` has found matches whichever values the headers have.
-    pub(crate) fn is_certain<T>(&self, matched: &Matched<'_, T>) -> bool {
+    pub fn is_certain<T>(&self, matched: &Matched<'_, T>) -> bool {
         let Matched { route, alternative: index, .. } = *matched;
         self.meets(&route.rule.alternatives[index], route.further(index), Sense::Certainly)
     }

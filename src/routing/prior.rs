@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
+use tradewind_model::latency::LatencyInfoRow;
+
 use super::estimate::{MAX_MS, MIN_MS, TTL};
-use crate::model::latency::LatencyInfoRow;
 
 /// Something to begin with.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -13,8 +13,8 @@
 
 use std::time::Duration;
 
-use crate::model::moment::Moment;
-use crate::model::rate_limit::{REPORT_DELAY_MAX, RateLimit};
+use tradewind_model::moment::Moment;
+use tradewind_model::rate_limit::{REPORT_DELAY_MAX, RateLimit};
 
 /// What one client has used of a limit.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 /// How long a rule is without a usable target before it counts as failed.
 pub const FAILURE_DELAY: Duration = Duration::from_secs(5);

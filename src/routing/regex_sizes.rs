@@ -4,11 +4,11 @@
 //! Holds only rules that have expressions; a copy is a pointer.
 
 use imbl::OrdMap;
+use tradewind_model::condition::TextCondition;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Alternative, PathMatch, Rule};
 
 use super::expression::{self, RegexRefused};
-use crate::model::condition::TextCondition;
-use crate::model::ids::RuleId;
-use crate::model::rule::{Alternative, PathMatch, Rule};
 
 /// The memory that expressions take, by rule, and the limit for all of them.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub fn of_rule(rule: &Rule) -> Result<usize, RegexRefused> {
 }
 
 /// The same for one alternative.
-pub(crate) fn of_alternative(alternative: &Alternative) -> Result<usize, RegexRefused> {
+pub fn of_alternative(alternative: &Alternative) -> Result<usize, RegexRefused> {
     let path = match &alternative.path {
         Some(PathMatch::Regex(pattern)) => expression::compiled_bytes(pattern)?,
         Some(PathMatch::Exact(_) | PathMatch::Prefix(_)) | None => 0,

@@ -6,11 +6,12 @@
 use std::fmt;
 use std::sync::Arc;
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Action, Alternative, HostPattern, PathMatch, Rule};
+
 use super::condition::Unmet;
 use super::matcher::{MatchInput, covers, parameter};
 use super::table::Route;
-use crate::model::ids::RuleId;
-use crate::model::rule::{Action, Alternative, HostPattern, PathMatch, Rule};
 
 /// A rule that does not take the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,12 +156,13 @@ impl fmt::Display for Mismatch {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::model::moment::WallTime;
-    use crate::model::rule::{
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::rule::{
         Balance, Buffering, ClientScheme, Health, Limits, NodeSelector, Respond, Retry, Timeouts,
     };
-    use crate::routing::table::Table;
+
+    use super::*;
+    use crate::table::Table;
 
     fn add(table: &mut Table<()>, id: &str, host: &str, alternative: Alternative) {
         let respond = Respond { status: 200, headers: Vec::new(), body: String::new() };

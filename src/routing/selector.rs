@@ -4,16 +4,17 @@
 //! them by less than one sample does. Per-target state is `cell`'s.
 
 use std::num::NonZeroU16;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
+use tradewind_model::moment::Moment;
 
 use super::estimate::Typical;
 use super::estimate::by_rule::RuleKey;
 use super::estimate::durations::{Durations, Moments, Profile, SharedProfile};
 use super::estimate::shared::{Float, SharedMoment};
-use crate::model::moment::Moment;
 
 /// What one rule has learnt about its traffic as a whole. What every request reads is first.
 #[derive(Debug)]

@@ -11,6 +11,9 @@ use std::fmt;
 use std::num::NonZeroU16;
 
 use rand::{Rng, RngExt};
+use tradewind_model::limits::TARGETS_PER_RULE;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Balance, Target};
 
 use super::candidate::{Candidate, Criteria, NoneReady};
 use super::cell::Standing;
@@ -18,10 +21,6 @@ use super::ejection::{KeptOut, is_panic};
 use super::eligible::Eligible;
 use super::hash;
 use super::selector::Selector;
-use crate::model::limits::TARGETS_PER_RULE;
-use crate::model::moment::Moment;
-use crate::model::rule::{Balance, Target};
-
 pub use super::selector::SetNumber;
 
 /// What makes targets a set.

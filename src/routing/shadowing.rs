@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::rule::{Action, Alternative, HostPattern, NodeSelector, PathMatch, Rule};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, Alternative, HostPattern, NodeSelector, PathMatch, Rule};
 
 /// The conditions of all rules, kept up to date with them.
 #[derive(Clone, Debug, Default)]

@@ -30,7 +30,8 @@ macro_rules! impl_default {
 
 mod branch;
 mod bucket;
-pub(crate) mod guards;
+#[doc(hidden)]
+pub mod guards;
 mod hosts;
 mod readiness;
 mod trie;
@@ -39,6 +40,10 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use regex_automata::meta::Regex;
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits::REGEX_NODE_BYTES;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, PathMatch, Rule};
 
 use self::hosts::Hosts;
 use self::readiness::ReadinessRules;
@@ -48,10 +53,6 @@ use super::condition::{FurtherMatcher, Unmet};
 use super::expression::{self, RegexRefused};
 use super::matcher::{self, MatchInput};
 use super::regex_sizes::{self, RegexSizes};
-use crate::model::ids::RuleId;
-use crate::model::limits::REGEX_NODE_BYTES;
-use crate::model::moment::WallTime;
-use crate::model::rule::{Action, PathMatch, Rule};
 
 /// Rules by what they match.
 #[derive(Debug)]

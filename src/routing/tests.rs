@@ -5,6 +5,9 @@ use std::time::Duration;
 use proptest::prelude::*;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
+use tradewind_model::latency::{LatencyInfoRow, LatencySource};
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Balance, HashKey, Outlier};
 
 use super::cell::{Attempt, Standing, TargetCell};
 use super::estimate::{Snapshot, Typical};
@@ -12,35 +15,17 @@ use super::outcome::Outcome;
 use super::pick::{Candidate, Criteria, NoneReady, Picked, pick};
 use super::prior::{PeerReport, triangulate};
 use super::selector::Selector;
-use crate::model::latency::{LatencyInfoRow, LatencySource};
-use crate::model::moment::Moment;
-use crate::model::rule::{Balance, HashKey, Outlier};
+use crate::samples::{FAILURE, SUCCESS, exchange, ms};
 
 mod ejection;
 mod evidence;
-mod levels;
 mod long_lists;
 mod returning;
 mod sets;
-mod sticky;
 mod waiting;
-
-const SUCCESS: Outcome = Outcome::Success;
-const FAILURE: Outcome = Outcome::ServerFailure { retry_after: None };
-
-fn ms(milliseconds: f64) -> Duration {
-    Duration::from_secs_f64(milliseconds / 1e3)
-}
 
 fn start() -> Moment {
     Moment::START + Duration::from_secs(1)
-}
-
-/// One request that takes this long.
-fn exchange(cell: &TargetCell, selector: &Selector, now: &mut Moment, took: f64, out: Outcome) {
-    let attempt = cell.begin(*now);
-    *now = *now + ms(took);
-    cell.finish(attempt, *now, out, selector, &Outlier::default(), 0.5);
 }
 
 fn trained(latencies: &[f64]) -> (TargetCell, Selector, Moment) {

@@ -14,10 +14,10 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde_json::Value;
 use tower::BoxError;
+use tradewind_platform::http_client::client::{HttpClient, Options};
+use tradewind_platform::http_client::dialer::Dialer;
 
 use super::exec_plugin::{Credential, ExecPlugin};
-use crate::http_client::client::{HttpClient, Options};
-use crate::http_client::dialer::Dialer;
 
 /// A server, and how to authenticate there.
 #[derive(Clone)]

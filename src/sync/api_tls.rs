@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use rustls::ClientConfig;
+use tradewind_platform::tls::client::Trust;
+use tradewind_platform::tls::pem::Pem;
+use tradewind_platform::tls::{certified_key, client};
 
 use crate::console::failure::Failure;
-use crate::tls::certified_key;
-use crate::tls::client::{self, Trust};
-use crate::tls::pem::Pem;
 
 /// Trusts only this CA, or the public CAs without one. `certificate` is a chain and its key, as
 /// PEM.

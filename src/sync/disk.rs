@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use crate::import::host::Host;
-use crate::wire::file_text;
+use tradewind_import::host::Host;
+use tradewind_model::file_text;
 
 /// The machine on which this process runs.
 pub(crate) struct Disk;

@@ -10,18 +10,18 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-
-use crate::console::client::{Stored, Write};
-use crate::filters::ForwardAuth;
-use crate::identity::hosts::{covers, overlap};
-use crate::model::ids::RuleId;
-use crate::model::pool::PoolName;
-use crate::model::rule::{Action, Filter, HostPattern, Rule};
-use crate::schema::section::Normal;
-use crate::wire::rules::document::{
+use tradewind_model::ids::RuleId;
+use tradewind_model::pool::PoolName;
+use tradewind_model::rule::{Action, Filter, HostPattern, Rule};
+use tradewind_platform::identity::hosts::{covers, overlap};
+use tradewind_rules::filters::ForwardAuth;
+use tradewind_rules::schema::section::Normal;
+use tradewind_rules::wire::document::{
     ParsedRule, decode_rule_data, rule_data_from_json, rule_data_to_json,
 };
-use crate::wire::rules::pools::{is_pool, named_pools};
+use tradewind_rules::wire::pools::{is_pool, named_pools};
+
+use crate::console::client::{Stored, Write};
 
 /// What the token is known not to allow, with the orchestrator's reasons.
 #[derive(Default)]

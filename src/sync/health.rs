@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
+use tradewind_model::sync_source::SyncFailure;
 
 use crate::console::failure::Failure;
-use crate::model::sync_source::SyncFailure;
 
 /// The failures of all activities; clones share them.
 #[derive(Clone)]

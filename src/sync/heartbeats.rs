@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use tradewind_control::wire::sync_source::marker_rule;
+use tradewind_model::sync_source::{Heartbeat, Marker};
 
 use super::health::Activity;
 use super::prefix::{Prefix, SharedPrefix};
 use crate::console::client::{Acknowledgement, HeartbeatClient, Write};
 use crate::console::failure::Failure;
-use crate::model::sync_source::{Heartbeat, Marker};
-use crate::wire::sync_source::marker_rule;
 
 /// The sender of the heartbeats for one prefix.
 pub(crate) struct Heartbeats {

@@ -12,15 +12,15 @@ use http::{HeaderName, Method};
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tradewind_import::translation::Import;
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits::VERSION_JUMP;
+use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 
 use super::fallbacks::without_addresses;
 use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::http::Http;
-use crate::import::translation::Import;
-use crate::model::ids::RuleId;
-use crate::model::limits::VERSION_JUMP;
-use crate::wire::rules::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 
 const PATH: &str = "/v1/configuration";
 /// How long a node may take to list its rules.

@@ -6,10 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::net::UnixListener;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tradewind_control::wire::sync_source::{fingerprint, marker_rule};
+use tradewind_import::translation::{Import, Imported};
+use tradewind_model::ids::RuleId;
+use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_model::sync_source::{Marker, SourceKind, SyncSource};
+use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::wire::pools::is_pool;
 
 use super::fallbacks::{Plan, Refusal};
 use super::health::Health;
@@ -20,13 +28,6 @@ use super::releases::Releases;
 use crate::console::client::{Applied, Client, Stored, Write};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
-use crate::import::translation::{Import, Imported};
-use crate::model::ids::RuleId;
-use crate::model::readiness::is_drain_rule_id;
-use crate::model::sync_source::{Marker, SourceKind, SyncSource};
-use crate::wire::rules::document::ParsedRule;
-use crate::wire::rules::pools::is_pool;
-use crate::wire::sync_source::{fingerprint, marker_rule};
 
 /// Where rules come from.
 #[derive(Clone, Debug)]

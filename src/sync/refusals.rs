@@ -9,6 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::json;
 use tokio::time::Instant;
+use tradewind_import::translation::Import;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::HostPattern;
+use tradewind_model::sync_source::MARKER;
+use tradewind_rules::schema::section::Normal;
+use tradewind_rules::wire::document::hosts_of;
 
 use super::fallbacks::{Denied, Refusal};
 use super::health::Activity;
@@ -16,12 +22,6 @@ use super::prefix::SharedPrefix;
 use crate::console::client::Write;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
-use crate::import::translation::Import;
-use crate::model::ids::RuleId;
-use crate::model::rule::HostPattern;
-use crate::model::sync_source::MARKER;
-use crate::schema::section::Normal;
-use crate::wire::rules::document::hosts_of;
 
 /// How long a refusal is believed. A host becomes free when the rules of others stop naming it.
 const LIFETIME: Duration = Duration::from_secs(60);

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::Instant;
+use tradewind_model::sync_source::MARKER;
 
 use super::prefix::SharedPrefix;
 use crate::console::client::Write;
 use crate::console::failure::Failure;
-use crate::model::sync_source::MARKER;
 
 /// How long an answer is used.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(10);

@@ -112,3 +112,31 @@ fn the_first_fleet_document_of_a_node_after_a_change_has_that_change() {
     // A document that the node makes by itself has no changes.
     assert_ne!(at_node["changes"], json!([]));
 }
+
+#[test]
+fn an_orchestrator_explains_which_rule_takes_a_request() {
+    let fleet = Fleet::start(0);
+    let rule = "{ id: shop, data: { match: { hosts: [shop.example.com] }, targets: [url: 'http://127.0.0.1:9'] } }";
+    ok(&["apply", "-f", &fleet.rules_file("shop.yaml", rule), "--orchestrator", &fleet.url()]);
+    let explain = |query: &str| {
+        let response = http(fleet.http, "GET", &format!("/v1/explain?{query}"), None).unwrap();
+        (response.status, response.json())
+    };
+    let (status, found) = explain("url=http://shop.example.com/");
+    assert_eq!(
+        (status, &found["rule"], &found["version"]),
+        (200, &"shop".into(), &1.into()),
+        "{found}"
+    );
+    let (_, found) = explain("url=http://shop.example.com/a/%252e%252e/b");
+    assert!(
+        found["rule"].is_null() && found["why"].as_str().unwrap().ends_with(": 400"),
+        "{found}"
+    );
+    assert_eq!(found["regions"], json!([]));
+    assert_eq!(explain("method=GET").0, 400);
+    let (_, found) = explain("url=http://127.0.0.1/&header=Host:shop.example.com:8080");
+    assert_eq!(found["rule"], "shop", "the host is the header's: {found}");
+    let (status, refused) = explain("url=http://m%C3%BCnchen.example/");
+    assert!(status == 400 && refused["detail"].as_str().unwrap().contains("xn--"), "{refused}");
+}

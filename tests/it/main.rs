@@ -26,6 +26,7 @@ mod incident;
 mod joining;
 mod key_rotation;
 mod leaving;
+mod library;
 mod limited_tokens;
 mod maintenance;
 mod manual;

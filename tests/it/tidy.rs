@@ -1,10 +1,11 @@
-//! The structure of `src/`, read from its imports: layers, cycles and how files begin.
+//! The structure of `src/`, read from its imports: determinism, cycles and how files begin.
 //!
 //! Everything that a lint of rustc or clippy can check is in `Cargo.toml` and `.clippy.toml`.
 
 mod cycles;
 mod imports;
-mod words;
+pub mod words;
+mod workspace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -12,101 +13,7 @@ use std::sync::LazyLock;
 use cycles::{Cycle, Graph};
 use imports::{ItemPath, Modules};
 
-static MODULES: LazyLock<Modules> = LazyLock::new(Modules::of_this_crate);
-
-/// Each layer with all layers that it may import.
-const LAYERS: [(&str, &[&str]); 21] = [
-    ("model", &[]),
-    ("engine", &["model"]),
-    ("routing", &["model"]),
-    ("telemetry", &["model", "wire", "http_client"]),
-    ("schema", &["model", "routing"]),
-    ("filters", &["model", "routing", "schema"]),
-    ("wire", &["model", "engine", "routing", "schema", "filters"]),
-    (
-        "proxy",
-        &["model", "engine", "routing", "schema", "filters", "wire", "telemetry", "tls", "dns"],
-    ),
-    ("control_port", &["model", "wire", "proxy", "identity", "tls"]),
-    ("tls", &["model", "wire"]),
-    ("http_client", &["tls", "dns"]),
-    ("dns", &[]),
-    ("storage", &[]),
-    ("identity", &["model", "storage", "tls"]),
-    ("node", &BELOW_NODE),
-    ("orchestrator", &BELOW_NODE),
-    ("console", &["model", "wire", "node", "identity", "storage", "http_client"]),
-    ("import", &["model", "schema", "filters", "wire"]),
-    (
-        "sync",
-        &[
-            "model",
-            "schema",
-            "filters",
-            "wire",
-            "identity",
-            "console",
-            "import",
-            "tls",
-            "http_client",
-        ],
-    ),
-    ("lab", &BELOW_LAB),
-    ("cli", &BELOW_CLI),
-];
-
-const BELOW_NODE: [&str; 13] = [
-    "dns",
-    "http_client",
-    "tls",
-    "model",
-    "schema",
-    "engine",
-    "routing",
-    "wire",
-    "proxy",
-    "control_port",
-    "storage",
-    "telemetry",
-    "identity",
-];
-
-const BELOW_LAB: [&str; 13] = [
-    "http_client",
-    "tls",
-    "identity",
-    "model",
-    "schema",
-    "engine",
-    "wire",
-    "proxy",
-    "control_port",
-    "telemetry",
-    "node",
-    "orchestrator",
-    "console",
-];
-
-const BELOW_CLI: [&str; 18] = [
-    "http_client",
-    "tls",
-    "storage",
-    "import",
-    "sync",
-    "identity",
-    "model",
-    "schema",
-    "engine",
-    "routing",
-    "wire",
-    "proxy",
-    "control_port",
-    "telemetry",
-    "node",
-    "orchestrator",
-    "console",
-    "lab",
-];
+static MODULES: LazyLock<Modules> = LazyLock::new(Modules::of_the_workspace);
 
 /// Layers that decide: they do no IO, read no clock, and do the same again for the same seed.
 const DETERMINISTIC: [&str; 3] = ["model", "engine", "routing"];
@@ -140,8 +47,11 @@ const RANDOM: [&str; 7] =
     ["HashMap", "HashSet", "OsRng", "RandomState", "SysRng", "ThreadRng", "thread_rng"];
 
 /// Where generated protobuf types may be named: elsewhere there are types of `model`.
-const GENERATED: [&str; 5] = [
-    "wire/",
+const GENERATED: [&str; 8] = [
+    "control/wire/",
+    "rules/wire/",
+    "rules/schema/descriptor.rs",
+    "released/",
     "orchestrator/service/",
     "node/subscriber/",
     "console/client/",
@@ -150,27 +60,6 @@ const GENERATED: [&str; 5] = [
 
 /// More files than this in one cycle of imports cannot be read one by one.
 const CYCLE: usize = 6;
-
-#[test]
-fn layers_import_only_those_below() {
-    let mut wrong = Vec::new();
-    for (path, module) in MODULES.iter().filter(|(path, _)| !path.is_empty()) {
-        if path[0] == "main" {
-            continue;
-        }
-        let Some((_, below)) = LAYERS.iter().find(|(layer, _)| *layer == path[0]) else {
-            wrong.push(format!("{}: not in LAYERS", module.file));
-            continue;
-        };
-        for import in MODULES.imports(path) {
-            let layer = import.to[0].as_str();
-            if layer != path[0] && !below.contains(&layer) {
-                wrong.push(format!("{} may not import {}", module.file, import.written));
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
-}
 
 #[test]
 fn deciding_layers_do_no_io() {
@@ -191,11 +80,11 @@ fn deciding_layers_do_no_io() {
 
 #[test]
 fn generated_types_stay_at_the_edges() {
-    let elsewhere = MODULES.iter().filter(|(_, module)| {
-        !GENERATED.iter().any(|folder| module.file.starts_with(folder)) && module.file != "lib.rs"
-    });
+    let elsewhere = MODULES
+        .iter()
+        .filter(|(_, module)| !GENERATED.iter().any(|folder| module.file.starts_with(folder)));
     let wrong: Vec<&str> = elsewhere
-        .filter(|(path, _)| MODULES.named(path).iter().flatten().any(|name| name == "proto"))
+        .filter(|(path, _)| MODULES.named(path).iter().flatten().any(|name| name == "v1"))
         .map(|(_, module)| module.file.as_str())
         .collect();
     assert!(wrong.is_empty(), "generated types are named in {}", wrong.join(", "));
@@ -291,6 +180,17 @@ fn a_cycle_between_folders_is_found() {
         assert_eq!(found.len(), 1, "{back}: {found:?}");
         assert!(found[0].contains("b/y.rs names"), "{found:?}");
     }
+}
+
+#[test]
+fn a_cycle_inside_a_member_crate_is_found() {
+    let files = [
+        ("m/lib.rs", "mod a;\nmod b;"),
+        ("m/a/mod.rs", "pub mod x;"),
+        ("m/a/x.rs", "use crate::b::B;"),
+        ("m/b.rs", "use crate::a::x::X;"),
+    ];
+    assert!(cycles_of(&files)[0].contains("a folder of src/m is in a cycle"));
 }
 
 #[test]

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind::engine::relays::purged::{MAX_LISTED_LOGS, RequiredPurges};
-use tradewind::model::ids::RuleId;
-use tradewind::model::moment::Moment;
-use tradewind::model::purge::{AppliedPurges, LogId, Purge, PurgeScope};
-use tradewind::routing::cache::resource::Resource;
-use tradewind::routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
-use tradewind::routing::cache::tags::Tags;
-use tradewind::routing::parents::rank;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::{AppliedPurges, LogId, Purge, PurgeScope};
+use tradewind_model::required_purges::{MAX_LISTED_LOGS, RequiredPurges};
+use tradewind_routing::cache::resource::Resource;
+use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
+use tradewind_routing::cache::tags::Tags;
+use tradewind_routing::parents::rank;
 
 const NODES: usize = 4;
 /// The first nodes are the parents.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind::engine::usage::UsageSums;
-use tradewind::model::ids::NodeId;
-use tradewind::model::moment::Moment;
-use tradewind::model::rate_limit::{BucketId, REPORT_DELAY_MAX, RateLimit, Usage, UsageReport};
-use tradewind::routing::rate_limit::Bucket;
+use tradewind_engine::usage::UsageSums;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::rate_limit::{BucketId, REPORT_DELAY_MAX, RateLimit, Usage, UsageReport};
+use tradewind_routing::rate_limit::Bucket;
 
 /// The time over which nodes and the orchestrator collect usage.
 const COLLECTING: Duration = Duration::from_millis(100);

@@ -8,20 +8,22 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind::engine::fleet_traffic::FleetTraffic;
-use tradewind::engine::node_state::Severity;
-use tradewind::engine::problems::Problem;
-use tradewind::engine::protection::outline::{Outline, Protection, ProtectionKind};
-use tradewind::engine::refusal_problems::{Versions, refusal_problems, suspects};
-use tradewind::engine::refusals::changes::PastVersion;
-use tradewind::model::clients::ClientSet;
-use tradewind::model::ids::{NodeId, Revision, RuleId, Version};
-use tradewind::model::moment::Moment;
-use tradewind::model::refusal::RefusalCause::{
-    self, Access, Authentication, NoCredentials, NoRule, RateLimit,
+use tradewind_engine::fleet_traffic::FleetTraffic;
+use tradewind_engine::node_state::Severity;
+use tradewind_engine::problems::Problem;
+use tradewind_engine::refusal_problems::{Versions, refusal_problems, suspects};
+use tradewind_engine::refusals::changes::PastVersion;
+use tradewind_model::clients::ClientSet;
+use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
+use tradewind_model::moment::Moment;
+use tradewind_model::outline::{Outline, Protection, ProtectionKind};
+use tradewind_model::refusal::RefusalCause::{
+    Access, Authentication, NoCredentials, NoRule, RateLimit,
 };
-use tradewind::model::refusal::{RefusalReason, RefusalSummary, Refusals, RuleRefusals};
-use tradewind::model::traffic::TrafficSummary;
+use tradewind_model::refusal::{
+    RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
+};
+use tradewind_model::traffic::TrafficSummary;
 
 /// The judgement is statistical: about one simulated hour in 400 has a false alarm. The seeds are
 /// therefore fixed. With these two, traffic falls for half an hour between two scanners.

@@ -1,9 +1,9 @@
 //! The regions of a fleet and which of them are in service, to refuse drains that are mistakes.
 
 use serde_json::Value;
+use tradewind_rules::schema::problems::closest;
 
 use crate::console::failure::Failure;
-use crate::schema::problems::closest;
 
 /// The regions of a fleet. Nodes without a region form the one with the empty name.
 pub(super) struct Regions(Vec<Region>);

@@ -5,6 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use tradewind_model::ids::NodeId;
+use tradewind_node::NodeOptions;
+use tradewind_orchestrator::{AcmeSettings, OrchestratorOptions};
+use tradewind_platform::net::sockets::all_interfaces;
 
 use super::source::RuleSource;
 use crate::cli::acme::AcmeArguments;
@@ -13,10 +17,7 @@ use crate::cli::node_arguments::{CommonArguments, NodeArguments};
 use crate::cli::values::{advertised, listener};
 use crate::console::failure::Failure;
 use crate::console::local_data;
-use crate::model::ids::NodeId;
-use crate::node::NodeOptions;
-use crate::orchestrator::{AcmeSettings, OrchestratorOptions};
-use crate::proxy::listener::sockets::all_interfaces;
+use crate::program::local_orchestrator;
 
 #[derive(Debug, Args)]
 #[command(
@@ -116,7 +117,7 @@ impl ServeArguments {
             advertise: self.advertise.or_else(|| Some(own_host(grpc_listen.ip()))),
             traces: node.traffic.traces.clone(),
             acme,
-            ..OrchestratorOptions::local(data)
+            ..local_orchestrator(data)
         };
         Ok(Settings { orchestrator, node, is_named, is_advertised, source, drain })
     }
@@ -161,9 +162,9 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use tradewind_node::HttpsRedirect;
 
     use super::*;
-    use crate::node::HttpsRedirect;
 
     #[derive(Parser)]
     struct Command {

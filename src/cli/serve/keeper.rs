@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
+use tradewind_orchestrator::Orchestrator;
+use tradewind_platform::identity::name::Identity;
+use tradewind_rules::wire::document::ParsedRule;
+
 use super::source::RuleSource;
 use super::writer::RuleWriter;
-use crate::identity::name::Identity;
-use crate::orchestrator::Orchestrator;
-use crate::wire::rules::document::ParsedRule;
 
 /// The time after a failed write until the next attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);

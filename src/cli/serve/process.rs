@@ -7,6 +7,15 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tradewind_model::ids::NodeId;
+use tradewind_node::joined::Joined;
+use tradewind_node::{Node, NodeError, NodeOptions};
+use tradewind_orchestrator::{Orchestrator, OrchestratorError, OrchestratorOptions};
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::telemetry::{logs, service};
+use tradewind_rules::wire::document::ParsedRule;
+
 use super::arguments::{ServeArguments, Settings, own_host};
 use super::keeper::Keeper;
 use super::source::loopback_targets;
@@ -16,14 +25,6 @@ use crate::console::clusters::Clusters;
 use crate::console::failure::Failure;
 use crate::console::local_data;
 use crate::console::runtime::Signals;
-use crate::identity::name::Identity;
-use crate::model::ids::NodeId;
-use crate::node::joined::Joined;
-use crate::node::{Node, NodeError, NodeOptions};
-use crate::orchestrator::{Orchestrator, OrchestratorError, OrchestratorOptions};
-use crate::proxy::listener::sockets::Inherited;
-use crate::telemetry::{logs, service};
-use crate::wire::rules::document::ParsedRule;
 
 /// `tradewind serve`.
 pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {

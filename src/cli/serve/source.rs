@@ -6,14 +6,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
+use tradewind_model::rule::{HostPattern, Rule};
+use tradewind_node::rules_file::WatchedFile;
+use tradewind_orchestrator::{AcmeSettings, certifiable_name};
+use tradewind_rules::schema::section::Normal;
+use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
 
 use crate::cli::rule_files;
 use crate::console::failure::Failure;
-use crate::model::rule::{HostPattern, Rule};
-use crate::node::rules_file::WatchedFile;
-use crate::orchestrator::{AcmeSettings, certifiable_name};
-use crate::schema::section::Normal;
-use crate::wire::rules::document::{ParsedRule, rule_data_from_json};
 
 /// `--from` with `--to`, and `--rules`.
 pub(super) struct RuleSource {

@@ -10,18 +10,18 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::RuleId;
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::storage::private_file;
+use tradewind_proxy::upstream::resolve::LocalTargets;
+use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 
 use super::source::loopback_targets;
 use crate::console::client::{Client, Write};
 use crate::console::credential::OPERATOR_TOKEN;
 use crate::console::failure::Failure;
 use crate::console::token;
-use crate::identity::grant::Grant;
-use crate::model::commit_note::CommitNote;
-use crate::model::ids::RuleId;
-use crate::proxy::upstream::resolve::LocalTargets;
-use crate::storage::private_file;
-use crate::wire::rules::document::{ParsedRule, decode_rule_data};
 
 pub(super) struct RuleWriter {
     /// The orchestrator's directory.

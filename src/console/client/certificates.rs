@@ -1,14 +1,14 @@
 //! Client of CertificateService.
 
 use bytes::Bytes;
+use tradewind_model::certificate::Challenge;
+use tradewind_model::limits;
+use tradewind_platform::identity::grant::Grant;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::certificate_service_client::CertificateServiceClient;
 
 use super::Client;
 use crate::console::failure::Failure;
-use crate::identity::grant::Grant;
-use crate::model::certificate::Challenge;
-use crate::model::limits;
-use crate::wire::proto;
-use crate::wire::proto::certificate_service_client::CertificateServiceClient;
 
 /// How an older orchestrator refuses a request whose names are in a list that it does not know.
 const NO_NAMES: &str = "give at least one name";

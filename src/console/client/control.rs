@@ -1,11 +1,12 @@
 //! Client of ControlService: recovery, and the archive of versions that lost in it.
 
+use tradewind_model::head::Position;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::control_service_client::ControlServiceClient;
+
 use super::rules::{Applied, AppliedRule, Stored, historic};
 use super::{Client, all_pages, position};
 use crate::console::failure::Failure;
-use crate::model::head::Position;
-use crate::wire::proto;
-use crate::wire::proto::control_service_client::ControlServiceClient;
 
 /// How to recover.
 pub(crate) struct RecoverRequest {

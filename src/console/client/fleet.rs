@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 
 use super::Client;
 use super::groups::GroupRow;
 use crate::console::failure::Failure;
-use crate::wire::proto;
-use crate::wire::proto::fleet_service_client::FleetServiceClient;
 
 /// One node of the fleet.
 #[derive(Default, Serialize)]

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use tradewind_model::moment::millis;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
+use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 
 use super::Client;
 use crate::console::failure::Failure;
-use crate::model::moment::millis;
-use crate::wire::proto;
-use crate::wire::proto::fleet_service_client::FleetServiceClient;
-use crate::wire::proto::identity_service_client::IdentityServiceClient;
 
 /// The token of a group that is to be made.
 pub(crate) struct GroupTokenRequest {

@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 use tonic::{Code, Status};
+use tradewind_control::wire::sync_source::heartbeat_message;
+use tradewind_model::sync_source::Heartbeat;
+use tradewind_proto::v1::sync_service_client::SyncServiceClient;
 
 use super::Client;
 use super::rules::is_lost;
 use crate::console::failure::Failure;
-use crate::model::sync_source::Heartbeat;
-use crate::wire::proto::sync_service_client::SyncServiceClient;
-use crate::wire::sync_source::heartbeat_message;
 
 /// Sends heartbeats. If its orchestrator stops responding, it moves the client and all of its clones
 /// to another one.

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use tradewind_platform::identity::grant::Grant;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
+
 use super::Client;
 use crate::console::failure::Failure;
-use crate::identity::grant::Grant;
-use crate::wire::proto;
-use crate::wire::proto::identity_service_client::IdentityServiceClient;
 
 /// A token to be made.
 pub(crate) struct TokenRequest {

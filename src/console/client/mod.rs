@@ -15,12 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::{Channel, Endpoint};
-use tonic_health::pb::HealthCheckRequest;
-use tonic_health::pb::health_client::HealthClient;
-use tonic_types::StatusExt;
-
 pub(crate) use certificates::{CertificateList, CertificateRow, UploadRow};
 pub(crate) use control::{RecoverRequest, Recovery};
 #[cfg(test)]
@@ -31,18 +25,23 @@ pub(crate) use heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use identity::TokenRequest;
 pub(crate) use rollouts::{Comparison, Figures, Staging, Started};
 pub(crate) use rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::transport::{Channel, Endpoint};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
+use tonic_types::StatusExt;
+use tradewind_control::wire::commit_note::add_note;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::head::Position;
+use tradewind_node::subscriber::failure::{NOT_GRPC, is_not_grpc};
+use tradewind_platform::http_client::client::root_cause;
+use tradewind_platform::identity::stream::OTHER_CLUSTER;
+use tradewind_proto::v1 as proto;
 
 use crate::console::credential::{after_refusal, connector};
 use crate::console::failure::Failure;
 use crate::console::http::{check_url, without_scheme_of_tls};
 use crate::console::output;
-use crate::http_client::client::root_cause;
-use crate::identity::stream::OTHER_CLUSTER;
-use crate::model::commit_note::CommitNote;
-use crate::model::head::Position;
-use crate::node::subscriber::failure::{NOT_GRPC, is_not_grpc};
-use crate::wire::commit_note::add_note;
-use crate::wire::proto;
 
 /// A connection to an orchestrator; to another one after a write that it did not answer.
 #[derive(Clone)]

@@ -1,13 +1,13 @@
 //! Client of PurgeService.
 
 use serde_json::Value;
+use tradewind_control::wire::purges::request::PurgeFields;
+use tradewind_control::wire::purges::response::{Purged, listed_json};
+use tradewind_proto::v1::ListPurgesRequest;
+use tradewind_proto::v1::purge_service_client::PurgeServiceClient;
 
 use super::Client;
 use crate::console::failure::Failure;
-use crate::wire::proto::ListPurgesRequest;
-use crate::wire::proto::purge_service_client::PurgeServiceClient;
-use crate::wire::purges::request::PurgeFields;
-use crate::wire::purges::response::{Purged, listed_json};
 
 impl Client {
     /// Issues purges, and waits for the nodes if `fields` says so.

@@ -1,12 +1,12 @@
 //! Client of RolloutService.
 
 use serde::Serialize;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 
 use super::rules::{Applied, MESSAGE_BYTES, Write, write_messages};
 use super::{Client, position};
 use crate::console::failure::Failure;
-use crate::wire::proto;
-use crate::wire::proto::rollout_service_client::RolloutServiceClient;
 
 /// How rules are to take over.
 #[derive(Clone, Debug, Default)]

@@ -3,19 +3,20 @@
 use bytes::Bytes;
 use serde::Serialize;
 use tonic::Streaming;
+use tradewind_control::wire::grpc_status::was_not_sent;
+use tradewind_model::head::Position;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rollout::Rollout;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::rule_service_client::RuleServiceClient;
+use tradewind_proto::v1::rule_write;
+use tradewind_rules::wire::document::{
+    ParsedRule, accepted_rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
+};
+use tradewind_rules::wire::rollout_proto;
 
 use super::{Client, all_pages, position};
 use crate::console::failure::Failure;
-use crate::model::head::Position;
-use crate::model::ids::RuleId;
-use crate::model::rollout::Rollout;
-use crate::wire::grpc_status::was_not_sent;
-use crate::wire::proto::rule_service_client::RuleServiceClient;
-use crate::wire::proto::{self, rule_write};
-use crate::wire::rules::document::{
-    ParsedRule, accepted_rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
-};
-use crate::wire::rules::rollout_proto;
 
 /// One write.
 pub(crate) struct Write {

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-
-use crate::model::follow::FeedState;
-use crate::model::moment::Moment;
+use tradewind_model::follow::FeedState;
+use tradewind_model::moment::Moment;
 
 use super::super::port::Ticket;
 use super::super::times::TIMES;

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-
-use crate::model::digest::{Digest, DigestReply};
-use crate::model::follow::{FeedState, Path};
-use crate::model::head::{Beacon, Position, SignedHead};
-use crate::model::ids::{PeerAddr, RuleId, Version};
-use crate::model::limits;
-use crate::model::moment::Moment;
-use crate::model::overrides::{OverrideMark, OverrideSummary};
+use tradewind_model::digest::{Digest, DigestReply};
+use tradewind_model::follow::{FeedState, Path};
+use tradewind_model::head::{Beacon, Position, SignedHead};
+use tradewind_model::ids::{PeerAddr, RuleId, Version};
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_model::overrides::{OverrideMark, OverrideSummary};
 
 use super::super::port::{Effect, PullWhat, Pulled, Ticket};
 use super::super::times::TIMES;

@@ -23,25 +23,24 @@ mod waiting_overrides;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use rand::{RngExt, SeedableRng};
-use rand_chacha::ChaCha8Rng;
-
-use crate::model::follow::{FeedState, Path, RejectedRule, Report};
-use crate::model::head::{Beacon, Position};
-use crate::model::ids::{PeerAddr, RuleId};
-use crate::model::moment::Moment;
-use crate::model::peer::{Neighbour, PeerCard};
-use crate::model::rule_set::RuleSet;
-
-use super::config::{EngineConfig, Status, StoredState, Topology};
-use super::port::{Changed, Effect, Event, Input, Ticket, WriteRefused};
-use super::times::TIMES;
 use feed::Feed;
 use neighbourhood::Neighbourhood;
 use override_writes::{Batch, OverrideWrites};
 use peers::Peers;
 use purges::Purges;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 use replica::Replica;
+use tradewind_model::follow::{FeedState, Path, RejectedRule, Report};
+use tradewind_model::head::{Beacon, Position};
+use tradewind_model::ids::{PeerAddr, RuleId};
+use tradewind_model::moment::Moment;
+use tradewind_model::peer::{Neighbour, PeerCard};
+use tradewind_model::rule_set::RuleSet;
+
+use super::config::{EngineConfig, Status, StoredState, Topology};
+use super::port::{Changed, Effect, Event, Input, Ticket, WriteRefused};
+use super::times::TIMES;
 
 /// The engine of one node.
 pub struct Engine {

@@ -12,11 +12,10 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
-
-use crate::model::ids::PeerAddr;
-use crate::model::limits;
-use crate::model::moment::Moment;
-use crate::model::peer::{Neighbour, NeighbourKind, PeerCard};
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_model::peer::{Neighbour, NeighbourKind, PeerCard};
 
 use super::super::config::{Pace, Topology};
 use super::super::times::TIMES;

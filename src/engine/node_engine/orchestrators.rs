@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 use super::super::times::TIMES;
 

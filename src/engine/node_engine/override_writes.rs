@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::model::ids::{ClusterId, RuleId, Version};
-use crate::model::key::{PrivateKey, PublicKey, Signature};
-use crate::model::limits;
-use crate::model::moment::WallTime;
-use crate::model::overrides::{OVERRIDE_JUMP, Override, OverrideMark};
-use crate::model::rule_set::{Effective, Origin, RuleSet};
-use crate::model::writer::WriterKey;
+use tradewind_model::ids::{ClusterId, RuleId, Version};
+use tradewind_model::key::{PrivateKey, PublicKey, Signature};
+use tradewind_model::limits;
+use tradewind_model::moment::WallTime;
+use tradewind_model::overrides::{OVERRIDE_JUMP, Override, OverrideMark};
+use tradewind_model::rule_set::{Effective, Origin, RuleSet};
+use tradewind_model::writer::WriterKey;
 
 use super::super::port::{Expected, OverrideWrite, Ticket, WriteRefused, Written};
 use super::replica::Replica;
@@ -54,7 +54,7 @@ impl OverrideWrites {
 pub(super) fn decide(
     replica: &Replica,
     key: &PrivateKey,
-    node: &crate::model::ids::NodeId,
+    node: &tradewind_model::ids::NodeId,
     batch: &Batch,
 ) -> Result<(Vec<Override>, Vec<Written>), WriteRefused> {
     let open = replica.open_mode();

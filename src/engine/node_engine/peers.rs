@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::head::Position;
-use crate::model::ids::{PeerAddr, RuleId};
-use crate::model::limits;
-use crate::model::moment::Moment;
-use crate::model::overrides::OverrideSummary;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{PeerAddr, RuleId};
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_model::overrides::OverrideSummary;
 
 use super::super::port::Ticket;
 use super::super::times::TIMES;

@@ -4,9 +4,9 @@
 //! from what the shell reads at a seed, and verifies them as always. Once the node is certified, the
 //! same engine begins to follow and to gossip, with the rules that it has.
 
-use crate::model::follow::Path;
-use crate::model::ids::PeerAddr;
-use crate::model::moment::Moment;
+use tradewind_model::follow::Path;
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::moment::Moment;
 
 use super::super::config::{EngineConfig, StoredState, Topology};
 use super::super::port::Pulled;
@@ -63,11 +63,12 @@ impl Engine {
 mod tests {
     use std::time::Duration;
 
+    use tradewind_model::ids::NodeId;
+    use tradewind_model::key::PrivateKey;
+
     use super::*;
-    use crate::engine::config::Pace;
-    use crate::engine::port::{Effect, Input};
-    use crate::model::ids::NodeId;
-    use crate::model::key::PrivateKey;
+    use crate::config::Pace;
+    use crate::port::{Effect, Input};
 
     fn peer(host: u8) -> PeerAddr {
         PeerAddr(([10, 0, 0, host], 7500).into())

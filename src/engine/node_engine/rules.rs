@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::RngExt;
-
-use crate::model::delta::Delta;
-use crate::model::follow::{Path, RejectedRule};
-use crate::model::head::{Head, Position};
-use crate::model::ids::{ClusterId, PeerAddr, RuleId, Version};
-use crate::model::key::{PublicKey, Signature};
-use crate::model::limits;
-use crate::model::moment::{Moment, WallTime};
-use crate::model::overrides::Override;
-use crate::model::record::Body;
-use crate::model::rule_set::{FileRule, Overlay};
+use tradewind_model::delta::Delta;
+use tradewind_model::follow::{Path, RejectedRule};
+use tradewind_model::head::{Head, Position};
+use tradewind_model::ids::{ClusterId, PeerAddr, RuleId, Version};
+use tradewind_model::key::{PublicKey, Signature};
+use tradewind_model::limits;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::overrides::Override;
+use tradewind_model::record::Body;
+use tradewind_model::rule_set::{FileRule, Overlay};
 
 use super::super::port::{Changed, Effect, Event, PullWhat, Ticket, WriteRefused};
 use super::super::times::TIMES;

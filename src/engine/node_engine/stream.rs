@@ -1,14 +1,14 @@
 //! The engine and its stream from the orchestrator.
 
-use crate::model::delta::{Delta, Refusal};
-use crate::model::follow::{FeedState, Hello, Path, Settled, SettledOutcome, Welcome};
-use crate::model::head::Beacon;
-use crate::model::ids::{Epoch, PeerAddr};
-use crate::model::key::PublicKey;
-use crate::model::ledger::Ledger;
-use crate::model::moment::Moment;
-use crate::model::rule::RULE_FORMAT;
-use crate::model::trust::TrustSource;
+use tradewind_model::delta::{Delta, Refusal};
+use tradewind_model::follow::{FeedState, Hello, Path, Settled, SettledOutcome, Welcome};
+use tradewind_model::head::Beacon;
+use tradewind_model::ids::{Epoch, PeerAddr};
+use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::trust::TrustSource;
 
 use super::super::config::NamedOrchestrators;
 use super::super::port::{Changed, Effect, Event, StreamMessage, Ticket};

@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::model::ids::PeerAddr;
-use crate::model::limits;
-use crate::model::moment::Moment;
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
 
 use super::super::times::TIMES;
 

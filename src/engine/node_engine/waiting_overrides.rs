@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::engine::protection::prerequisites::ready;
-use crate::model::ids::{RuleId, Version};
-use crate::model::limits;
-use crate::model::moment::Moment;
-use crate::model::overrides::{Merged, Override, OverrideMark, OverrideSet};
-use crate::model::rule_set::RuleSet;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_model::overrides::{Merged, Override, OverrideMark, OverrideSet};
+use tradewind_model::rule_set::RuleSet;
 
 use super::super::times::TIMES;
+use crate::protection::prerequisites::ready;
 
 /// The overrides that wait, the best one of each rule.
 #[derive(Default)]

@@ -3,10 +3,11 @@
 //! A visitor of such a site is redirected to that page, which redirects to itself, so nobody can
 //! sign in. This happens easily with a wildcard such as `*.example.com` and `auth.example.com`.
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::outline::{Outline, host_text};
+use tradewind_model::rule::HostPattern;
+
 use super::host_index::HostIndex;
-use super::outline::{Outline, host_text};
-use crate::model::ids::RuleId;
-use crate::model::rule::HostPattern;
 
 /// What to do about a site that `protected_auth_service` reports.
 pub const REMEDY: &str = "exempt the auth service with `when` and `not`, or list the other hosts \

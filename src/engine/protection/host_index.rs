@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::outline::Outline;
-use crate::model::rule::HostPattern;
+use tradewind_model::outline::Outline;
+use tradewind_model::rule::HostPattern;
 
 /// Values by host pattern. `None` is the pattern of a rule without hosts.
 #[derive(Debug)]
-pub(crate) struct HostIndex<T> {
+pub struct HostIndex<T> {
     by_key: BTreeMap<String, Vec<T>>,
 }
 
@@ -24,17 +24,17 @@ impl<T> Default for HostIndex<T> {
 
 impl<T: Clone> HostIndex<T> {
     /// Adds a value under one pattern.
-    pub(crate) fn insert(&mut self, pattern: Option<&HostPattern>, value: T) {
+    pub fn insert(&mut self, pattern: Option<&HostPattern>, value: T) {
         self.by_key.entry(key(pattern)).or_default().push(value);
     }
 
     /// Adds a value under each pattern of a rule.
-    pub(crate) fn insert_rule(&mut self, rule: &Outline, value: T) {
+    pub fn insert_rule(&mut self, rule: &Outline, value: T) {
         rule.patterns().for_each(|pattern| self.insert(pattern, value.clone()));
     }
 
     /// The values of the patterns that include all hosts of this one, also of the same pattern.
-    pub(crate) fn including(&self, pattern: Option<&HostPattern>) -> Vec<T> {
+    pub fn including(&self, pattern: Option<&HostPattern>) -> Vec<T> {
         let key = key(pattern);
         let wildcards = key.match_indices('.').map(|(at, _)| at + 1);
         let mut ends: Vec<usize> = [0].into_iter().chain(wildcards).chain([key.len()]).collect();
@@ -43,7 +43,7 @@ impl<T: Clone> HostIndex<T> {
     }
 
     /// The values of the patterns that have a host in common with this one.
-    pub(crate) fn overlapping(&self, pattern: Option<&HostPattern>) -> Vec<T> {
+    pub fn overlapping(&self, pattern: Option<&HostPattern>) -> Vec<T> {
         let mut found = self.including(pattern);
         if !matches!(pattern, Some(HostPattern::Exact(_))) {
             let key = key(pattern);
@@ -55,7 +55,7 @@ impl<T: Clone> HostIndex<T> {
     }
 
     /// The values of the patterns that have a host in common with a rule; some may be repeated.
-    pub(crate) fn overlapping_rule(&self, rule: &Outline) -> Vec<T> {
+    pub fn overlapping_rule(&self, rule: &Outline) -> Vec<T> {
         rule.patterns().flat_map(|pattern| self.overlapping(pattern)).collect()
     }
 }

@@ -3,8 +3,6 @@
 //! Everything here works on outlines of rules, which `wire` reads from their bytes. Whether a
 //! request is let in is decided in `proxy`.
 
-pub mod outline;
-
 pub mod auth_services;
 pub mod older_jwt;
 pub mod older_nodes;
@@ -12,7 +10,7 @@ pub mod order;
 pub mod scope;
 pub mod warnings;
 
-pub(crate) mod host_index;
+pub mod host_index;
 pub(super) mod prerequisites;
 
 #[cfg(test)]

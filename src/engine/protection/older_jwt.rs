@@ -6,18 +6,12 @@
 use std::collections::BTreeMap;
 
 use super::older_nodes::Held;
-use crate::engine::followers::Followers;
-use crate::engine::node_state::Severity;
-use crate::engine::problems::{Problem, named};
+use crate::followers::Followers;
+use crate::node_state::Severity;
+use crate::problems::{Problem, named};
 
 /// The first rule format whose nodes find nested claims, and compare scopes word by word.
 const FLEXIBLE_CLAIMS: u32 = 3;
-
-/// Whether earlier releases compare the claim of this name differently. The dots in a URL, such as
-/// Auth0's `https://example.com/roles`, belong to the name of a top-level claim.
-pub fn is_compared_differently(claim: &str) -> bool {
-    matches!(claim, "scope" | "scp") || claim.contains('.') && !claim.contains("://")
-}
 
 /// A warning for each rule whose valid tokens some nodes may refuse.
 pub fn refused_tokens<'a>(
@@ -64,12 +58,13 @@ const MAX_PROBLEMS: usize = 20;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::follow::Hello;
+    use tradewind_model::ids::RuleId;
+    use tradewind_model::moment::{Moment, WallTime};
+    use tradewind_model::outline::{Outline, is_compared_differently};
+    use tradewind_model::samples::hello;
+
     use super::*;
-    use crate::engine::followers::tests::hello;
-    use crate::engine::protection::outline::Outline;
-    use crate::model::follow::Hello;
-    use crate::model::ids::RuleId;
-    use crate::model::moment::{Moment, WallTime};
 
     #[test]
     fn only_nodes_that_accept_the_rule_and_compare_differently_are_named() {

@@ -6,14 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::outline::{Outline, RuleChange, host_text};
-use crate::engine::followers::{Follower, Followers};
-use crate::engine::node_state::Severity;
-use crate::engine::problems::{Problem, named};
-use crate::model::follow::Hello;
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::moment::WallTime;
-use crate::model::rule::HostPattern;
+use tradewind_model::follow::Hello;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::moment::WallTime;
+use tradewind_model::outline::{Outline, RuleChange, host_text};
+use tradewind_model::rule::HostPattern;
+
+use crate::followers::{Follower, Followers};
+use crate::node_state::Severity;
+use crate::problems::{Problem, named};
 
 /// The first rule format whose nodes answer 503 for protection that they reject, and apply the
 /// protection of all sites of a host.

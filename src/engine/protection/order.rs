@@ -8,14 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits;
+use tradewind_model::outline::{OutlineReader, RuleChange};
+use tradewind_model::overrides::Override;
+use tradewind_model::rule_set::{Origin, RuleSet};
 
 use super::host_index::HostIndex;
-use super::outline::{OutlineReader, RuleChange};
-use crate::engine::port::{OverrideWrite, WriteRefused};
-use crate::model::ids::RuleId;
-use crate::model::limits;
-use crate::model::overrides::Override;
-use crate::model::rule_set::{Origin, RuleSet};
+use crate::port::{OverrideWrite, WriteRefused};
 
 /// For each of `changes`, the rules of `changes` and `earlier` whose change must be in force first or
 /// at the same moment. None if these are more than `limits::WRITE_PREREQUISITES` in all.

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::ids::RuleId;
-use crate::model::overrides::{Override, OverrideMark};
+use tradewind_model::ids::RuleId;
+use tradewind_model::overrides::{Override, OverrideMark};
 
 /// For each candidate, whether all that it requires is in force or among the candidates that are
 /// ready themselves.

@@ -4,9 +4,10 @@
 
 use std::cmp::Reverse;
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{HostPattern, NodeSelector, Rule};
+
 use super::host_index::HostIndex;
-use crate::model::ids::RuleId;
-use crate::model::rule::{HostPattern, NodeSelector, Rule};
 
 /// The hosts and the nodes that a rule or a site is for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

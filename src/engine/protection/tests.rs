@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use tradewind_model::follow::{Hello, RejectedRule, Report};
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::outline::{Outline, Protection, ProtectionKind, RuleChange};
+use tradewind_model::rule::{HostPattern, NodeSelector};
+use tradewind_model::samples::{at, hello, report};
 
 use super::host_index::HostIndex;
 use super::older_nodes::{Held, check_formats, open_hosts};
 use super::order::prerequisites;
-use super::outline::{Outline, Protection, ProtectionKind, RuleChange};
 use super::scope::{Scope, ServedHosts, SiteIndex};
 use super::warnings::{applies_nowhere, removed_protection, unenforced_protection};
-use crate::engine::followers::Followers;
-use crate::engine::followers::tests::{at, hello, report};
-use crate::model::follow::{Hello, RejectedRule, Report};
-use crate::model::ids::{RuleId, Version};
-use crate::model::moment::{Moment, WallTime};
-use crate::model::rule::{HostPattern, NodeSelector};
+use crate::followers::Followers;
 
 fn id(text: &str) -> RuleId {
     RuleId::parse(text).unwrap()

@@ -6,31 +6,33 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use tradewind_model::ids::RuleId;
+use tradewind_model::outline::{Outline, Protection, ProtectionKind, RuleChange, host_text};
+use tradewind_model::rule::{HostPattern, NodeSelector};
 
 use super::host_index::HostIndex;
-use super::outline::{Outline, Protection, ProtectionKind, RuleChange, host_text};
 use super::scope::ServedHosts;
-use crate::engine::followers::Followers;
-use crate::engine::problems::named;
-use crate::model::ids::RuleId;
-use crate::model::rule::{HostPattern, NodeSelector};
+use crate::followers::Followers;
+use crate::problems::named;
 
 /// A warning about one rule of a write.
 pub type Warning = (RuleId, String);
 
 /// Protection that a change takes from the requests of one host pattern.
-pub(crate) struct Loss<'a> {
+pub struct Loss<'a> {
     /// The rule or site that had it.
-    pub(crate) rule: &'a RuleId,
+    pub rule: &'a RuleId,
     /// `None` stands for every host.
-    pub(crate) host: Option<&'a HostPattern>,
+    pub host: Option<&'a HostPattern>,
     kinds: Vec<ProtectionKind>,
 }
 
 /// What a filter must have in common with another in order to replace it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Compared {
+pub enum Compared {
+    /// Only the kinds of protecting filters.
     Kinds,
+    /// Their settings, too.
     Settings,
 }
 
@@ -61,7 +63,7 @@ pub fn removed_protection<'a>(
 }
 
 /// The same for each host pattern, in the order of the changes.
-pub(crate) fn lost_protection<'a>(
+pub fn lost_protection<'a>(
     changes: &'a [RuleChange],
     others: impl Iterator<Item = (&'a RuleId, &'a Outline)>,
     compared: Compared,

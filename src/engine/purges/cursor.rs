@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::moment::Moment;
-use crate::model::purge::PurgePositions;
-use crate::model::purge_batch::{PurgeBatch, PurgeUpdate};
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::PurgePositions;
+use tradewind_model::purge_batch::{PurgeBatch, PurgeUpdate};
 
 use super::logs::PurgeLogs;
 

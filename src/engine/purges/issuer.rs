@@ -7,12 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::ids::ClusterId;
-use crate::model::key::{PrivateKey, Signature};
-use crate::model::moment::{Moment, WallTime, millis};
-use crate::model::overrides::AuthorCertificate;
-use crate::model::purge::{LogId, Purge};
-use crate::model::purge_batch::{MAX_BATCH_BYTES, MAX_PURGES, PurgeBatch, content_hash};
+use tradewind_model::ids::ClusterId;
+use tradewind_model::key::{PrivateKey, Signature};
+use tradewind_model::moment::{Moment, WallTime, millis};
+use tradewind_model::overrides::AuthorCertificate;
+use tradewind_model::purge::{LogId, Purge};
+use tradewind_model::purge_batch::{MAX_BATCH_BYTES, MAX_PURGES, PurgeBatch, content_hash};
 
 use super::logs::PurgeLogs;
 

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::model::ids::PeerAddr;
-use crate::model::limits;
-use crate::model::moment::Moment;
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
 
 /// Own hashes that are remembered: several seconds of batches at the highest rate.
 const MAX_OWN_HASHES: usize = 128;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::model::ids::PeerAddr;
-use crate::model::moment::WallTime;
-use crate::model::purge::{AppliedPurges, Purge, PurgePositions};
-use crate::model::purge_batch::PurgeBatch;
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::moment::WallTime;
+use tradewind_model::purge::{AppliedPurges, Purge, PurgePositions};
+use tradewind_model::purge_batch::PurgeBatch;
 
 /// What can happen to the purge logs of a node, apart from messages on the stream and digests.
 #[derive(Clone, Debug)]

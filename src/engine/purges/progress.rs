@@ -1,10 +1,10 @@
 //! Which nodes have applied a batch, for those who wait for a purge.
 
-use crate::engine::followers::{Follower, Followers, reconnect_spread};
-use crate::engine::times::TIMES;
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 use super::issuer::Receipt;
+use crate::followers::{Follower, Followers, reconnect_spread};
+use crate::times::TIMES;
 
 /// Names in one list; the rest is only counted.
 pub const MAX_NAMES: usize = 100;

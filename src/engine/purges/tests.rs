@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::ids::NodeId;
+use tradewind_model::key::PrivateKey;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::overrides::AuthorCertificate;
+use tradewind_model::purge::{LogId, Purge, PurgePositions, PurgeScope};
+use tradewind_model::purge_batch::{MAX_LOGS, PurgeBatch};
+use tradewind_model::trust::Trust;
+
 use super::cursor::Cursor;
 use super::issuer::{BATCH_INTERVAL, BatchSigner, Issuer, MAX_QUEUED_BYTES};
 use super::logs::{Inserted, PurgeLogs, RETAINED_BYTES};
-use crate::model::ids::NodeId;
-use crate::model::key::PrivateKey;
-use crate::model::moment::{Moment, WallTime};
-use crate::model::overrides::AuthorCertificate;
-use crate::model::purge::{LogId, Purge, PurgePositions, PurgeScope};
-use crate::model::purge_batch::{MAX_LOGS, PurgeBatch};
-use crate::model::trust::Trust;
 
 const DAY_MS: u64 = 86_400_000;
 

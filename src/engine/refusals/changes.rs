@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::engine::protection::host_index::HostIndex;
-use crate::engine::protection::outline::{Outline, ProtectionKind};
-use crate::model::ids::{Revision, RuleId, Version};
-use crate::model::refusal::RefusalCause;
+use tradewind_model::ids::{Revision, RuleId, Version};
+use tradewind_model::outline::{Outline, ProtectionKind};
+use tradewind_model::refusal::RefusalCause;
+
+use crate::protection::host_index::HostIndex;
 
 /// For this long, a change can be named as the cause of refusals.
 pub const BLAME_PERIOD: Duration = Duration::from_secs(3_600);

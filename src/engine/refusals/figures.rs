@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use crate::model::ids::RuleId;
-use crate::model::refusal::{RefusalReason, RefusalSummary, SiteRequests, StatusClasses};
-use crate::model::traffic::{TrafficSummary, share};
+use tradewind_model::ids::RuleId;
+use tradewind_model::refusal::{RefusalReason, RefusalSummary, SiteRequests, StatusClasses};
+use tradewind_model::traffic::{TrafficSummary, share};
 
 /// Rules, sites and reasons that are kept for each second.
 const ENTRIES_MAX: usize = 20_000;
@@ -57,13 +57,7 @@ pub struct RefusedShare {
 
 impl RefusalFigures {
     /// Adds a summary to this second, and to this step of the hour.
-    pub(in crate::engine) fn add(
-        &mut self,
-        region: &str,
-        summary: &TrafficSummary,
-        second: u64,
-        step: u64,
-    ) {
+    pub(crate) fn add(&mut self, region: &str, summary: &TrafficSummary, second: u64, step: u64) {
         if self.seconds.back().is_none_or(|(last, _)| *last < second) {
             self.seconds.push_back((second, RefusalSums::default()));
         }
@@ -84,7 +78,7 @@ impl RefusalFigures {
     }
 
     /// Drops the seconds and the steps before these.
-    pub(in crate::engine) fn forget_before(&mut self, second: u64, step: u64) {
+    pub(crate) fn forget_before(&mut self, second: u64, step: u64) {
         while self.seconds.front().is_some_and(|(at, _)| *at < second) {
             self.seconds.pop_front();
         }
@@ -94,7 +88,7 @@ impl RefusalFigures {
     }
 
     /// The sums over these seconds.
-    pub(in crate::engine) fn sums(&self, seconds: Range<u64>) -> RefusalSums {
+    pub(crate) fn sums(&self, seconds: Range<u64>) -> RefusalSums {
         let mut sums = RefusalSums::default();
         let covered = self.seconds.iter().filter(|(at, _)| seconds.contains(at));
         covered.for_each(|(_, more)| sums.add(more));
@@ -102,12 +96,12 @@ impl RefusalFigures {
     }
 
     /// One step of the last hour; none if no node reported refusals then.
-    pub(in crate::engine) fn step(&self, number: u64) -> Option<&RefusalStep> {
+    pub(crate) fn step(&self, number: u64) -> Option<&RefusalStep> {
         self.steps.get(&number)
     }
 
     /// The sites that had requests lately; some are repeated.
-    pub(in crate::engine) fn sites(&self) -> impl Iterator<Item = &RuleId> {
+    pub(crate) fn sites(&self) -> impl Iterator<Item = &RuleId> {
         self.seconds.iter().flat_map(|(_, sums)| sums.sites.keys())
     }
 }

@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use tradewind_model::clients::{ClientSample, ClientSet};
+use tradewind_model::ids::RuleId;
+use tradewind_model::refusal::{RefusalReason, Refusals, RuleRefusals};
+use tradewind_model::traffic::TrafficSummary;
+
 use super::figures::without_refusals;
-use crate::model::clients::{ClientSample, ClientSet};
-use crate::model::ids::RuleId;
-use crate::model::refusal::{RefusalReason, Refusals, RuleRefusals};
-use crate::model::traffic::TrafficSummary;
 
 /// Rules with a history. Rules with refusals may take a further fifth.
 const RULES_MAX: usize = 5_000;
@@ -96,7 +97,7 @@ pub(crate) struct Ongoing {
 
 impl RefusalHistory {
     /// Adds a summary that has arrived in this second.
-    pub(in crate::engine) fn add(&mut self, summary: &TrafficSummary, second: u64) {
+    pub(crate) fn add(&mut self, summary: &TrafficSummary, second: u64) {
         let Some(refusals) = &summary.refusals else { return };
         if second >= self.pruned + STEP_SECONDS_MAX {
             self.pruned = second;

@@ -9,10 +9,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use tradewind_model::moment::Moment;
+use tradewind_model::refusal::RefusalCause;
+
 use super::changes::Change;
 use super::history::{Ongoing, Period, RuleHistory};
-use crate::model::moment::Moment;
-use crate::model::refusal::RefusalCause;
 
 /// By how much the refused share has to rise.
 pub(crate) const RISE_MIN: f64 = 0.2;

@@ -15,12 +15,13 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_model::follow::{RelayList, RelayNode};
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_model::relay::{ProbeAnswer, RelayState};
 
-use super::health::{Health, RelayState};
-use crate::model::follow::{RelayList, RelayNode};
-use crate::model::ids::NodeId;
-use crate::model::limits;
-use crate::model::moment::Moment;
+use super::health::Health;
 
 /// The relays that a node knows.
 #[derive(Debug)]
@@ -55,15 +56,6 @@ pub struct KnownRelay {
     pub state: RelayState,
     /// Why it is unreachable.
     pub cause: Option<&'static str>,
-}
-
-/// What a successful probe has shown.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProbeAnswer {
-    /// The name in the certificate.
-    pub node: NodeId,
-    /// None from a release that does not say.
-    pub is_draining: Option<bool>,
 }
 
 #[derive(Debug)]

@@ -8,20 +8,8 @@
 
 use std::time::Duration;
 
-use crate::model::moment::Moment;
-
-/// The state of a relay. Requests try relays in this order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RelayState {
-    /// It has answered its last probe, and no request has failed at it since.
-    Serving,
-    /// Nothing is known about it yet.
-    Unprobed,
-    /// It is taken out of service, and not known to be unreachable.
-    Draining,
-    /// A probe or a request has failed, and no probe has succeeded since.
-    Unreachable,
-}
+use tradewind_model::moment::Moment;
+use tradewind_model::relay::RelayState;
 
 /// The health of one relay.
 #[derive(Clone, Debug)]

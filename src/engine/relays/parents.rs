@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::health::{Health, RelayState};
+use tradewind_model::follow::RelayNode;
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_model::relay::RelayState;
+
+use super::health::Health;
 use super::{AnnouncedRelay, AnnouncedRelays, Presence};
-use crate::model::follow::RelayNode;
-use crate::model::limits;
-use crate::model::moment::Moment;
 
 impl AnnouncedRelays {
     /// The parents, by name, for a node that reaches the orchestrator at `here`.

@@ -5,10 +5,11 @@
 //! once the counts speak against its being within it (`evidence`). docs/guides/rollouts.md states
 //! the same rules with the same numbers.
 
+use tradewind_model::latencies::{BUCKETS, Latencies};
+use tradewind_model::traffic::{Figures, share};
+
 use super::evidence::{Part, against};
 use super::figures::{Group, Groups, Others, Single};
-use crate::model::latencies::{BUCKETS, Latencies};
-use crate::model::traffic::{Figures, share};
 
 /// What is known about a new version. The worst is the greatest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::rollout::{Rollout, Unclear};
+
 use super::comparison::{Verdict, judge, slower};
 use super::figures::{FEW, Groups};
 use super::stages::{Member, Step, included, next, replacement, with_node};
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::rollout::{Rollout, Unclear};
 
 /// What is known of a rollout.
 #[derive(Clone, Debug, Default)]

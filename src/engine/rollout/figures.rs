@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_model::traffic::{Figures, RolloutFigures, TrafficSummary};
+
 use super::super::times::TIMES;
-use crate::model::ids::{NodeId, RuleId, Version};
-use crate::model::limits;
-use crate::model::moment::Moment;
-use crate::model::traffic::{Figures, RolloutFigures, TrafficSummary};
 
 /// The last reports of all nodes that know rollouts.
 #[derive(Clone, Debug, Default)]

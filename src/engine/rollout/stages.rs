@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::ids::NodeId;
-use crate::model::limits;
-use crate::model::rollout::{Rollout, Scope, Stage, place};
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
+use tradewind_model::rollout::{Rollout, Scope, Stage, place};
 
 /// A connected node that takes part in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,14 +1,15 @@
 //! Claims about taking overrides in.
 
+use tradewind_model::ids::{ClusterId, NodeId, Version};
+use tradewind_model::key::{PrivateKey, Signature};
+use tradewind_model::marks::revocation_of_person;
+use tradewind_model::overrides::AuthorCertificate;
+use tradewind_model::record::Body;
+use tradewind_model::writer::{WriterCertificate, WriterKey};
+
 use super::super::commits::tests::{NOW, commits, id, key, live, put, write};
 use super::*;
-use crate::engine::write::{Intent, Write};
-use crate::model::ids::{ClusterId, NodeId, Version};
-use crate::model::key::{PrivateKey, Signature};
-use crate::model::marks::revocation_of_person;
-use crate::model::overrides::AuthorCertificate;
-use crate::model::record::Body;
-use crate::model::writer::{WriterCertificate, WriterKey};
+use crate::write::{Intent, Write};
 
 fn author(seed: u8) -> PrivateKey {
     PrivateKey::from_seed([seed; 32])
@@ -184,7 +185,7 @@ fn what_does_not_hold_changes_nothing() {
 #[test]
 fn behind_a_fence_nothing_is_settled() {
     let mut commits = commits();
-    commits.raise_fence(crate::engine::fence::Fence::LostStore);
+    commits.raise_fence(crate::fence::Fence::LostStore);
     assert!(commits.adopt(&[offered("a", 1, 0, "x")], NOW).settled.is_empty());
 }
 

@@ -1,12 +1,12 @@
 //! The states of certificates, and which of them a rule shows.
 
 use bytes::Bytes;
+use tradewind_model::certificate::{NameOrigin, Sealed, SealingKeyId};
+use tradewind_model::expiry::FileCertificates;
+use tradewind_model::traffic::TrafficSummary;
 
 use super::CertificateState::{Expired, Expiring, Failing, Ordering, Uncovered, Valid};
 use super::*;
-use crate::model::certificate::{NameOrigin, Sealed, SealingKeyId};
-use crate::model::expiry::FileCertificates;
-use crate::model::traffic::TrafficSummary;
 
 fn day(number: u64) -> WallTime {
     WallTime(number * 86_400_000)

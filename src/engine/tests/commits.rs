@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use tradewind_model::record::Body;
 
 use super::*;
-use crate::model::record::Body;
 
 pub(crate) const NOW: WallTime = WallTime(1_790_000_000_000);
 
@@ -193,8 +193,8 @@ fn a_sealed_group_leads_where_each_commit_led() {
     assert!(grouped.ledger().signed().holds());
     let delta = commits().ledger().apply(
         &match grouped.ledger().changes_since(Some(commits().ledger().position())) {
-            crate::model::delta::Changes::Delta(delta) => delta,
-            crate::model::delta::Changes::Current => panic!("five commits apart"),
+            tradewind_model::delta::Changes::Delta(delta) => delta,
+            tradewind_model::delta::Changes::Current => panic!("five commits apart"),
         },
         grouped.trust(),
     );

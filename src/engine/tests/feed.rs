@@ -3,8 +3,8 @@
 use rand::SeedableRng;
 
 use super::*;
-use crate::engine::config::Pace;
-use crate::engine::followers::reconnect_spread;
+use crate::config::Pace;
+use crate::followers::reconnect_spread;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,7 +1,8 @@
 //! Summaries of several nodes over time, as the orchestrator adds them up.
 
+use tradewind_model::traffic::{RuleTraffic, TargetTraffic};
+
 use super::*;
-use crate::model::traffic::{RuleTraffic, TargetTraffic};
 
 fn summary(answered: u64, failed: u64, state: TargetCondition) -> TrafficSummary {
     let mut latencies = Latencies::default();

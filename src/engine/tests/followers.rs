@@ -1,57 +1,9 @@
 //! Claims about what an orchestrator knows of its nodes.
 
+use tradewind_model::key::PublicKey;
+use tradewind_model::samples::{at, hello, report, s};
+
 use super::*;
-use crate::model::follow::{FeedState, Path};
-use crate::model::ids::{Epoch, Revision};
-use crate::model::key::PublicKey;
-
-pub(crate) fn hello(node: &str) -> Hello {
-    Hello {
-        trusted_key: None,
-        certified_by: None,
-        peer_auth: String::new(),
-        relay_address: String::new(),
-        caches: false,
-        node: NodeId::parse(node).unwrap(),
-        region: String::new(),
-        labels: BTreeMap::new(),
-        traffic_addresses: Vec::new(),
-        peer_address: None,
-        beside_orchestrator: false,
-        writes: Vec::new(),
-        head: None,
-        key: PublicKey([1; 32]),
-        program_version: String::new(),
-        link_serial: 0,
-        takes_drain_order: false,
-        rule_format: 1,
-        beacon_tick: 0,
-    }
-}
-
-pub(crate) fn at(revision: u64) -> Position {
-    Position { epoch: Epoch(1), revision: Revision(revision) }
-}
-
-pub(crate) fn report(revision: u64) -> Report {
-    Report {
-        accepted: Some(at(revision)),
-        active: Some(at(revision)),
-        path: Path::Stream,
-        rejected: Vec::new(),
-        feed: FeedState::Live,
-        overrides: 0,
-        draining: false,
-        requests: 0,
-        alarm: String::new(),
-        neighbours: None,
-        purges: None,
-    }
-}
-
-pub(crate) fn s(seconds: u64) -> Moment {
-    Moment::START + Duration::from_secs(seconds)
-}
 
 #[test]
 fn two_nodes_of_one_name_are_noticed_and_one_that_came_back_is_not_two() {

@@ -3,13 +3,13 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_model::follow::Hello;
+use tradewind_model::samples::{at, report, s};
 
 use super::tests::member;
 use super::*;
-use crate::engine::followers::StreamId;
-use crate::engine::followers::tests::{at, report, s};
-use crate::engine::problems::node_problems;
-use crate::model::follow::Hello;
+use crate::followers::StreamId;
+use crate::problems::node_problems;
 
 const NODES: usize = 1_000;
 /// The group has between half as many running nodes and this many.

@@ -1,11 +1,12 @@
 //! Claims about nodes of groups that come and go.
 
+use tradewind_model::follow::Hello;
+use tradewind_model::samples::{at, hello, report, s};
+
 use super::*;
-use crate::engine::followers::StreamId;
-use crate::engine::followers::tests::{at, hello, report, s};
-use crate::engine::problems::node_problems;
-use crate::engine::relays::AnnouncedRelays;
-use crate::model::follow::Hello;
+use crate::followers::StreamId;
+use crate::problems::node_problems;
+use crate::relays::AnnouncedRelays;
 
 const DAY: u64 = 86_400_000;
 const FIRST_KEY: PublicKey = PublicKey([1; 32]);

@@ -1,14 +1,14 @@
 //! Claims about copies of a log that was restored, emptied or moved.
 
 use proptest::prelude::*;
+use tradewind_model::ids::{NodeId, WriteId};
+use tradewind_model::record::Body;
 
 use super::*;
-use crate::engine::commits::tests::{NOW, commits, id, key, live, put, write};
-use crate::engine::fence::HeadVerdict;
-use crate::engine::log_entry::LogEntry;
-use crate::engine::write::Write;
-use crate::model::ids::{NodeId, WriteId};
-use crate::model::record::Body;
+use crate::commits::tests::{NOW, commits, id, key, live, put, write};
+use crate::fence::HeadVerdict;
+use crate::log_entry::LogEntry;
+use crate::write::Write;
 
 fn written(mut commits: Commits, rules: &[(&str, &str)]) -> Commits {
     for (rule, text) in rules {

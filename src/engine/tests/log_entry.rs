@@ -1,15 +1,15 @@
 //! Claims about orchestrators that follow each other by entries of a log.
 
 use proptest::prelude::*;
+use tradewind_model::ids::WriteId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::record::Body;
 
 use super::*;
-use crate::engine::commits::tests::{NOW, commits, id, key, put, write};
-use crate::engine::fence::Fence;
-use crate::engine::recovery::Offer;
-use crate::engine::write::{Intent, Write};
-use crate::model::ids::WriteId;
-use crate::model::ledger::Ledger;
-use crate::model::record::Body;
+use crate::commits::tests::{NOW, commits, id, key, put, write};
+use crate::fence::Fence;
+use crate::recovery::Offer;
+use crate::write::{Intent, Write};
 
 /// Decides writes as one group; gives the entry for the others.
 fn group(commits: &mut Commits, writes: &[Write]) -> LogEntry {
@@ -75,7 +75,7 @@ fn an_entry_that_does_not_continue_the_ledger_changes_nothing() {
 fn a_merge_by_one_ends_the_wait_of_the_others() {
     let (mut ahead, mut writer, mut follower) = (commits(), commits(), commits());
     group(&mut ahead, &[write(vec![put("a", "1")]), write(vec![put("b", "1")])]);
-    let node = crate::model::ids::NodeId::parse("n1").unwrap();
+    let node = tradewind_model::ids::NodeId::parse("n1").unwrap();
     for commits in [&mut writer, &mut follower] {
         assert!(commits.saw(&node, ahead.ledger().signed()));
         assert!(matches!(commits.fence(), Some(Fence::Ahead { .. })));

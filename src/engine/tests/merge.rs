@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_model::delta::Changes;
+use tradewind_model::trust::Trust;
 
 use super::*;
-use crate::engine::commits::tests::{NOW, id, key, live};
-use crate::model::delta::Changes;
-use crate::model::trust::Trust;
+use crate::commits::tests::{NOW, id, key, live};
 
 fn genesis() -> Ledger {
     Ledger::genesis(key().public().cluster(), |head| head.sign(&key()))

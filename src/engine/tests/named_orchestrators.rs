@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use tradewind_model::ids::NodeId;
+use tradewind_model::key::{PrivateKey, PublicKey};
+
 use super::*;
-use crate::engine::config::{EngineConfig, Pace, StoredState, Topology};
-use crate::engine::port::Input;
-use crate::model::ids::NodeId;
-use crate::model::key::{PrivateKey, PublicKey};
+use crate::config::{EngineConfig, Pace, StoredState, Topology};
+use crate::port::Input;
 
 const FLAG: &str = "http://flag:7400";
 const OTHER: &str = "http://other:7400";

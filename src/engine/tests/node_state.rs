@@ -1,10 +1,11 @@
 //! Claims about the states of nodes.
 
+use tradewind_model::follow::{RejectedRule, Report};
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::samples::{at, hello, report, s};
+
 use super::*;
-use crate::engine::followers::StreamId;
-use crate::engine::followers::tests::{at, hello, report, s};
-use crate::model::follow::{RejectedRule, Report};
-use crate::model::ids::{NodeId, RuleId, Version};
+use crate::followers::StreamId;
 
 /// A fleet of two nodes, of which `a` reported revision 1 at second 10.
 struct Bed {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use tradewind_model::ids::NodeId;
+use tradewind_model::key::PrivateKey;
+
 use super::*;
-use crate::engine::config::{EngineConfig, Pace, StoredState, Topology};
-use crate::engine::port::Input;
-use crate::model::ids::NodeId;
-use crate::model::key::PrivateKey;
+use crate::config::{EngineConfig, Pace, StoredState, Topology};
+use crate::port::Input;
 
 fn new_engine() -> Engine {
     let config = EngineConfig {

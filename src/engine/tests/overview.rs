@@ -1,19 +1,20 @@
 //! Which problems of rules and targets are seen, when, and for how long.
 
+use tradewind_model::balance::{BalanceOptions, RegionName, RegionPreference};
+use tradewind_model::follow::Hello;
+use tradewind_model::relay_problem::{RelayFault, RelayProblem};
+use tradewind_model::rule::{Action, Target};
+use tradewind_model::samples::hello;
+use tradewind_model::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
+
 use super::*;
-use crate::engine::followers::Followers;
-use crate::engine::followers::tests::hello;
-use crate::engine::problems::Problem;
-use crate::engine::relay_regions::RelayRegions;
-use crate::engine::traffic_problems::traffic_problems;
-use crate::model::balance::{BalanceOptions, RegionName, RegionPreference};
-use crate::model::follow::Hello;
-use crate::model::relay_problem::{RelayFault, RelayProblem};
-use crate::model::rule::{Action, Target};
-use crate::model::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
+use crate::followers::Followers;
+use crate::problems::Problem;
+use crate::relay_regions::RelayRegions;
+use crate::traffic_problems::traffic_problems;
 
 fn address(port: u16) -> TargetAddress {
-    let (scheme, host) = (crate::model::rule::Scheme::Http, "10.1.0.10".to_owned());
+    let (scheme, host) = (tradewind_model::rule::Scheme::Http, "10.1.0.10".to_owned());
     TargetAddress { scheme, host, port, via: None }
 }
 

@@ -1,10 +1,11 @@
 //! Claims about the parents that an orchestrator lists, and about their probes.
 
+use tradewind_model::follow::{Hello, Report};
+use tradewind_model::ids::NodeId;
+use tradewind_model::samples::{at, hello, report, s};
+
 use super::*;
-use crate::engine::followers::tests::{at, hello, report, s};
-use crate::engine::followers::{Followers, StreamId};
-use crate::model::follow::{Hello, Report};
-use crate::model::ids::NodeId;
+use crate::followers::{Followers, StreamId};
 
 /// Connects a node whose region is the first three letters of its name.
 fn connect(followers: &mut Followers, name: &str, address: &str, caches: bool) -> StreamId {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use tradewind_model::follow::{Hello, RejectedRule, Report};
+use tradewind_model::samples::{at, hello, report, s};
+
 use super::*;
-use crate::engine::followers::tests::{at, hello, report, s};
-use crate::model::follow::{Hello, RejectedRule, Report};
 
 #[test]
 fn what_many_nodes_have_in_common_is_one_problem() {

@@ -1,10 +1,11 @@
 //! What `check` says about `ready` rules and drains, and when it says nothing.
 
+use tradewind_model::refusal::{RefusalReason, RefusalSummary, Refusals, RuleRefusals};
+use tradewind_model::samples::hello;
+use tradewind_model::traffic::{Requests, TrafficSummary};
+
 use super::*;
-use crate::engine::followers::tests::hello;
-use crate::engine::overview::Rules;
-use crate::model::refusal::{RefusalReason, RefusalSummary, Refusals, RuleRefusals};
-use crate::model::traffic::{Requests, TrafficSummary};
+use crate::overview::Rules;
 
 const NOW: Moment = Moment::START;
 

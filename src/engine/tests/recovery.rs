@@ -1,10 +1,11 @@
 //! Claims about merging what nodes hold into an orchestrator's history.
 
+use tradewind_model::delta::Changes;
+use tradewind_model::record::Body;
+
 use super::super::commits::tests::{NOW, commits, id, key, live, put, write};
 use super::*;
-use crate::engine::commits::Commits;
-use crate::model::delta::Changes;
-use crate::model::record::Body;
+use crate::commits::Commits;
 
 /// A history of rule `a` with these texts.
 fn history(texts: &[&str]) -> Commits {

@@ -4,19 +4,22 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::time::Duration;
 
+use tradewind_model::clients::ClientSet;
+use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
+use tradewind_model::login::{AuthFault, AuthProblem};
+use tradewind_model::moment::Moment;
+use tradewind_model::outline::{Outline, Protection, ProtectionKind};
+use tradewind_model::refusal::{
+    RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
+};
+use tradewind_model::rule::HostPattern;
+use tradewind_model::traffic::{RefusedClient, TrafficSummary};
+
 use super::{Versions, refusal_problems, suspects};
-use crate::engine::fleet_traffic::FleetTraffic;
-use crate::engine::node_state::Severity;
-use crate::engine::problems::Problem;
-use crate::engine::protection::outline::{Outline, Protection, ProtectionKind};
-use crate::engine::refusals::changes::PastVersion;
-use crate::model::clients::ClientSet;
-use crate::model::ids::{NodeId, Revision, RuleId, Version};
-use crate::model::login::{AuthFault, AuthProblem};
-use crate::model::moment::Moment;
-use crate::model::refusal::{RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals};
-use crate::model::rule::HostPattern;
-use crate::model::traffic::{RefusedClient, TrafficSummary};
+use crate::fleet_traffic::FleetTraffic;
+use crate::node_state::Severity;
+use crate::problems::Problem;
+use crate::refusals::changes::PastVersion;
 
 /// Client addresses, as numbers.
 const MANY: Range<u32> = 0xcb00_7100..0xcb00_7140;

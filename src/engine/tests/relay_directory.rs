@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use super::*;
 use RelayState::{Draining, Serving, Unreachable};
+
+use super::*;
 
 const TICK: Duration = Duration::from_millis(500);
 const DAY: u64 = 86_400;

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use tradewind_model::follow::Hello;
+use tradewind_model::key::PublicKey;
+use tradewind_model::relay_problem::RelayName;
+use tradewind_model::rule::NodeSelector;
+use tradewind_model::samples::hello;
+use tradewind_model::traffic::TrafficSummary;
+
 use super::*;
-use crate::engine::followers::Followers;
-use crate::engine::followers::tests::hello;
-use crate::engine::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
-use crate::engine::relay_warnings::{RelayUse, relay_warnings};
-use crate::model::follow::Hello;
-use crate::model::key::PublicKey;
-use crate::model::relay_problem::RelayName;
-use crate::model::rule::NodeSelector;
-use crate::model::traffic::TrafficSummary;
+use crate::followers::Followers;
+use crate::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
+use crate::relay_warnings::{RelayUse, relay_warnings};
 
 const NOW: Moment = Moment::START;
 const RELAY: &str = "10.2.0.5:7600";

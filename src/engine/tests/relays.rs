@@ -1,10 +1,11 @@
 //! Claims about the relays that an orchestrator lists to its nodes.
 
+use tradewind_model::follow::{Hello, Report};
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::samples::{at, hello, report, s};
+
 use super::*;
-use crate::engine::followers::StreamId;
-use crate::engine::followers::tests::{at, hello, report, s};
-use crate::model::follow::{Hello, Report};
-use crate::model::ids::PeerAddr;
+use crate::followers::StreamId;
 
 fn id(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::latencies::Latencies;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::responses::Responses;
+use tradewind_model::rollout::{Rollout, Scope, Stage, Unclear};
+use tradewind_model::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
 
 use super::decision::{ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide};
 use super::figures::{FEW, RolloutTraffic};
 use super::stages::{Member, included, next};
-use crate::model::ids::{NodeId, RuleId, Version};
-use crate::model::latencies::Latencies;
-use crate::model::moment::{Moment, WallTime};
-use crate::model::responses::Responses;
-use crate::model::rollout::{Rollout, Scope, Stage, Unclear};
-use crate::model::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
 
 /// How the requests of a version end.
 #[derive(Clone, Copy, Debug)]

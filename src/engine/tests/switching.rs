@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use rand::SeedableRng;
 
 use super::*;
-use crate::engine::config::Pace;
-use crate::engine::followers::reconnect_spread;
+use crate::config::Pace;
+use crate::followers::reconnect_spread;
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);

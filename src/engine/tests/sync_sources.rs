@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use tradewind_model::sync_source::SourceKind;
+
 use super::*;
-use crate::model::sync_source::SourceKind;
 
 fn at(seconds: u64) -> Moment {
     Moment::START + Duration::from_secs(seconds)

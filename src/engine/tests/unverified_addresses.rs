@@ -3,15 +3,15 @@
 use std::net::SocketAddr;
 
 use proptest::prelude::*;
+use tradewind_model::digest::Digest;
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::key::PrivateKey;
+use tradewind_model::peer::PeerCard;
 
 use super::*;
-use crate::engine::Engine;
-use crate::engine::config::{EngineConfig, Pace, StoredState, Topology};
-use crate::engine::port::{Effect, Input, Ticket};
-use crate::model::digest::Digest;
-use crate::model::ids::{NodeId, RuleId, Version};
-use crate::model::key::PrivateKey;
-use crate::model::peer::PeerCard;
+use crate::Engine;
+use crate::config::{EngineConfig, Pace, StoredState, Topology};
+use crate::port::{Effect, Input, Ticket};
 
 fn at(host: u8, port: u16) -> PeerAddr {
     PeerAddr(SocketAddr::from(([10, 0, 0, host], port)))

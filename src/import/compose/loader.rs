@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use tradewind_rules::schema::problems::{ProblemCode, Problems};
+use tradewind_rules::wire::text::parse_text;
 
 use super::merge::{merge, with_tags_in_keys};
 use super::variables::{interpolate_all, read_env};
-use crate::import::host::{Host, Variables};
-use crate::import::unset;
-use crate::schema::problems::{ProblemCode, Problems};
-use crate::wire::rules::text::parse_text;
+use crate::host::{Host, Variables};
+use crate::unset;
 
 /// The longest chain of `include` or `extends`. A longer one is a cycle.
 const MAX_DEPTH: usize = 16;
@@ -22,9 +22,9 @@ pub(super) const DEFINED_IN: &str = "x-defined-in";
 
 /// A parsed Compose file.
 #[derive(Clone, Debug)]
-pub(in crate::import) struct File {
-    pub(in crate::import) path: PathBuf,
-    pub(in crate::import) document: Value,
+pub(crate) struct File {
+    pub(crate) path: PathBuf,
+    pub(crate) document: Value,
 }
 
 /// Reads the files that a project refers to.

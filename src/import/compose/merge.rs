@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::import::fields::text_of;
+use crate::fields::text_of;
 
 const RESET: &str = "!reset";
 const OVERRIDE: &str = "!override";
 
 /// Rewrites `ports: !reset []` as `ports!reset: []`, because the YAML parser discards tags.
-pub(in crate::import) fn with_tags_in_keys(text: &str) -> String {
+pub(crate) fn with_tags_in_keys(text: &str) -> String {
     let mut text = text.to_owned();
     for tag in [RESET, OVERRIDE] {
         let mut rewritten = String::new();

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use tradewind_rules::schema::problems::Problems;
 
-pub(in crate::import) use super::loader::File;
+pub(crate) use super::loader::File;
 use super::loader::{Loader, Scope, directory_of};
-use crate::import::host::{Host, is_blank};
-use crate::import::missing::Note;
-use crate::import::translation::Translation;
-use crate::import::unset;
-use crate::schema::problems::Problems;
+use crate::host::{Host, is_blank};
+use crate::missing::Note;
+use crate::translation::Translation;
+use crate::unset;
 
 /// The files that Compose reads if none is named, in the order in which it looks for them.
 const DEFAULT_FILES: [&str; 4] =
@@ -25,7 +25,7 @@ const OVERRIDE_FILES: [&str; 4] = [
 
 /// A resolved project.
 #[derive(Debug)]
-pub(in crate::import) struct Project {
+pub(crate) struct Project {
     /// Empty if neither the files nor their directory give a name.
     pub(super) name: String,
     /// The merged `services` and `configs`.
@@ -35,7 +35,7 @@ pub(in crate::import) struct Project {
 }
 
 /// Resolves the files that the user has named.
-pub(in crate::import) fn resolve(
+pub(crate) fn resolve(
     mut files: Vec<File>,
     host: &dyn Host,
     all: &mut Translation,

@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use tradewind_rules::schema::problems::Problems;
 
 use super::loader::{DEFINED_IN, Loader, list};
 use super::projects::Project;
 use super::variables::read_env;
-use crate::import::docker::containers::{Container, PROJECT_LABEL, SERVICE_LABEL, labels_of};
-use crate::import::docker::instance::{Instance, is_traefik, words};
-use crate::import::fields::text_of;
-use crate::import::host::Host;
-use crate::import::missing::Note;
-use crate::import::unset;
-use crate::schema::problems::Problems;
+use crate::docker::containers::{Container, PROJECT_LABEL, SERVICE_LABEL, labels_of};
+use crate::docker::instance::{Instance, is_traefik, words};
+use crate::fields::text_of;
+use crate::host::Host;
+use crate::missing::Note;
+use crate::unset;
 
 /// The longest chain of `network_mode: service:` that is followed.
 const MAX_NETWORK_HOPS: usize = 8;
 
 /// The containers of all projects, and those among them that run Traefik.
-pub(in crate::import) fn read(
+pub(crate) fn read(
     projects: &[Project],
     host: &dyn Host,
 ) -> Result<(Vec<Container>, Vec<Instance>), Problems> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::import::host::Variables;
-use crate::import::unset;
+use crate::host::Variables;
+use crate::unset;
 
 /// How deeply defaults may be nested. Deeper ones are treated as variables without a value.
 const MAX_DEPTH: usize = 32;

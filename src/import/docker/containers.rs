@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::provider::DockerProvider;
-use crate::import::fields::{Fields, boolean, text_of};
-use crate::import::missing::Note;
-use crate::import::traefik::Configuration;
-use crate::import::translation::Translation;
-use crate::import::{labels, template, unset};
+use crate::fields::{Fields, boolean, text_of};
+use crate::missing::Note;
+use crate::traefik::Configuration;
+use crate::translation::Translation;
+use crate::{labels, template, unset};
 
-pub(in crate::import) const SERVICE_LABEL: &str = "com.docker.compose.service";
-pub(in crate::import) const PROJECT_LABEL: &str = "com.docker.compose.project";
+pub(crate) const SERVICE_LABEL: &str = "com.docker.compose.service";
+pub(crate) const PROJECT_LABEL: &str = "com.docker.compose.project";
 const PREFIX: &str = "traefik.";
 /// Labels that choose the address of a container, or that only Traefik 1 used for that purpose.
 const HARMLESS_LABELS: [&str; 9] = [
@@ -29,27 +29,27 @@ const HARMLESS_LABELS: [&str; 9] = [
 
 /// A container as far as rules need it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Container {
+pub struct Container {
     /// Its name in Docker.
-    pub(crate) name: String,
+    pub name: String,
     /// Its name in messages.
-    pub(crate) source: String,
-    pub(crate) labels: BTreeMap<String, String>,
+    pub source: String,
+    pub labels: BTreeMap<String, String>,
     /// A name or an address at which nodes reach it.
-    pub(crate) host: Option<String>,
+    pub host: Option<String>,
     /// Addresses by network. The one in the provider's `network` takes precedence over `host`.
-    pub(crate) networks: BTreeMap<String, String>,
+    pub networks: BTreeMap<String, String>,
     /// The lowest port that it declares.
-    pub(crate) port: Option<u16>,
+    pub port: Option<u16>,
     /// Where `host` is a machine: its port for each port of the container.
-    pub(crate) published: Option<BTreeMap<u16, u16>>,
+    pub published: Option<BTreeMap<u16, u16>>,
     /// Notes for all of its routers.
-    pub(crate) notes: Vec<Note>,
+    pub notes: Vec<Note>,
 }
 
 impl Container {
     /// The name of its default router and service, such as `whoami-shop`.
-    pub(crate) fn service_name(&self) -> String {
+    pub fn service_name(&self) -> String {
         let name = match [SERVICE_LABEL, PROJECT_LABEL].map(|key| self.labels.get(key)) {
             [Some(service), Some(project)] => format!("{service}-{project}"),
             [Some(service), None] => service.clone(),
@@ -60,7 +60,7 @@ impl Container {
 }
 
 /// The network that labels name for a container.
-pub(crate) fn network(labels: &BTreeMap<String, String>) -> Option<&str> {
+pub fn network(labels: &BTreeMap<String, String>) -> Option<&str> {
     label(labels, "traefik.docker.network").or_else(|| label(labels, "traefik.swarm.network"))
 }
 
@@ -335,7 +335,7 @@ fn url_of(
 }
 
 /// Labels of a Compose file or of the API: a mapping, or a list of `NAME=VALUE`.
-pub(crate) fn labels_of(value: &Value) -> BTreeMap<String, String> {
+pub fn labels_of(value: &Value) -> BTreeMap<String, String> {
     match value {
         Value::Object(entries) => {
             let pairs = entries.iter();

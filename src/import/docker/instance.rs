@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::import::host::Host;
+use crate::host::Host;
 
 /// Where Traefik looks for its static file, without the extension.
 const STATIC_FILES: [&str; 3] = ["/etc/traefik/traefik", "/root/.config/traefik", "/traefik"];
@@ -34,15 +34,15 @@ const LIST_FLAGS: [&str; 3] = [".middlewares", ".trustedips", ".sans"];
 
 /// How a Traefik container is started.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Instance {
+pub struct Instance {
     /// The name of the container in messages.
-    pub(crate) source: String,
-    pub(crate) arguments: Vec<String>,
-    pub(crate) environment: BTreeMap<String, String>,
+    pub source: String,
+    pub arguments: Vec<String>,
+    pub environment: BTreeMap<String, String>,
     /// Files with further variables that could not be read.
-    pub(crate) unread_env_files: Vec<String>,
+    pub unread_env_files: Vec<String>,
     /// For each path in the container, the path on the host if it is known.
-    pub(crate) mounts: BTreeMap<PathBuf, Option<PathBuf>>,
+    pub mounts: BTreeMap<PathBuf, Option<PathBuf>>,
 }
 
 impl Instance {
@@ -121,7 +121,7 @@ impl Instance {
 }
 
 /// Whether a container runs Traefik, also from an image with another name.
-pub(crate) fn is_traefik(image: &str, arguments: &[String]) -> bool {
+pub fn is_traefik(image: &str, arguments: &[String]) -> bool {
     let name = image.rsplit('/').next().unwrap_or_default();
     let is_flag = |word: &String| {
         let word = word.to_ascii_lowercase();
@@ -131,7 +131,7 @@ pub(crate) fn is_traefik(image: &str, arguments: &[String]) -> bool {
 }
 
 /// Splits a command line as a shell does.
-pub(crate) fn words(line: &str) -> Vec<String> {
+pub fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;

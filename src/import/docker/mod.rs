@@ -2,8 +2,8 @@
 //!
 //! The containers come from Compose files or from a daemon.
 
-pub(crate) mod containers;
-pub(crate) mod instance;
+pub mod containers;
+pub mod instance;
 
 pub(super) mod provider;
 pub(super) mod setup;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::import::fields::{Fields, boolean, text_of};
-use crate::import::missing::Note;
-use crate::import::traefik::constraints::Constraints;
-use crate::import::unset;
+use crate::fields::{Fields, boolean, text_of};
+use crate::missing::Note;
+use crate::traefik::constraints::Constraints;
+use crate::unset;
 
 /// Settings that only say how Traefik reaches the daemon.
 const HARMLESS_SETTINGS: [&str; 10] = [
@@ -25,7 +25,7 @@ const HARMLESS_SETTINGS: [&str; 10] = [
 
 /// The providers of one Traefik.
 #[derive(Debug, Default)]
-pub(in crate::import) struct Providers {
+pub(crate) struct Providers {
     /// The Docker and Swarm providers.
     pub(super) docker: Vec<DockerProvider>,
     /// The file or directory of the file provider, as Traefik sees it.
@@ -36,7 +36,7 @@ pub(in crate::import) struct Providers {
 
 /// The settings that turn containers into routes.
 #[derive(Debug, Default)]
-pub(in crate::import) struct DockerProvider {
+pub(crate) struct DockerProvider {
     /// `exposedByDefault` is false.
     needs_enable_label: bool,
     constraints: Option<Constraints>,

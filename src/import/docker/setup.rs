@@ -11,12 +11,12 @@ use serde_json::Value;
 use super::containers::{self, Container};
 use super::instance::Instance;
 use super::provider::{DockerProvider, Providers};
-use crate::import::fields::Fields;
-use crate::import::host::{Host, is_blank};
-use crate::import::missing::Note;
-use crate::import::traefik::{self, Configuration};
-use crate::import::translation::Translation;
-use crate::import::{labels, unset};
+use crate::fields::Fields;
+use crate::host::{Host, is_blank};
+use crate::missing::Note;
+use crate::traefik::Configuration;
+use crate::translation::Translation;
+use crate::{labels, traefik, unset};
 
 /// Parts of the names of static settings whose values do not decide who reaches a target.
 const HARMLESS_IF_UNSET: [&str; 12] = [
@@ -38,16 +38,16 @@ const HOW_TO_ADD_FILES: &str = "name it in the same import, or give it to sync d
 
 /// The inputs for Traefik.
 #[derive(Debug, Default)]
-pub(in crate::import) struct Setup {
-    pub(in crate::import) configuration: Configuration,
+pub(crate) struct Setup {
+    pub(crate) configuration: Configuration,
     /// The names and settings of static files.
-    pub(in crate::import) static_files: Vec<(String, Value)>,
+    pub(crate) static_files: Vec<(String, Value)>,
     /// The dynamic files that were added to `configuration`.
-    pub(in crate::import) dynamic_files: Vec<PathBuf>,
-    pub(in crate::import) instances: Vec<Instance>,
+    pub(crate) dynamic_files: Vec<PathBuf>,
+    pub(crate) instances: Vec<Instance>,
     /// Kubernetes objects that hold a static configuration in a form that is not read.
-    pub(in crate::import) installations: Vec<String>,
-    pub(in crate::import) containers: Vec<Container>,
+    pub(crate) installations: Vec<String>,
+    pub(crate) containers: Vec<Container>,
     providers: Vec<DockerProvider>,
     has_other_providers: bool,
     /// Notes for all routes.
@@ -58,11 +58,7 @@ pub(in crate::import) struct Setup {
 impl Setup {
     /// Adds the drafts of all routers. Returns the notes about files that Traefik reads, and that
     /// are not among the inputs.
-    pub(in crate::import) fn translate(
-        mut self,
-        host: &dyn Host,
-        all: &mut Translation,
-    ) -> Vec<Note> {
+    pub(crate) fn translate(mut self, host: &dyn Host, all: &mut Translation) -> Vec<Note> {
         if let (Some(object), []) = (self.installations.first(), &self.static_files[..]) {
             let what = format!("{object}: its settings are not read, and may protect the route");
             let instead =

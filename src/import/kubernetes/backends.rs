@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use super::listeners::Condition;
 use super::objects::{Cluster, Object, list};
-use crate::import::draft::Draft;
-use crate::import::missing::Note;
-use crate::import::placement::Placement;
-use crate::import::pools::{refresh, segment};
-use crate::import::translation::Import;
-use crate::import::weights::Set;
+use crate::draft::Draft;
+use crate::missing::Note;
+use crate::placement::Placement;
+use crate::pools::{refresh, segment};
+use crate::translation::Import;
+use crate::weights::Set;
 
 /// Where references of a route lead.
 #[derive(Debug)]
@@ -161,7 +161,7 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
 }
 
 /// Makes the pools of some Services again, after nothing but their endpoints has changed.
-pub(crate) fn refresh_pools(
+pub fn refresh_pools(
     import: &mut Import,
     services: &BTreeSet<(String, String)>,
     cluster: &Cluster,

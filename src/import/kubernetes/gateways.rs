@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::objects::{Cluster, GATEWAY_GROUP, Object, list};
-use crate::import::choices::{Choices, Entrance, MissingChoice};
-use crate::import::missing::Note;
-use crate::import::translation::Translation;
+use crate::choices::{Choices, Entrance, MissingChoice};
+use crate::missing::Note;
+use crate::translation::Translation;
 
 /// The Gateways of a cluster, and the user's choice among them.
-pub(crate) struct Gateways {
+pub struct Gateways {
     /// All Gateways for HTTP, as `NAMESPACE/NAME`.
-    pub(crate) names: BTreeSet<String>,
+    pub names: BTreeSet<String>,
     chosen: Vec<String>,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct ParentGateway<'a> {
 }
 
 impl Gateways {
-    pub(crate) fn of(cluster: &Cluster, choices: &Choices) -> Gateways {
+    pub fn of(cluster: &Cluster, choices: &Choices) -> Gateways {
         let for_http = cluster.of_kind("Gateway").filter(|gateway| {
             let mut listeners = list(&gateway.spec()["listeners"]).iter();
             cluster.has_gateway(gateway) && listeners.any(is_for_http)
@@ -45,7 +45,7 @@ impl Gateways {
     }
 
     /// Whether this fleet serves the Gateway with this `NAMESPACE/NAME`.
-    pub(crate) fn serves(&self, gateway: &str) -> bool {
+    pub fn serves(&self, gateway: &str) -> bool {
         if self.chosen.is_empty() {
             return !self.needs_choice();
         }
@@ -121,6 +121,6 @@ pub(super) fn is_for_http(listener: &Value) -> bool {
 
 /// Whether a value of `--gateway` names the Gateway with this `NAMESPACE/NAME`.
 /// Whether a value of `--gateway` names the Gateway with this `NAMESPACE/NAME`.
-pub(crate) fn is_named(gateway: &str, chosen: &str) -> bool {
+pub fn is_named(gateway: &str, chosen: &str) -> bool {
     gateway == chosen || gateway.split_once('/').is_some_and(|(_, name)| name == chosen)
 }

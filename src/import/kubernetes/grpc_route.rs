@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::http_route::{Match, add_text_conditions};
-use crate::import::expression::literal;
+use crate::expression::literal;
 
 pub(super) fn read_match(written: &Value) -> Match {
     let mut found = Match::default();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::import::missing::Note;
+use crate::missing::Note;
 
 /// A host that one listener serves for a route.
 #[derive(Clone, Debug)]

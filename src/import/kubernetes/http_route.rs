@@ -3,8 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use super::objects::list;
-use crate::import::expression::{literal, literal_start};
-use crate::import::missing::Note;
+use crate::expression::{literal, literal_start};
+use crate::missing::Note;
 
 /// One entry of `matches`. A condition that cannot be translated is left out, with a closing note.
 #[derive(Clone, Debug, Default)]

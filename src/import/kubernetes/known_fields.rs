@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 use self::Shape::{Any, Flag, List, Map, Number, OneOf, Text};
-use crate::import::missing::Note;
+use crate::missing::Note;
 
 /// The values that a field may have. An absent or null field is always allowed.
 #[derive(Clone, Copy, Debug)]

@@ -6,7 +6,7 @@ use super::gateways::ParentGateway;
 use super::known_fields::{GATEWAY, LISTENER};
 use super::objects::{Object, list};
 use super::policies::{Policies, Target};
-use crate::import::missing::{Missing, Note};
+use crate::missing::{Missing, Note};
 
 /// Kinds of `parametersRef` that describe how the proxy is deployed, and not who has access.
 const DEPLOYMENT_PARAMETERS: [&str; 4] =

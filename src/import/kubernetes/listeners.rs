@@ -8,14 +8,14 @@ use super::listener_settings;
 use super::objects::{Cluster, Object, list};
 use super::policies::Policies;
 use super::selectors::selects_namespace;
-use crate::import::missing::Note;
+use crate::missing::Note;
 
 /// A condition of a status: whether it holds, with reason and message.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Condition {
-    pub(crate) holds: bool,
-    pub(crate) reason: &'static str,
-    pub(crate) message: String,
+pub struct Condition {
+    pub holds: bool,
+    pub reason: &'static str,
+    pub message: String,
 }
 
 impl Condition {
@@ -30,13 +30,13 @@ impl Condition {
 
 /// A Gateway that a route refers to, and whether it accepts the route.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Parent {
-    pub(crate) reference: Value,
+pub struct Parent {
+    pub reference: Value,
     /// `NAMESPACE/NAME`.
-    pub(crate) gateway: String,
+    pub gateway: String,
     /// The names of the listeners that the route is attached to.
-    pub(crate) listeners: Vec<String>,
-    pub(crate) accepted: Condition,
+    pub listeners: Vec<String>,
+    pub accepted: Condition,
 }
 
 /// Everything outside a route that decides where and how it is served.

@@ -26,18 +26,18 @@ mod selectors;
 mod served;
 mod traefik_objects;
 
-pub(crate) use backends::refresh_pools;
-pub(crate) use gateways::{Gateways, is_named};
-pub(crate) use listeners::{Condition, Parent};
-pub(crate) use objects::{Cluster, Key, Object, list};
-pub(crate) use routes::RouteState;
-pub(crate) use served::{SecretName, Served, TlsReference};
+pub use backends::refresh_pools;
+pub use gateways::{Gateways, is_named};
+pub use listeners::{Condition, Parent};
+pub use objects::{Cluster, Key, Object, list};
+pub use routes::RouteState;
+pub use served::{SecretName, Served, TlsReference};
 pub(crate) use traefik_objects::add_traefik_objects;
 
 use super::translation::Translation;
 
 /// Adds the rules of all routes and ingresses.
-pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
+pub fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
     let states = routes::translate(cluster, all);
     ingress::translate(cluster, all);
     if all.choices.placement.has_pools() {

@@ -5,27 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::policies::is_policy;
-use crate::import::fields::text_of;
-use crate::import::missing::{Missing, Note};
-use crate::import::translation::Translation;
+use crate::fields::text_of;
+use crate::missing::{Missing, Note};
+use crate::translation::Translation;
 
 pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
 /// Kind, namespace and name of an object.
-pub(crate) type Key = (String, String, String);
+pub type Key = (String, String, String);
 
 /// One object.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Object {
-    pub(crate) key: Key,
-    pub(crate) body: Value,
+pub struct Object {
+    pub key: Key,
+    pub body: Value,
     /// The file, where there is one.
     file: String,
 }
 
 /// What manifests or an API server have.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     objects: BTreeMap<Key, Object>,
     /// The EndpointSlices in `objects`, by the namespace and name of their Service.
     slices: BTreeMap<(String, String), BTreeSet<Key>>,
@@ -33,7 +33,7 @@ pub(crate) struct Cluster {
     policies: Vec<Object>,
     /// The controller whose gateways count. None for manifests: there everything counts, and
     /// services are reached at their names.
-    pub(crate) controller: Option<String>,
+    pub controller: Option<String>,
     /// Whether the input has the settings of a Traefik, which then serves Ingresses without a class.
     pub(crate) has_traefik: bool,
 }
@@ -83,12 +83,12 @@ impl Object {
     }
 
     /// Reads an object from a list of its kind, which does not name it again.
-    pub(crate) fn of_kind(kind: &str, mut body: Value) -> Option<Object> {
+    pub fn of_kind(kind: &str, mut body: Value) -> Option<Object> {
         body["kind"] = json!(kind);
         Object::read(body, "")
     }
 
-    pub(crate) fn spec(&self) -> &Value {
+    pub fn spec(&self) -> &Value {
         &self.body["spec"]
     }
 
@@ -96,12 +96,12 @@ impl Object {
         &self.key.1
     }
 
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.key.2
     }
 
     /// `NAMESPACE/NAME`.
-    pub(crate) fn full_name(&self) -> String {
+    pub fn full_name(&self) -> String {
         format!("{}/{}", self.namespace(), self.name())
     }
 
@@ -117,7 +117,7 @@ impl Object {
     }
 
     /// The namespace and name of the Service, if this is an EndpointSlice.
-    pub(crate) fn service_of_slice(&self) -> Option<(String, String)> {
+    pub fn service_of_slice(&self) -> Option<(String, String)> {
         let name = self.body["metadata"]["labels"]["kubernetes.io/service-name"].as_str()?;
         (self.key.0 == "EndpointSlice").then(|| (self.namespace().to_owned(), name.to_owned()))
     }
@@ -137,7 +137,7 @@ impl Object {
 
 impl Cluster {
     /// Of an API server, for one controller; of manifests for none.
-    pub(crate) fn for_controller(controller: Option<String>) -> Cluster {
+    pub fn for_controller(controller: Option<String>) -> Cluster {
         Cluster { controller, ..Cluster::default() }
     }
 
@@ -173,7 +173,7 @@ impl Cluster {
     }
 
     /// Adds or replaces an object.
-    pub(crate) fn put(&mut self, object: Object) {
+    pub fn put(&mut self, object: Object) {
         self.remove(&object.key);
         if let Some(service) = object.service_of_slice() {
             self.slices.entry(service).or_default().insert(object.key.clone());
@@ -181,7 +181,7 @@ impl Cluster {
         self.objects.insert(object.key.clone(), object);
     }
 
-    pub(crate) fn remove(&mut self, key: &Key) {
+    pub fn remove(&mut self, key: &Key) {
         let service = self.objects.remove(key).and_then(|object| object.service_of_slice());
         if let Some(service) = service
             && let Some(slices) = self.slices.get_mut(&service)
@@ -194,13 +194,13 @@ impl Cluster {
     }
 
     /// Replaces all objects of a kind.
-    pub(crate) fn replace(&mut self, kind: &str, objects: Vec<Object>) {
+    pub fn replace(&mut self, kind: &str, objects: Vec<Object>) {
         let keys: Vec<Key> = self.of_kind(kind).map(|object| object.key.clone()).collect();
         keys.iter().for_each(|key| self.remove(key));
         objects.into_iter().for_each(|object| self.put(object));
     }
 
-    pub(crate) fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Object> {
+    pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Object> {
         self.starting_at(kind, "").take_while(move |object| object.key.0 == kind)
     }
 
@@ -239,7 +239,7 @@ impl Cluster {
         self.get(kind, "default", name).filter(|object| !object.has_namespace())
     }
 
-    pub(crate) fn get(&self, kind: &str, namespace: &str, name: &str) -> Option<&Object> {
+    pub fn get(&self, kind: &str, namespace: &str, name: &str) -> Option<&Object> {
         self.objects.get(&(kind.to_owned(), namespace.to_owned(), name.to_owned()))
     }
 
@@ -249,7 +249,7 @@ impl Cluster {
     }
 
     /// Whether a gateway belongs to this controller.
-    pub(crate) fn has_gateway(&self, gateway: &Object) -> bool {
+    pub fn has_gateway(&self, gateway: &Object) -> bool {
         let Some(controller) = &self.controller else { return true };
         let class = gateway.spec()["gatewayClassName"].as_str().unwrap_or_default();
         let class = self.unscoped("GatewayClass", class);
@@ -267,6 +267,6 @@ pub(super) fn annotations(object: &Object) -> impl Iterator<Item = (&String, &Va
 }
 
 /// The entries of a list; none where there is none.
-pub(crate) fn list(value: &Value) -> &[Value] {
+pub fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

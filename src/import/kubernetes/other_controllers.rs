@@ -4,8 +4,8 @@
 use serde_json::Value;
 
 use super::objects::{Object, annotations};
-use crate::import::fields::text_of;
-use crate::import::missing::Note;
+use crate::fields::text_of;
+use crate::missing::Note;
 
 /// Parts of the prefixes that controllers use for their annotations.
 const CONTROLLERS: &str = "ingress nginx.org nginx.com haproxy konghq.com projectcontour.io \

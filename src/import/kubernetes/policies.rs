@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::objects::{Cluster, Object, list};
 use super::selectors::selects;
-use crate::import::missing::Note;
+use crate::missing::Note;
 
 /// The kinds of targets through which a policy can affect a route.
 const TARGET_KINDS: [&str; 6] =

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use crate::import::draft::Draft;
-use crate::import::order::Order;
+use crate::draft::Draft;
+use crate::order::Order;
 
 const PROXY: &str = "gateway";
 

@@ -3,9 +3,9 @@
 //! It can keep requests in a jurisdiction, so a misspelt name or value closes the route.
 
 use super::objects::{Object, annotations};
-use crate::import::draft::Draft;
-use crate::import::missing::Note;
-use crate::import::placement::Regions;
+use crate::draft::Draft;
+use crate::missing::Note;
+use crate::placement::Regions;
 
 const ANNOTATION: &str = "tradewind.dev/regions";
 

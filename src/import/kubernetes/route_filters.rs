@@ -1,13 +1,13 @@
 //! The filters and timeouts that HTTPRoute and GRPCRoute have in common.
 
 use serde_json::{Map, Value, json};
+use tradewind_rules::schema::quantity::parse_duration;
 
 use super::objects::list;
-use crate::import::draft::Draft;
-use crate::import::filters::HeaderEdit;
-use crate::import::missing::{Missing, Note};
-use crate::import::sticky::Cookie;
-use crate::schema::quantity::parse_duration;
+use crate::draft::Draft;
+use crate::filters::HeaderEdit;
+use crate::missing::{Missing, Note};
+use crate::sticky::Cookie;
 
 /// Adds the filters of a rule of a route.
 pub(super) fn apply(filters: &[Value], draft: &mut Draft) {
@@ -123,7 +123,7 @@ fn cors(cors: &Value, draft: &mut Draft) {
     }
     if let Some(seconds) = cors["maxAge"].as_u64() {
         let time = std::time::Duration::from_secs(seconds.min(86_400));
-        settings["maxAge"] = json!(crate::schema::quantity::show_duration(time));
+        settings["maxAge"] = json!(tradewind_rules::schema::quantity::show_duration(time));
     }
     draft.filters.add("cors", settings);
 }

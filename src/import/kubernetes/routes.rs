@@ -14,21 +14,21 @@ use super::objects::{Cluster, Key, Object, list};
 use super::policies::{Policies, Target};
 use super::precedence::{self, Candidate};
 use super::{grpc_route, http_route, regions, route_filters};
-use crate::import::draft::Draft;
-use crate::import::missing::Note;
-use crate::import::translation::Translation;
+use crate::draft::Draft;
+use crate::missing::Note;
+use crate::translation::Translation;
 
 /// What became of a route, for its status.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct RouteState {
-    pub(crate) route: Key,
-    pub(crate) parents: Vec<Parent>,
+pub struct RouteState {
+    pub route: Key,
+    pub parents: Vec<Parent>,
     /// Its references to Gateways of this controller that another fleet may serve.
-    pub(crate) unserved: Vec<Value>,
+    pub unserved: Vec<Value>,
     /// Whether all its references lead somewhere.
-    pub(crate) references: Condition,
+    pub references: Condition,
     /// The source of each of its rules, under which an `Import` has their notes.
-    pub(crate) sources: Vec<String>,
+    pub sources: Vec<String>,
 }
 
 /// Adds the rules of all routes.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::objects::{Cluster, list};
-use crate::import::fields::text_of;
+use crate::fields::text_of;
 
 /// The label in which the API server repeats the name of each namespace.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";

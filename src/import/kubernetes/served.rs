@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use tradewind_model::certificate::covers;
 
 use super::backends::is_granted;
 use super::gateways::Gateways;
@@ -12,29 +13,28 @@ use super::hosts::intersection;
 use super::ingress::classes::{Admission, Classes};
 use super::listeners::Condition;
 use super::objects::{Cluster, Object, list};
-use crate::import::choices::Choices;
-use crate::model::certificate::covers;
+use crate::choices::Choices;
 
 /// The namespace and name of a Secret.
-pub(crate) type SecretName = (String, String);
+pub type SecretName = (String, String);
 
 /// The objects for which this fleet takes clients.
-pub(crate) struct Served<'a> {
+pub struct Served<'a> {
     cluster: &'a Cluster,
-    pub(crate) ingresses: Vec<&'a Object>,
-    pub(crate) gateways: Vec<&'a Object>,
+    pub ingresses: Vec<&'a Object>,
+    pub gateways: Vec<&'a Object>,
 }
 
 /// An object's wish that a Secret is served for its hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TlsReference {
-    pub(crate) secret: SecretName,
+pub struct TlsReference {
+    pub secret: SecretName,
     /// The namespace of the object, which may differ from that of the Secret.
-    pub(crate) namespace: String,
+    pub namespace: String,
     /// The kind and the name of the object, for people.
-    pub(crate) object: String,
+    pub object: String,
     /// The entries of `tls.hosts` that the Ingress has no rule for.
-    pub(crate) ignored: Vec<String>,
+    pub ignored: Vec<String>,
     hosts: Hosts,
 }
 
@@ -46,7 +46,7 @@ enum Hosts {
 }
 
 impl<'a> Served<'a> {
-    pub(crate) fn of(cluster: &'a Cluster, choices: &Choices) -> Served<'a> {
+    pub fn of(cluster: &'a Cluster, choices: &Choices) -> Served<'a> {
         let classes = Classes::read(cluster, choices);
         let mut ingresses: Vec<&Object> = cluster.of_kind("Ingress").collect();
         ingresses.retain(|ingress| matches!(classes.admit(ingress), Admission::Served));
@@ -60,7 +60,7 @@ impl<'a> Served<'a> {
     }
 
     /// All references to Secrets, those of the oldest objects first.
-    pub(crate) fn tls_references(&self) -> Vec<TlsReference> {
+    pub fn tls_references(&self) -> Vec<TlsReference> {
         let mut objects: Vec<&Object> =
             self.gateways.iter().chain(&self.ingresses).copied().collect();
         objects.sort_by_key(|object| object.body["metadata"]["creationTimestamp"].as_str());
@@ -86,7 +86,7 @@ impl<'a> Served<'a> {
     }
 
     /// For each of a listener's `certificateRefs` its Secret, or why the listener cannot use it.
-    pub(crate) fn secrets_of_listener(
+    pub fn secrets_of_listener(
         cluster: &Cluster,
         gateway: &Object,
         listener: &Value,
@@ -114,7 +114,7 @@ impl<'a> Served<'a> {
 
 impl TlsReference {
     /// The hosts and wildcards for which the object expects a certificate.
-    pub(crate) fn hosts(&self) -> Vec<&str> {
+    pub fn hosts(&self) -> Vec<&str> {
         match &self.hosts {
             Hosts::OfIngress(hosts) => hosts.iter().map(String::as_str).collect(),
             Hosts::OfListener(hostname) => hostname.as_deref().into_iter().collect(),
@@ -122,7 +122,7 @@ impl TlsReference {
     }
 
     /// The names for which a certificate with these names is served.
-    pub(crate) fn names(&self, certified: &[String]) -> Vec<String> {
+    pub fn names(&self, certified: &[String]) -> Vec<String> {
         let mut names = Vec::new();
         for name in certified {
             match &self.hosts {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::wire::document::rule_data_to_json;
 
-use crate::import::documents::Documents;
-use crate::import::host::{Host, MemoryHost};
-use crate::import::translation::Import;
-use crate::schema::problems::Problems;
-use crate::wire::rules::document::rule_data_to_json;
+use crate::documents::Documents;
+use crate::host::{Host, MemoryHost};
+use crate::translation::Import;
 
 const APP: &str = "traefik.http.routers.app.rule=Host(`app.example`)";
 const PORT: &str = "traefik.http.services.app.loadbalancer.server.port=8000";

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tradewind_model::moment::WallTime;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::table::{Route, Table};
+use tradewind_rules::wire::document::rule_data_to_json;
 
-use crate::import::choices::Choices;
-use crate::import::documents::Documents;
-use crate::model::moment::WallTime;
-use crate::routing::matcher::MatchInput;
-use crate::routing::table::{Route, Table};
-use crate::wire::rules::document::rule_data_to_json;
+use crate::choices::Choices;
+use crate::documents::Documents;
 
 /// The service that a request reaches after the import, or `404`.
 fn answer(table: &Table<String>, request: &str) -> String {

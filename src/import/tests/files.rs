@@ -1,14 +1,16 @@
 //! Whole files of other proxies, in the forms in which people save them.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use crate::import::documents::Documents;
-use crate::import::translation::Import;
-use crate::wire::file_text::decode;
-use crate::wire::rules::document::rules_from_yaml_or_json;
+use tradewind_model::file_text::decode;
+use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_test_support::repository_path;
+
+use crate::documents::Documents;
+use crate::translation::Import;
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/import")
+    repository_path("tests/data/import")
 }
 
 fn import(name: &str, bytes: Vec<u8>) -> Import {

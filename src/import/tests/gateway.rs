@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::import::choices::Choices;
-use crate::import::documents::Documents;
-use crate::import::draft::Draft;
-use crate::import::translation::Translation;
+use crate::choices::Choices;
+use crate::documents::Documents;
+use crate::draft::Draft;
+use crate::translation::Translation;
 
 fn object(kind: &str, name: &str, spec: Value) -> Value {
     let metadata = json!({ "name": name, "namespace": "shop" });

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::import::choices::Choices;
-use crate::import::draft::Draft;
-use crate::import::kubernetes::{Cluster, translate};
-use crate::import::translation::Translation;
+use crate::choices::Choices;
+use crate::draft::Draft;
+use crate::kubernetes::{Cluster, translate};
+use crate::translation::Translation;
 
 const OFFICE: (&str, &str) = ("whitelist-source-range", "192.0.2.0/24");
 const REGEX: (&str, &str) = ("use-regex", "true");

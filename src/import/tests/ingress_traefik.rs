@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::ingress::{USER, ingress};
-use crate::import::documents::Documents;
+use crate::documents::Documents;
 
 fn object(kind: &str, name: &str, spec: &Value) -> Value {
     let metadata = json!({ "name": name });

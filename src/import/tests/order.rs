@@ -6,15 +6,15 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
+use tradewind_model::moment::WallTime;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::table::{Route, Table};
 
-use crate::import::draft::Draft;
-use crate::import::missing::Note;
-use crate::import::order::Order;
-use crate::import::summary::Summary;
-use crate::import::translation::{Import, Translation};
-use crate::model::moment::WallTime;
-use crate::routing::matcher::MatchInput;
-use crate::routing::table::{Route, Table};
+use crate::draft::Draft;
+use crate::missing::Note;
+use crate::order::Order;
+use crate::summary::Summary;
+use crate::translation::{Import, Translation};
 
 fn draft(name: &str, priority: i64, hosts: &[&str], alternatives: &[Value]) -> Draft {
     let mut draft = Draft {

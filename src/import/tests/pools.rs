@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_model::pool::PoolName;
+use tradewind_rules::wire::document::rule_data_to_json;
 
 use super::ingress::ingress;
-use crate::import::choices::Choices;
-use crate::import::docker::containers::Container;
-use crate::import::documents::Documents;
-use crate::import::kubernetes::{Cluster, translate};
-use crate::import::placement::Placement;
-use crate::import::pools::segment;
-use crate::import::translation::{Import, Translation};
-use crate::model::pool::PoolName;
-use crate::wire::rules::document::rule_data_to_json;
+use crate::choices::Choices;
+use crate::docker::containers::Container;
+use crate::documents::Documents;
+use crate::kubernetes::{Cluster, translate};
+use crate::placement::Placement;
+use crate::pools::segment;
+use crate::translation::{Import, Translation};
 
 const CONTROLLER: &str = "tradewind.dev/controller";
 const REGIONS: &str = "tradewind.dev/regions";

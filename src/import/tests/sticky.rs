@@ -1,13 +1,13 @@
 //! Sticky cookies of Traefik, ingress-nginx and the Gateway API, and Traefik's failover services.
 
 use serde_json::{Value, json};
+use tradewind_rules::wire::document::rule_data_to_json;
 
 use super::ingress::ingress;
 use super::pools::{placed, rules, service, synced};
-use crate::import::choices::Choices;
-use crate::import::documents::Documents;
-use crate::import::translation::Import;
-use crate::wire::rules::document::rule_data_to_json;
+use crate::choices::Choices;
+use crate::documents::Documents;
+use crate::translation::Import;
 
 const AFFINITY: (&str, &str) = ("affinity", "cookie");
 

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tradewind_model::moment::WallTime;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::table::{Route, Table};
+use tradewind_rules::wire::document::rule_data_to_json;
 
-use crate::import::choices::Choices;
-use crate::import::fields::Fields;
-use crate::import::traefik::{Configuration, translate};
-use crate::import::translation::{Import, Translation};
-use crate::model::moment::WallTime;
-use crate::routing::matcher::MatchInput;
-use crate::routing::table::{Route, Table};
-use crate::wire::rules::document::rule_data_to_json;
+use crate::choices::Choices;
+use crate::fields::Fields;
+use crate::traefik::{Configuration, translate};
+use crate::translation::{Import, Translation};
 
 const HOST: &str = "Host(`a.example`)";
 const USER: &str = "anna:$apr1$k7Zq2mPx$cK0/xSoEJjE9sGyaZusti1";

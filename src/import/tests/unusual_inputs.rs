@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::import::documents::Documents;
-use crate::import::translation::Import;
+use crate::documents::Documents;
+use crate::translation::Import;
 
 fn import(documents: &[Value]) -> Import {
     let mut all = Documents::default();

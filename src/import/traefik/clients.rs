@@ -1,14 +1,14 @@
 //! Middlewares that limit clients, or ask who they are, as filters.
 
 use serde_json::{Value, json};
+use tradewind_rules::filters::kinds::passwords;
+use tradewind_rules::schema::quantity::parse_duration;
 
 use super::rules::Route;
 use super::services::{duration, split_url};
 use super::settings::Settings;
-use crate::filters::kinds::passwords;
-use crate::import::fields::text_of;
-use crate::import::missing::{Missing, Note};
-use crate::schema::quantity::parse_duration;
+use crate::fields::text_of;
+use crate::missing::{Missing, Note};
 
 /// `rateLimit`: so many requests per `period`, of each client.
 pub(super) fn rate_limit(mut settings: Settings, place: &str, route: &mut Route) {

@@ -8,9 +8,9 @@ use serde_json::{Map, Value};
 
 use super::settings::Settings;
 use super::static_settings::StaticSettings;
-use crate::import::fields::Fields;
-use crate::import::missing::{Missing, Note};
-use crate::import::translation::Translation;
+use crate::fields::Fields;
+use crate::missing::{Missing, Note};
+use crate::translation::Translation;
 
 pub(super) const FILE_PROVIDER: &str = "file";
 /// The name of the TLS options that apply unless others are named. All providers share it.
@@ -28,7 +28,7 @@ pub(crate) struct Configuration {
     /// For each file or container, the unknown settings that close all its routers.
     pub(super) unknown: BTreeMap<String, Vec<Note>>,
     /// Whether services are joined with those of other machines.
-    pub(in crate::import) has_pools: bool,
+    pub(crate) has_pools: bool,
 }
 
 /// The definitions of one kind, by name and provider. A name with several definitions is in conflict.
@@ -48,17 +48,12 @@ pub(super) struct Part {
 
 impl Configuration {
     /// Adds the dynamic configuration of a file.
-    pub(in crate::import) fn add(
-        &mut self,
-        root: &mut Fields,
-        source: &str,
-        all: &mut Translation,
-    ) {
+    pub(crate) fn add(&mut self, root: &mut Fields, source: &str, all: &mut Translation) {
         self.add_from(FILE_PROVIDER, root, source, all);
     }
 
     /// Takes `http`, `tcp`, `udp` and `tls` out of the dynamic configuration of a provider.
-    pub(in crate::import) fn add_from(
+    pub(crate) fn add_from(
         &mut self,
         provider: &str,
         root: &mut Fields,

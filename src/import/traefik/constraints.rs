@@ -8,7 +8,7 @@ use super::rule_syntax::{Matcher, conjunctions};
 
 /// Alternatives of which one has to hold, each with conditions that all have to hold.
 #[derive(Debug)]
-pub(in crate::import) struct Constraints(Vec<Vec<Condition>>);
+pub(crate) struct Constraints(Vec<Vec<Condition>>);
 
 #[derive(Debug)]
 struct Condition {
@@ -24,14 +24,14 @@ enum Expected {
 }
 
 impl Constraints {
-    pub(in crate::import) fn parse(text: &str) -> Result<Constraints, String> {
+    pub(crate) fn parse(text: &str) -> Result<Constraints, String> {
         let alternatives = conjunctions(text)?.into_iter();
         let alternatives = alternatives.map(|all| all.iter().map(condition).collect());
         Ok(Constraints(alternatives.collect::<Result<_, _>>()?))
     }
 
     /// Whether Traefik uses a container with these labels. A missing label has the empty value.
-    pub(in crate::import) fn select(&self, labels: &BTreeMap<String, String>) -> bool {
+    pub(crate) fn select(&self, labels: &BTreeMap<String, String>) -> bool {
         let holds = |condition: &Condition| {
             let value = labels.get(&condition.label).map_or("", String::as_str);
             let matches = match &condition.expected {
@@ -43,7 +43,7 @@ impl Constraints {
         self.0.iter().any(|all| all.iter().all(holds))
     }
 
-    pub(in crate::import) fn uses(&self, label: &str) -> bool {
+    pub(crate) fn uses(&self, label: &str) -> bool {
         self.0.iter().flatten().any(|condition| condition.label == label)
     }
 }

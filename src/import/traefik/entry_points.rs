@@ -9,10 +9,10 @@ use serde_json::json;
 
 use super::static_settings::{EntryPoint, Redirection, StaticSettings};
 use super::tls::Tls;
-use crate::import::choices::{Entrance, MissingChoice};
-use crate::import::draft::Draft;
-use crate::import::missing::Note;
-use crate::import::translation::Translation;
+use crate::choices::{Entrance, MissingChoice};
+use crate::draft::Draft;
+use crate::missing::Note;
+use crate::translation::Translation;
 
 /// The entry points for HTTP and HTTPS that are served without `--entry-point`.
 const PUBLIC: [&str; 2] = ["web", "websecure"];

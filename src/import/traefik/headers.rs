@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::rules::Route;
 use super::settings::Settings;
-use crate::import::expression::literal;
-use crate::import::filters::HeaderEdit;
-use crate::import::missing::Note;
+use crate::expression::literal;
+use crate::filters::HeaderEdit;
+use crate::missing::Note;
 
 /// Adds what the middleware does to a route.
 pub(super) fn apply(mut headers: Settings, place: &str, route: &mut Route) {

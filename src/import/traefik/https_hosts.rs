@@ -10,8 +10,8 @@ use serde_json::{Map, json};
 use super::configuration::Configuration;
 use super::rules::order;
 use super::tls::{Tls, option_notes};
-use crate::import::draft::Draft;
-use crate::import::host_patterns::{covering, is_exact};
+use crate::draft::Draft;
+use crate::host_patterns::{covering, is_exact};
 
 /// For each host pattern, the names of its TLS options with their provider. None is the default.
 #[derive(Default)]

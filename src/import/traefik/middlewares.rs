@@ -9,7 +9,7 @@ use super::rules::Route;
 use super::services::duration;
 use super::settings::Settings;
 use super::{clients, headers};
-use crate::import::missing::{Missing, Note};
+use crate::missing::{Missing, Note};
 
 /// Adds what a middleware does to a route. `provider` is that of the part that names it.
 pub(super) fn apply(

@@ -6,13 +6,11 @@
 use serde_json::{Value, json};
 
 use super::conditions::{Alternative, encoded, starts_with, text_prefix};
-use crate::import::expression::{
-    branches, literal, literal_start, template, whole, with_named_groups,
-};
+use crate::expression::{branches, literal, literal_start, template, whole, with_named_groups};
 
 /// What a middleware does.
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::import) enum PathEdit {
+pub(crate) enum PathEdit {
     /// Replaces the first of these texts with which the path begins, even within a segment.
     Move { prefixes: Vec<String>, to: String },
     /// Puts a prefix in front.
@@ -34,10 +32,10 @@ enum Path {
 }
 
 /// Alternatives with the same settings of `rewrite`.
-pub(in crate::import) type Variant = (Vec<Alternative>, Option<Value>);
+pub(crate) type Variant = (Vec<Alternative>, Option<Value>);
 
 /// Applies the edits to what each alternative takes.
-pub(in crate::import) fn variants(
+pub(crate) fn variants(
     alternatives: &[Alternative],
     edits: &[PathEdit],
 ) -> Result<Vec<Variant>, String> {
@@ -88,7 +86,7 @@ impl PathEdit {
     }
 
     /// An expression that only replaces a prefix is simpler as one.
-    pub(in crate::import) fn of_expression(expression: &str, replacement: &str) -> PathEdit {
+    pub(crate) fn of_expression(expression: &str, replacement: &str) -> PathEdit {
         let (start, rest) = literal_start(expression.strip_prefix('^').unwrap_or(expression));
         let to = ["/$1", "/${1}"].iter().find_map(|end| replacement.strip_suffix(end));
         match (start.strip_suffix('/'), to) {
@@ -257,7 +255,7 @@ fn replaced(
 }
 
 /// The alternative for all other requests.
-pub(in crate::import) fn without(mut alternative: Alternative, condition: Value) -> Alternative {
+pub(crate) fn without(mut alternative: Alternative, condition: Value) -> Alternative {
     let list = alternative.entry("not").or_insert_with(|| json!([]));
     list.as_array_mut().into_iter().for_each(|list| list.push(condition.clone()));
     alternative

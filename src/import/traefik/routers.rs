@@ -12,8 +12,8 @@ use super::rules::{self, Route};
 use super::settings::Settings;
 use super::tls::{Tls, option_notes};
 use super::{middlewares, services};
-use crate::import::missing::Note;
-use crate::import::translation::Translation;
+use crate::missing::Note;
+use crate::translation::Translation;
 
 /// The service of routers whose middlewares respond.
 const NO_SERVICE: &str = "noop@internal";

@@ -7,9 +7,9 @@ use super::entry_points::Scheme;
 use super::paths::{PathEdit, variants};
 use super::redirects::{UrlRedirect, exclude};
 use super::settings::Settings;
-use crate::import::draft::Draft;
-use crate::import::missing::Note;
-use crate::import::order::Order;
+use crate::draft::Draft;
+use crate::missing::Note;
+use crate::order::Order;
 
 /// How deep chains and services may be nested.
 const MAX_DEPTH: usize = 8;

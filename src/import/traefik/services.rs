@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tradewind_model::limits::MAX_PRIORITY;
 
 use super::configuration::{Configuration, FILE_PROVIDER, Part};
 use super::middlewares;
 use super::rules::Route;
 use super::settings::Settings;
-use crate::import::missing::{Missing, Note};
-use crate::import::pools::segment;
-use crate::import::sticky::{Cookie, cookie_name};
-use crate::import::weights::Set;
-use crate::model::limits::MAX_PRIORITY;
+use crate::missing::{Missing, Note};
+use crate::pools::segment;
+use crate::sticky::{Cookie, cookie_name};
+use crate::weights::Set;
 
 /// The settings of a `serversTransport` that check or identify a side of the TLS connection.
 const TRANSPORT_TLS: [&str; 7] = [
@@ -347,7 +347,7 @@ fn transport(settings: &Value, place: &str, targets: &mut [Value], route: &mut R
 }
 
 /// A duration as rules write it: a number alone means seconds, and there are no fractions.
-pub(in crate::import) fn duration(text: &str) -> String {
+pub(crate) fn duration(text: &str) -> String {
     let digits = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
     let (number, unit) = text.split_at(digits);
     match (number.parse::<f64>(), unit) {
@@ -358,7 +358,7 @@ pub(in crate::import) fn duration(text: &str) -> String {
 }
 
 fn whole_seconds(seconds: f64) -> String {
-    use crate::schema::quantity::show_duration;
+    use tradewind_rules::schema::quantity::show_duration;
     let time = Duration::try_from_secs_f64(seconds).unwrap_or_default();
     show_duration(time)
 }

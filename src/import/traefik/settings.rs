@@ -8,8 +8,8 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
-use crate::import::fields::{boolean, text_of};
-use crate::import::missing::Note;
+use crate::fields::{boolean, text_of};
+use crate::missing::Note;
 
 /// The keys that nobody has taken yet.
 #[derive(Clone, Debug, Default)]

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use super::settings::Settings;
 use super::tls::Tls;
-use crate::import::missing::Note;
-use crate::import::translation::Translation;
+use crate::missing::Note;
+use crate::translation::Translation;
 
 /// Sections that affect neither routing nor protection. Plugins close the routers that use them.
 const HARMLESS: [&str; 14] = [

@@ -2,7 +2,7 @@
 
 use super::configuration::{Configuration, DEFAULT_OPTIONS};
 use super::settings::Settings;
-use crate::import::missing::{Missing, Note};
+use crate::missing::{Missing, Note};
 
 /// Options that choose protocols and ciphers, and say nothing about who the client is.
 const HARMLESS_OPTIONS: [&str; 8] = [

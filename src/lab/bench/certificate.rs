@@ -8,9 +8,9 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
+use tradewind_platform::tls::pem::Pem;
 
 use crate::lab::load::{AnyError, Tls};
-use crate::tls::pem::Pem;
 
 /// The name that it is for, and that clients ask for.
 pub(super) const NAME: &str = "bench.example";

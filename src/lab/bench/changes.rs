@@ -293,8 +293,9 @@ const SOCKETS: &str = "sockets.example";
 
 #[cfg(test)]
 mod tests {
+    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+
     use super::*;
-    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     #[test]
     fn the_rules_and_their_changes_are_rules() {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::Subcommand;
+use tradewind_platform::telemetry::logs;
 
 use super::changes::{self, ChangesArguments};
 use super::latency::command::{self as latency, LatencyArguments};
@@ -15,7 +16,6 @@ use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::run_control;
 use crate::lab::load::AnyError;
-use crate::telemetry::logs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {

@@ -240,8 +240,9 @@ const HOSTS: usize = 10;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+
     use super::*;
-    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     #[test]
     fn every_rule_is_met_by_its_own_request() {

@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Instant;
 
+use tradewind_orchestrator::Orchestrator;
+
 use super::followers::Followers;
 use super::machine::load;
 use super::peers;
@@ -15,14 +17,14 @@ use super::statistics::median;
 use crate::console::client::{Client, Write};
 use crate::console::output::say;
 use crate::lab::load::AnyError;
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
+use crate::program::local_orchestrator;
 
 /// Runs and prints the measurement.
 pub(super) async fn run(
     (count, rules, rounds): (usize, usize, usize),
     directory: &Path,
 ) -> Result<(), AnyError> {
-    let orchestrator = Orchestrator::start(OrchestratorOptions::local(directory)).await?;
+    let orchestrator = Orchestrator::start(local_orchestrator(directory)).await?;
     let url = format!("http://{}", orchestrator.grpc_addr());
     let client = Client::connect(&url, None).await?;
     apply_all(&client, &(0..rules).map(|number| rule(number, 0)).collect::<Vec<_>>()).await?;

@@ -11,25 +11,25 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
+use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use tradewind_model::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::follow::{FeedState, Hello, Path, Report};
+use tradewind_model::head::{Position, SignedHead};
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::key::PrivateKey;
+use tradewind_model::latencies::Latencies;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::traffic::{
+    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+};
+use tradewind_model::trust::{Trust, TrustSource};
+use tradewind_node::net::connect::Connector;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 
 use super::statistics::quantile;
 use crate::lab::load::AnyError;
-use crate::model::exchange::{FromNode, FromOrchestrator};
-use crate::model::follow::{FeedState, Hello, Path, Report};
-use crate::model::head::{Position, SignedHead};
-use crate::model::ids::{NodeId, RuleId, Version};
-use crate::model::key::PrivateKey;
-use crate::model::latencies::Latencies;
-use crate::model::ledger::Ledger;
-use crate::model::release::RELEASE;
-use crate::model::traffic::{
-    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
-};
-use crate::model::trust::{Trust, TrustSource};
-use crate::node::net::connect::Connector;
-use crate::wire::proto;
-use crate::wire::proto::follow_service_client::FollowServiceClient;
-use crate::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use crate::program::RELEASE;
 
 /// A stream to an orchestrator.
 struct FollowStream {
@@ -269,7 +269,7 @@ fn hello(number: usize) -> Hello {
         program_version: RELEASE.to_string(),
         link_serial: 0,
         takes_drain_order: false,
-        rule_format: crate::model::rule::RULE_FORMAT,
+        rule_format: tradewind_model::rule::RULE_FORMAT,
         beacon_tick: 0,
     }
 }
@@ -285,11 +285,12 @@ const MESSAGE_BYTES: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_node::join_token::TokenSource;
+    use tradewind_node::joining::admission::{Admission, JoinFlags, decide};
+    use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
+
     use super::*;
     use crate::console::client::{Client, TokenRequest};
-    use crate::node::join_token::TokenSource;
-    use crate::node::joining::admission::{Admission, JoinFlags, decide};
-    use crate::orchestrator::{Orchestrator, OrchestratorOptions};
 
     /// A node may not say that it is another one, whatever its certificate is good for otherwise.
     #[tokio::test(flavor = "multi_thread")]

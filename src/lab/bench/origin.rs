@@ -18,11 +18,11 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
+use tradewind_control::port::background;
 
 use super::process::Process;
 use super::site::content::PAGE_VIEW;
 use crate::console::runtime::{Signals, control_runtime};
-use crate::control_port::background;
 use crate::lab::load::{AnyError, Clients, Requests, field, read_head};
 use crate::lab::ports::accept;
 

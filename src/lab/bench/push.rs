@@ -10,13 +10,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Instant;
 
+use tradewind_orchestrator::Orchestrator;
+
 use super::machine::load;
 use super::peers::Peer;
 use super::statistics::quantile;
 use crate::console::client::{Client, Write};
 use crate::console::output::say;
 use crate::lab::load::{self as http, AnyError, Clients, Requests, request};
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
+use crate::program::local_orchestrator;
 
 /// Pushes so many times, once the node has so many rules; for each of those numbers.
 pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Result<(), AnyError> {
@@ -32,8 +34,7 @@ pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Res
     say!("through the orchestrator                                  a write of 4 KiB synced, p50");
     for count in rules {
         let own = directory.join(format!("orchestrated-{count}"));
-        let orchestrator =
-            Orchestrator::start(OrchestratorOptions::local(own.join("store"))).await?;
+        let orchestrator = Orchestrator::start(local_orchestrator(own.join("store"))).await?;
         let url = format!("http://{}", orchestrator.grpc_addr());
         let client = Client::connect(&url, None).await?;
         let all: Vec<String> = (1..*count).map(filler).chain([UP.to_string()]).collect();

@@ -16,9 +16,9 @@ use hyper::ext::Protocol;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
+use tradewind_control::port::background;
+use tradewind_platform::http_client::stream::Stream;
 
-use crate::control_port::background;
-use crate::http_client::stream::Stream;
 use crate::lab::load::{AnyError, PATIENCE, connect, read_head};
 
 /// A client's side of a WebSocket.

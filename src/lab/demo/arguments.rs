@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
+use tradewind_rules::schema::quantity::parse_duration;
 
 use crate::console::output::Format;
-use crate::schema::quantity::parse_duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct DemoArguments {

@@ -4,13 +4,15 @@
 //! only when they have no open connection, so a drain moves them within a minute.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tradewind_control::port::background;
+
 use super::load::{self, Tally};
 use super::target::TARGET_HEADER;
-use crate::control_port::background;
 use crate::lab::load::{AnyError, Client, PATIENCE, request};
 
 /// The path of the demo's `ready` rule.

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 use serde_json::Value;
+use tradewind_control::port::background;
+use tradewind_platform::telemetry::logs;
 
 use super::arguments::{DEFAULT_CONTROL, DemoArguments, DemoCommand};
 use super::fleet::{Fleet, Places};
@@ -15,8 +17,6 @@ use crate::console::http::Http;
 use crate::console::output::{self, say};
 use crate::console::propagation::propagation_text;
 use crate::console::runtime::{Signals, control_runtime, wait_for};
-use crate::control_port::background;
-use crate::telemetry::logs;
 
 /// `tradewind demo …`.
 pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {

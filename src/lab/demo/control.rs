@@ -10,12 +10,12 @@ use axum::{Json, Router};
 use http::StatusCode;
 use serde_json::json;
 use tokio::net::TcpListener;
+use tradewind_control::port::access::{Access, refused};
+use tradewind_control::port::token::Token;
 
 use super::arguments::DemoCommand;
 use super::fleet::Fleet;
 use crate::console::failure::Failure;
-use crate::control_port::access::{Access, refused};
-use crate::control_port::token::Token;
 
 /// Serves the control port.
 pub(super) async fn serve(at: SocketAddr, fleet: Fleet) -> Result<(), Failure> {

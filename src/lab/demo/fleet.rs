@@ -9,6 +9,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
+use tradewind_engine::config::Pace;
+use tradewind_model::ids::NodeId;
+use tradewind_node::{Node, NodeOptions, PeerAuth, TrafficOptions};
+use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
+use tradewind_platform::telemetry::access_log::AccessLog;
 
 use super::arguments::DemoCommand;
 use super::clients::{self, Entry, READY_PATH};
@@ -18,13 +23,9 @@ use super::target::Target;
 use crate::console::client::{Client, Propagation, Write};
 use crate::console::failure::Failure;
 use crate::console::output::say;
-use crate::engine::config::Pace;
 use crate::lab::distances::Distances;
 use crate::lab::ports::free_ports;
-use crate::model::ids::NodeId;
-use crate::node::{Node, NodeOptions, PeerAuth, TrafficOptions};
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::telemetry::access_log::AccessLog;
+use crate::program::{RELEASE, local_orchestrator};
 
 /// Where everything listens.
 pub(super) struct Places {
@@ -446,6 +447,7 @@ fn node_options(
     let first = places.peers[0];
     let seeds = if index == 0 { places.peers[1..2].to_vec() } else { vec![first] };
     NodeOptions {
+        release: RELEASE,
         id: NodeId::parse(&name).expect("regions are lower case and short"),
         region: region.to_string(),
         labels: BTreeMap::new(),
@@ -505,7 +507,7 @@ async fn start_orchestrator(directory: &Path, places: &Places) -> Result<Orchest
     let options = OrchestratorOptions {
         grpc_listen: places.grpc,
         http_listen: places.http,
-        ..OrchestratorOptions::local(directory.join("orchestrator"))
+        ..local_orchestrator(directory.join("orchestrator"))
     };
     Orchestrator::start(options)
         .await

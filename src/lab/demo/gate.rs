@@ -6,9 +6,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use tradewind_control::port::background;
 
 use crate::console::failure::Failure;
-use crate::control_port::background;
 use crate::lab::ports::accept;
 
 /// A relay that can stop forwarding.

@@ -1,16 +1,18 @@
 //! The demo's requests through a node, and the targets that answered them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
+
+use tradewind_control::port::background;
+use tradewind_platform::telemetry::logs;
 
 use super::target::TARGET_HEADER;
 use crate::console::failure::Failure;
 use crate::console::runtime::{Signals, run_control};
-use crate::control_port::background;
 use crate::lab::load::{AnyError, Arrivals, Clients, Load, PATIENCE, Requests};
-use crate::telemetry::logs;
 
 /// The results of the requests through one node.
 #[derive(Default)]

@@ -3,7 +3,8 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -15,12 +16,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tradewind_control::port::background;
+use tradewind_platform::telemetry::logs;
 
 use crate::console::failure::Failure;
 use crate::console::runtime::{Signals, run_control};
-use crate::control_port::background;
 use crate::lab::ports::accept;
-use crate::telemetry::logs;
 
 /// A running target. It ends with its process.
 #[derive(Clone)]

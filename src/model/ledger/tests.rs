@@ -6,7 +6,7 @@ mod regressions;
 mod work;
 
 use super::*;
-use crate::model::key::PrivateKey;
+use crate::key::PrivateKey;
 
 /// An orchestrator that commits at random, with everything that it ever signed.
 pub(super) struct History {

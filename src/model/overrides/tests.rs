@@ -4,8 +4,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::ledger::Change;
-use crate::model::trust::Trust;
+use crate::ledger::Change;
+use crate::trust::Trust;
 
 fn key(seed: u8) -> PrivateKey {
     PrivateKey::from_seed([seed; 32])
@@ -193,7 +193,7 @@ fn an_override_is_void_beside_a_ledger_that_overtook_it() {
 fn an_override_is_too_far_only_above_both_its_rule_and_the_top() {
     let plain = ledger(&[(1, 5, Some("x"))]);
     let mut delta = plain.replacement();
-    delta.to = crate::model::head::Head { top: 5000, ..delta.to.head }.sign(&key(1));
+    delta.to = crate::head::Head { top: 5000, ..delta.to.head }.sign(&key(1));
     let trust = Trust::configured(vec![key(1).public()]);
     let ledger = Ledger::from_replace(&delta, &trust).unwrap();
     let void = |rule, at| unsigned(rule, at, 1, None).void_beside(Some(&ledger));

@@ -1,10 +1,10 @@
 //! Claims about what is in force.
 
 use super::*;
-use crate::model::ids::ClusterId;
-use crate::model::key::{PrivateKey, Signature};
-use crate::model::ledger::Change;
-use crate::model::overrides::Override;
+use crate::ids::ClusterId;
+use crate::key::{PrivateKey, Signature};
+use crate::ledger::Change;
+use crate::overrides::Override;
 
 fn key() -> PrivateKey {
     PrivateKey::from_seed([1; 32])

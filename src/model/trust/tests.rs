@@ -1,9 +1,9 @@
 //! Claims about whose signature counts.
 
 use super::*;
-use crate::model::head::Head;
-use crate::model::key::PrivateKey;
-use crate::model::ledger::Ledger;
+use crate::head::Head;
+use crate::key::PrivateKey;
+use crate::ledger::Ledger;
 
 fn key(seed: u8) -> PrivateKey {
     PrivateKey::from_seed([seed; 32])

@@ -17,19 +17,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 
 use bytes::Bytes;
-use tokio::sync::watch;
-
-use super::disk::Disk;
-use crate::engine::port::{Changed, Input};
-use crate::model::head::Position;
-use crate::model::ids::{RuleId, Version};
-use crate::model::rule_set::RuleSet;
-use crate::proxy::routes::table::RoutesState;
-use crate::telemetry::histogram::{FROM_50_MICROSECONDS, Histogram};
-use crate::wire::rules::document::has_expressions;
 pub(crate) use staged::Staged;
+use tokio::sync::watch;
+use tradewind_engine::port::{Changed, Input};
+use tradewind_model::head::Position;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::rule_set::RuleSet;
+use tradewind_platform::telemetry::histogram::{FROM_50_MICROSECONDS, Histogram};
+use tradewind_proxy::routes::table::RoutesState;
+use tradewind_rules::wire::document::has_expressions;
 pub(crate) use worker::{Activated, LocalNode};
 use worker::{RuleStates, Worker, lock};
+
+use super::disk::Disk;
 
 /// Activates rules, on the caller's thread or on its own. Only the driver submits changes; any task
 /// may ask for the state of a rule.

@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use tradewind_engine::protection::host_index::HostIndex;
+use tradewind_engine::protection::warnings::{Compared, lost_protection};
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
+use tradewind_model::rule::NodeSelector;
+use tradewind_model::rule_set::{RuleSet, Serving};
+use tradewind_proxy::routes::protection::RejectedVersion;
+use tradewind_rules::wire::pools::is_pool;
+use tradewind_rules::wire::protection::StoredRules;
 
 use super::worker::{Worker, lock, refused_hosts};
-use crate::engine::protection::host_index::HostIndex;
-use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
-use crate::engine::protection::warnings::{Compared, lost_protection};
-use crate::model::ids::{RuleId, Version};
-use crate::model::rule::NodeSelector;
-use crate::model::rule_set::{RuleSet, Serving};
-use crate::proxy::routes::protection::RejectedVersion;
-use crate::wire::rules::pools::is_pool;
-use crate::wire::rules::protection::StoredRules;
 
 /// The rules of one activation as they were before it.
 pub(super) struct Before(BTreeMap<RuleId, Earlier>);

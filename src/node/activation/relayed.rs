@@ -6,13 +6,13 @@
 use std::panic::catch_unwind;
 
 use bytes::Bytes;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Action, Rule, Target};
+use tradewind_model::rule_set::{RuleSet, Serving};
+use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_rules::wire::rollout_proto;
 
 use super::worker::{LocalNode, Worker, lock, refused_hosts};
-use crate::model::ids::RuleId;
-use crate::model::rule::{Action, Rule, Target};
-use crate::model::rule_set::{RuleSet, Serving};
-use crate::wire::rules::document::decode_rule_data;
-use crate::wire::rules::rollout_proto;
 
 impl Worker {
     /// Updates what this node serves as a relay, after these rules were activated.

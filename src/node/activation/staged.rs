@@ -7,13 +7,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tradewind_model::ids::Version;
+use tradewind_model::rule::Rule;
+use tradewind_model::traffic::Figures;
+use tradewind_rules::wire::readable_part::ReadablePart;
+use tradewind_rules::wire::rollout_proto;
+use tradewind_rules::wire::rollout_proto::StagedData;
 
 use super::worker::LocalNode;
-use crate::model::ids::Version;
-use crate::model::rule::Rule;
-use crate::model::traffic::Figures;
-use crate::wire::rules::readable_part::ReadablePart;
-use crate::wire::rules::rollout_proto::{self, StagedData};
 
 /// A rule as this node is to use it.
 pub(super) struct Chosen {

@@ -10,25 +10,25 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::sync::watch;
+use tradewind_control::port::host_rights::refuse_changes;
+use tradewind_engine::port::Changed;
+use tradewind_model::follow::RejectedRule;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, Rule, TargetAddress};
+use tradewind_model::rule_set::{RuleSet, Serving};
+use tradewind_model::traffic::Figures;
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::telemetry::histogram::Histogram;
+use tradewind_proxy::routes::table::{RouteChange, RoutesState};
+use tradewind_proxy::upstream::resolve::AddressPolicy;
+use tradewind_routing::distance_hints::expect_distances;
+use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_rules::wire::rollout_proto::old_version;
 
 use super::staged::{Chosen, Side, Staged};
-use crate::control_port::host_rights::refuse_changes;
-use crate::engine::port::Changed;
-use crate::identity::name::Identity;
-use crate::model::follow::RejectedRule;
-use crate::model::head::Position;
-use crate::model::ids::{NodeId, RuleId, Version};
-use crate::model::moment::WallTime;
-use crate::model::rule::{Action, Rule, TargetAddress};
-use crate::model::rule_set::{RuleSet, Serving};
-use crate::model::traffic::Figures;
-use crate::node::disk::Disk;
-use crate::proxy::routes::table::{RouteChange, RoutesState};
-use crate::proxy::upstream::resolve::AddressPolicy;
-use crate::routing::distance_hints::expect_distances;
-use crate::telemetry::histogram::Histogram;
-use crate::wire::rules::document::decode_rule_data;
-use crate::wire::rules::rollout_proto::old_version;
+use crate::disk::Disk;
 
 /// What activation works on.
 pub(super) struct Worker {

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
+use tradewind_model::login::{AuthFault, User};
+use tradewind_platform::tls::file_watch::Metadata;
+use tradewind_proxy::jwt::key_set::KeySet;
+use tradewind_proxy::phases::auth::users_file;
+use tradewind_proxy::routes::source::Publisher;
 
 use super::outcome::Outcome;
-use crate::model::login::{AuthFault, User};
-use crate::proxy::jwt::key_set::KeySet;
-use crate::proxy::phases::auth::users_file;
-use crate::proxy::routes::source::Publisher;
-use crate::tls::file_watch::Metadata;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A changed file is used once it has stayed the same for this time. `htpasswd` and editors empty or

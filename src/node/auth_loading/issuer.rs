@@ -7,12 +7,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::login::AuthFault;
+use tradewind_proxy::jwt::key_set::{KeySet, KeySetError};
+use tradewind_proxy::routes::source::Publisher;
+
 use super::key_client::{FetchError, Fetched};
 use super::outcome::Outcome;
 use super::stored_keys::StoredCopy;
-use crate::model::login::AuthFault;
-use crate::proxy::jwt::key_set::{KeySet, KeySetError};
-use crate::proxy::routes::source::Publisher;
 
 /// How long the first fetch may take before the stored keys are used. They are not used at once,
 /// because the issuer may have withdrawn one of them since.

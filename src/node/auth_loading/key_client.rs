@@ -1,7 +1,6 @@
 //! Fetches the key set of an issuer, and reads from the response how long it is fresh.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,11 +9,10 @@ use http::header::{ACCEPT, AGE, CACHE_CONTROL, LOCATION, USER_AGENT};
 use http::uri::Authority;
 use http::{HeaderMap, Request, StatusCode, Uri};
 use tokio::sync::Semaphore;
-
-use crate::http_client::client::{HttpClient, HttpError, Options};
-use crate::http_client::dialer::{AddressFilter, Destination, Dialer};
-use crate::proxy::upstream::resolve::AddressPolicy;
-use crate::proxy::upstream::tls::TargetTls;
+use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
+use tradewind_platform::http_client::dialer::{Destination, Dialer};
+use tradewind_proxy::upstream::resolve::AddressPolicy;
+use tradewind_proxy::upstream::tls::TargetTls;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_KEY_SET_BYTES: usize = 1 << 20;
@@ -102,13 +100,6 @@ impl KeyClient {
             }
             _ => Err(FetchError::Status(head.status)),
         }
-    }
-}
-
-/// Keys are fetched only from addresses that a target may have, also after a redirect.
-impl AddressFilter for AddressPolicy {
-    fn allows(&self, address: SocketAddr) -> bool {
-        AddressPolicy::allows(self, address)
     }
 }
 

@@ -7,15 +7,15 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at};
+use tradewind_model::login::KeySource;
+use tradewind_proxy::routes::auth_sources::{AuthSources, NewSource};
+use tradewind_proxy::upstream::resolve::AddressPolicy;
+use tradewind_proxy::upstream::tls::TargetTls;
 
 use super::key_client::KeyClients;
 use super::stored_keys::StoredKeys;
 use super::{files, issuer};
-use crate::model::login::KeySource;
-use crate::node::disk;
-use crate::proxy::routes::auth_sources::{AuthSources, NewSource};
-use crate::proxy::upstream::resolve::AddressPolicy;
-use crate::proxy::upstream::tls::TargetTls;
+use crate::disk;
 
 /// The time until stored keys that no rule uses are deleted. A starting node may not have its rules yet.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(3_600);

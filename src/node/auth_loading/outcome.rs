@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::model::login::AuthFault;
-use crate::proxy::routes::source::{Fault, Publisher};
+use tradewind_model::login::AuthFault;
+use tradewind_proxy::routes::source::{Fault, Publisher};
 
 /// What requests use after a load, and what was wrong.
 pub(super) struct Outcome<T> {

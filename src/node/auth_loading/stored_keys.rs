@@ -12,8 +12,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use tokio::task::spawn_blocking;
-
-use crate::storage::private_file;
+use tradewind_platform::storage::private_file;
 
 /// The directory of all copies.
 #[derive(Clone)]

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use http::StatusCode;
 use tokio::time::{Instant, sleep};
+use tradewind_model::login::AuthFault;
+use tradewind_proxy::jwt::key_set::KeySet;
+use tradewind_proxy::routes::source::Source;
 
 use super::key_client::{FetchError, Fetched};
 use super::stored_keys::StoredKeys;
 use super::{files, issuer};
-use crate::model::login::AuthFault;
-use crate::proxy::jwt::key_set::KeySet;
-use crate::proxy::routes::source::Source;
 
 const URL: &str = "https://id.example/keys";
 const SECOND: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tradewind_platform::tls::on_demand::Demand;
 
-use crate::node::subscriber::writes::Orchestrators;
-use crate::tls::on_demand::Demand;
+use crate::subscriber::writes::Orchestrators;
 
 /// Runs until the node ends.
 pub(crate) async fn run(

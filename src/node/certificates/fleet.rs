@@ -13,20 +13,20 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
+use tradewind_control::wire::certificate_proto::decode;
+use tradewind_model::certificate::{CertificateRecord, FleetCertificate, SealingKeyId, Upload};
+use tradewind_model::head::Position;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::ledger::Ledger;
+use tradewind_platform::identity::sealing::{KeyRing, SealingKey};
+use tradewind_platform::tls::on_demand::Demand;
+use tradewind_platform::tls::store::{Certificate, Certificates};
+use tradewind_proxy::phases::acme::Challenges;
 
-use crate::identity::sealing::{KeyRing, SealingKey};
-use crate::model::certificate::{CertificateRecord, FleetCertificate, SealingKeyId, Upload};
-use crate::model::head::Position;
-use crate::model::ids::{RuleId, Version};
-use crate::model::ledger::Ledger;
-use crate::node::blocking::run_blocking;
-use crate::node::peers::client::PeerClient;
-use crate::node::subscriber::writes::Orchestrators;
-use crate::node::view::View;
-use crate::proxy::phases::acme::Challenges;
-use crate::tls::on_demand::Demand;
-use crate::tls::store::{Certificate, Certificates};
-use crate::wire::certificate_proto::decode;
+use crate::blocking::run_blocking;
+use crate::peers::client::PeerClient;
+use crate::subscriber::writes::Orchestrators;
+use crate::view::View;
 
 /// The keys that this node has, shared with its peer port.
 #[derive(Clone)]

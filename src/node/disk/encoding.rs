@@ -7,19 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::engine::config::{NamedOrchestrators, StoredState};
-use crate::engine::recovery::named_ledger;
-use crate::model::delta::{Basis, Delta, Refusal};
-use crate::model::head::Position;
-use crate::model::ids::{Epoch, NodeId, PeerAddr, Revision, RuleId, Version};
-use crate::model::key::PublicKey;
-use crate::model::ledger::Ledger;
-use crate::model::overrides::OverrideSet;
-use crate::model::trust::{Trust, TrustSource};
-use crate::wire::error::WireError;
-use crate::wire::ledger_proto as proto;
-use crate::wire::stream::orchestrator_url;
+use tradewind_control::wire::ledger_proto as proto;
+use tradewind_control::wire::stream::orchestrator_url;
+use tradewind_engine::config::{NamedOrchestrators, StoredState};
+use tradewind_engine::recovery::named_ledger;
+use tradewind_model::delta::{Basis, Delta, Refusal};
+use tradewind_model::head::Position;
+use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision, RuleId, Version};
+use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::overrides::OverrideSet;
+use tradewind_model::trust::{Trust, TrustSource};
+use tradewind_proto::error::WireError;
 
 /// Single values of the state, by name.
 pub(super) struct Meta {

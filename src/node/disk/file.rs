@@ -13,12 +13,12 @@ use redb::{
     Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, StorageBackend,
     StorageError, TableDefinition,
 };
+use tradewind_engine::config::StoredState;
+use tradewind_platform::storage::format::{META, NewerFormat};
+use tradewind_platform::storage::{format, private_file};
 
 use super::Fallbacks;
 use super::encoding::{self, Meta, Tables};
-use crate::engine::config::StoredState;
-use crate::storage::format::{self, META, NewerFormat};
-use crate::storage::private_file;
 
 /// Records of the ledger.
 pub(super) const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");

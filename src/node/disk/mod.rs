@@ -16,22 +16,20 @@ mod writer;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use tokio::sync::oneshot;
-
-use crate::engine::config::StoredState;
-use crate::engine::port::Ticket;
-use crate::model::ids::{RuleId, Version};
-use crate::model::key::PrivateKey;
-use crate::model::overrides::Override;
-use crate::storage::format::NewerFormat;
-use crate::storage::private_file;
 use file::{Files, Loaded, OpenError};
 use place::Place;
+use tokio::sync::oneshot;
+use tradewind_engine::config::StoredState;
+use tradewind_engine::port::Ticket;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::key::PrivateKey;
+use tradewind_model::overrides::Override;
+use tradewind_platform::storage::format::NewerFormat;
+use tradewind_platform::storage::private_file;
 use writer::Writer;
 
 /// The loaded state, and the handle of the thread that stores it.
@@ -59,7 +57,7 @@ pub(crate) type Trouble = Arc<ArcSwapOption<String>>;
 
 /// The directory cannot be used; nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DiskError {
+pub enum DiskError {
     /// Another process has it open.
     #[error("another process uses {}: each node needs a --data directory of its own", .0.display())]
     InUse(PathBuf),

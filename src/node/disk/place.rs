@@ -4,13 +4,13 @@
 //! `restore` creates the directory again; the writer then stores the whole state, which the node
 //! holds in memory.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use tradewind_model::key::PrivateKey;
 
 use super::{file, node_key};
-use crate::model::key::PrivateKey;
 
 /// Where the state is stored.
 pub(super) struct Place {

@@ -2,24 +2,24 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::mpsc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use redb::StorageBackend;
 use redb::backends::FileBackend;
+use tradewind_model::head::{Branch, Head};
+use tradewind_model::ids::Epoch;
+use tradewind_model::ledger::{Change, Ledger};
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::Body;
+use tradewind_model::samples;
+use tradewind_model::trust::{Trust, TrustSource};
+use tradewind_platform::storage::format::{FORMAT_NAME, META};
 
 use super::file::{Files, builder};
 use super::*;
-use crate::model::head::{Branch, Head};
-use crate::model::ids::Epoch;
-use crate::model::ledger::{Change, Ledger};
-use crate::model::moment::WallTime;
-use crate::model::record::Body;
-use crate::model::trust::{Trust, TrustSource};
-use crate::storage::format::{FORMAT_NAME, META};
-use crate::wire::samples;
 
 /// A state with `count` rules, by the orchestrator with key 1.
 fn rules_of(count: u32) -> StoredState {

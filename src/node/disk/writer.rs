@@ -12,19 +12,19 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use redb::{Database, Durability, WriteTransaction};
+use tradewind_control::wire::ledger_proto::{encode_override, encode_record};
+use tradewind_engine::config::StoredState;
+use tradewind_engine::port::Ticket;
+use tradewind_model::delta::Changes;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::overrides::{Override, OverrideSet};
+use tradewind_platform::storage::format::{FORMAT_NAME, META};
 
 use super::file::{
     AUTHORED, FALLBACK, FORMAT, Files, Loaded, OVERRIDES, OpenError, RECORDS, SET_ASIDE,
 };
 use super::place::Place;
 use super::{Fallbacks, Lending, Pending, Trouble, encoding};
-use crate::engine::config::StoredState;
-use crate::engine::port::Ticket;
-use crate::model::delta::Changes;
-use crate::model::ids::{RuleId, Version};
-use crate::model::overrides::{Override, OverrideSet};
-use crate::storage::format::{FORMAT_NAME, META};
-use crate::wire::ledger_proto::{encode_override, encode_record};
 
 /// The state of the storing thread.
 pub(super) struct Writer {

@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tonic::metadata::MetadataValue;
+use tradewind_control::port::own_address::OwnAddress;
+use tradewind_control::port::signature::Signer;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::listener::threads::ProxyConfig;
 
-use crate::control_port::own_address::OwnAddress;
-use crate::control_port::signature::Signer;
-use crate::node::net::announced_address::AnnouncedAddress;
-use crate::node::net::connect::Connector;
-use crate::node::options::NodeOptions;
-use crate::node::peers::client::PeerClient;
-use crate::node::reports::metrics::NodeMetrics;
-use crate::node::subscriber::writes::Orchestrators;
-use crate::node::traffic::relays::FleetRelays;
-use crate::node::traffic::shared_limits::SharedLimits;
-use crate::node::view::View;
-use crate::proxy::listener::threads::ProxyConfig;
-use crate::telemetry::clock::Clock;
+use crate::net::announced_address::AnnouncedAddress;
+use crate::net::connect::Connector;
+use crate::options::NodeOptions;
+use crate::peers::client::PeerClient;
+use crate::reports::metrics::NodeMetrics;
+use crate::subscriber::writes::Orchestrators;
+use crate::traffic::relays::FleetRelays;
+use crate::traffic::shared_limits::SharedLimits;
+use crate::view::View;
 
 pub(crate) struct ControlClients {
     pub(crate) peers: PeerClient,

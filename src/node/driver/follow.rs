@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tradewind_control::port::background;
+use tradewind_engine::port::Ticket;
+use tradewind_engine::times::TIMES;
+use tradewind_model::exchange::FromNode;
+use tradewind_model::moment::Moment;
 
 use super::control_clients::ControlClients;
 use super::follow_report::FollowReport;
-use crate::control_port::background;
-use crate::engine::port::Ticket;
-use crate::engine::times::TIMES;
-use crate::model::exchange::FromNode;
-use crate::model::moment::Moment;
-use crate::node::message::{End, Message};
-use crate::node::subscriber;
-use crate::node::subscriber::failure::FollowFailure;
+use crate::message::{End, Message};
+use crate::subscriber;
+use crate::subscriber::failure::FollowFailure;
 
 /// The open stream, and the failures since the last one that worked.
 #[derive(Default)]

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::moment::Moment;
-use crate::node::subscriber::failure::FollowFailure;
+use tradewind_model::moment::Moment;
+
+use crate::subscriber::failure::FollowFailure;
 
 /// The failures since the node last followed an orchestrator, and what was logged.
 #[derive(Debug, Default)]

@@ -7,23 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tradewind_control::port::background;
+use tradewind_control::wire::purges::batch_proto::{decode_batch, encode_batch};
+use tradewind_engine::port::Input;
+use tradewind_engine::purges::issuer::Receipt;
+use tradewind_engine::purges::logs::{MAX_PAGE_BATCHES, PurgeLogs, RETAINED_BYTES};
+use tradewind_engine::purges::port::{PurgeEffect, PurgeInput, PurgeRefused};
+use tradewind_model::exchange::FromNode;
+use tradewind_model::purge::{AppliedPurges, Purge, PurgePositions};
+use tradewind_model::purge_batch::{PurgeBatch, PurgeUpdate};
+use tradewind_platform::storage::journal::Journal;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::applied_purges::PurgeProgress;
+use tradewind_proxy::cache::store::CacheStore;
 
 use super::control_clients::ControlClients;
 use super::follow::Follow;
-use crate::control_port::background;
-use crate::engine::port::Input;
-use crate::engine::purges::issuer::Receipt;
-use crate::engine::purges::logs::{MAX_PAGE_BATCHES, PurgeLogs, RETAINED_BYTES};
-use crate::engine::purges::port::{PurgeEffect, PurgeInput, PurgeRefused};
-use crate::model::exchange::FromNode;
-use crate::model::purge::{AppliedPurges, Purge, PurgePositions};
-use crate::model::purge_batch::{PurgeBatch, PurgeUpdate};
-use crate::node::message::{Message, PurgeReply};
-use crate::proxy::applied_purges::PurgeProgress;
-use crate::proxy::cache::store::CacheStore;
-use crate::storage::journal::Journal;
-use crate::telemetry::clock::Clock;
-use crate::wire::purges::batch_proto::{decode_batch, encode_batch};
+use crate::message::{Message, PurgeReply};
 
 /// The file of the batches that this node has issued, in its data directory.
 const FILE_NAME: &str = "purges.log";

@@ -10,24 +10,24 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, mpsc, oneshot};
+use tradewind_engine::Engine;
+use tradewind_engine::port::{Effect, Event, Input, Ticket, WriteRefused, Written};
+use tradewind_model::digest::{Digest, DigestReply};
+use tradewind_model::exchange::FromNode;
+use tradewind_model::ids::PeerAddr;
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::control_clients::ControlClients;
 use super::follow::Follow;
 use super::purges::PurgeEffects;
-use crate::engine::Engine;
-use crate::engine::port::{Effect, Event, Input, Ticket, WriteRefused, Written};
-use crate::model::digest::{Digest, DigestReply};
-use crate::model::exchange::FromNode;
-use crate::model::ids::PeerAddr;
-use crate::node::activation::Activator;
-use crate::node::blocking::run_blocking;
-use crate::node::disk::Disk;
-use crate::node::message::{End, Message};
-use crate::node::net::address_policy::PeerPolicy;
-use crate::node::reports::metrics::NodeMetrics;
-use crate::node::reports::problems::Problems;
-use crate::node::view::View;
-use crate::telemetry::clock::Clock;
+use crate::activation::Activator;
+use crate::blocking::run_blocking;
+use crate::disk::Disk;
+use crate::message::{End, Message};
+use crate::net::address_policy::PeerPolicy;
+use crate::reports::metrics::NodeMetrics;
+use crate::reports::problems::Problems;
+use crate::view::View;
 
 /// Everything that the driver needs to run effects.
 pub(crate) struct Driver {
@@ -294,7 +294,7 @@ impl Driver {
         });
     }
 
-    fn pull(&self, ticket: Ticket, from: PeerAddr, what: crate::engine::port::PullWhat) {
+    fn pull(&self, ticket: Ticket, from: PeerAddr, what: tradewind_engine::port::PullWhat) {
         let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
         tokio::spawn(async move {
             let input = match peers.pull(from, &what).await {

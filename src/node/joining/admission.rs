@@ -8,16 +8,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tradewind_platform::identity::authority::SKEW;
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::telemetry::clock::Clock;
+
 use super::candidate::{Candidate, EXPIRED};
 use super::error::JoinError;
 use super::orchestrators;
-use crate::identity::authority::SKEW;
-use crate::identity::name::Identity;
-use crate::node::disk;
-use crate::node::join_token::{SignedToken, TokenSource};
-use crate::node::joined::{Joined, ReadError};
-use crate::node::subscriber::joining::CallError;
-use crate::telemetry::clock::Clock;
+use crate::disk;
+use crate::join_token::{SignedToken, TokenSource};
+use crate::joined::{Joined, ReadError};
+use crate::subscriber::joining::CallError;
 
 /// How long a member waits to learn whether its certificate is still accepted.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,19 +30,19 @@ const PROVISIONAL: &str = "this node is provisional, and needs its token to get 
 
 /// The flags that concern the membership.
 #[derive(Default)]
-pub(crate) struct JoinFlags {
-    pub(crate) data: PathBuf,
-    pub(crate) token: Option<TokenSource>,
+pub struct JoinFlags {
+    pub data: PathBuf,
+    pub token: Option<TokenSource>,
     /// The URLs of `--orchestrator`.
-    pub(crate) orchestrators: Vec<String>,
+    pub orchestrators: Vec<String>,
     /// Empty if it is not given.
-    pub(crate) id: String,
+    pub id: String,
     /// Empty if it is not given.
-    pub(crate) region: String,
+    pub region: String,
 }
 
 /// How a node starts.
-pub(crate) enum Admission {
+pub enum Admission {
     /// With this membership, which may be provisional.
     Member(Box<Joined>),
     /// After it has joined.
@@ -49,7 +50,7 @@ pub(crate) enum Admission {
 }
 
 /// Decides how the node starts; none if it has neither a membership nor a token.
-pub(crate) async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinError> {
+pub async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinError> {
     let token = flags.token.as_ref().map(TokenSource::read);
     let member = match Joined::read(&flags.data) {
         Ok(member) => member,
@@ -73,7 +74,7 @@ pub(crate) async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinE
 
 impl Admission {
     /// The membership. That of a candidate gets its certificate when the candidate joins.
-    pub(crate) fn joined(&self) -> &Joined {
+    pub fn joined(&self) -> &Joined {
         match self {
             Admission::Member(joined) => joined,
             Admission::Candidate(candidate) => &candidate.joined,

@@ -9,11 +9,11 @@ use super::current_token::CurrentToken;
 use super::error::JoinError;
 use super::progress::Progress;
 use super::{orchestrators, seeds};
-use crate::node::disk;
-use crate::node::join_token::SignedToken;
-use crate::node::joined::{Chain, Joined};
-use crate::node::peers::seed_client::{SeedClient, SeedError};
-use crate::node::subscriber::joining::CallError;
+use crate::disk;
+use crate::join_token::SignedToken;
+use crate::joined::{Chain, Joined};
+use crate::peers::seed_client::{SeedClient, SeedError};
+use crate::subscriber::joining::CallError;
 
 /// For how long a node of a group tries the orchestrators alone.
 const SEED_DELAY: Duration = Duration::from_secs(5);
@@ -25,9 +25,9 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const EXPIRED: &str = "the token has expired by the clock of this machine";
 
 /// A node that wants to join.
-pub(crate) struct Candidate {
+pub struct Candidate {
     /// Provisional and not on the disk, until the node has joined.
-    pub(crate) joined: Joined,
+    pub joined: Joined,
     token: CurrentToken,
     data: PathBuf,
     /// Whether the directory has the state of another machine.
@@ -45,7 +45,7 @@ impl Candidate {
     }
 
     /// Tries each orchestrator once.
-    pub(crate) async fn join_once(&self) -> Result<(), JoinError> {
+    pub async fn join_once(&self) -> Result<(), JoinError> {
         self.finish(orchestrators::join(&self.joined, &self.token, None).await)
     }
 

@@ -2,9 +2,10 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use crate::identity::name::Identity;
-use crate::node::join_token::{SignedToken, TokenSource};
-use crate::node::joined::Joined;
+use tradewind_platform::identity::name::Identity;
+
+use crate::join_token::{SignedToken, TokenSource};
+use crate::joined::Joined;
 
 /// The latest token that is meant for a node.
 pub(super) struct CurrentToken {

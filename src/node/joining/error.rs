@@ -2,7 +2,7 @@
 
 /// A node has not joined. Its data directory was not changed, except after `Failed`.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum JoinError {
+pub enum JoinError {
     /// `--join` is no join token, and names no file with one. The file may still be written.
     #[error("{0}")]
     NoToken(String),

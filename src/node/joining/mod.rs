@@ -5,15 +5,15 @@
 //! while `waiting` answers health checks. In the running node, `provisional` follows a seed until an
 //! orchestrator is back, and `renewal` renews the certificate. The membership itself is `node::joined`.
 
-pub(crate) mod admission;
+pub mod admission;
 pub(crate) mod candidate;
-pub(crate) mod waiting;
+pub mod waiting;
 
 pub(super) mod provisional;
 pub(super) mod renewal;
 
 mod current_token;
-pub(crate) mod error;
+pub mod error;
 mod orchestrators;
 mod progress;
 mod seeds;

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use rcgen::{KeyPair, PublicKeyData};
 use tokio::task::JoinSet;
+use tradewind_model::key::PublicKey;
+use tradewind_platform::identity::name::Role;
+use tradewind_platform::identity::tls::Peer;
 
 use super::current_token::CurrentToken;
 use super::progress::Progress;
-use crate::identity::name::Role;
-use crate::identity::tls::Peer;
-use crate::model::key::PublicKey;
-use crate::node::joined::{Chain, Joined};
-use crate::node::net::connect::Connector;
-use crate::node::subscriber::joining::{CallError, IdentityClient};
+use crate::joined::{Chain, Joined};
+use crate::net::connect::Connector;
+use crate::subscriber::joining::{CallError, IdentityClient};
 
 /// The shortest and the longest pause before an orchestrator is tried again. The random pause spreads
 /// the requests of many nodes when an orchestrator comes back.

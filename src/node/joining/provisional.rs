@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, oneshot, watch};
+use tradewind_engine::port::{Input, Pulled};
+use tradewind_model::head::Position;
+use tradewind_model::ids::PeerAddr;
+use tradewind_platform::identity::grant::BadToken;
+use tradewind_platform::telemetry::service;
 
 use super::current_token::CurrentToken;
 use super::progress::Progress;
 use super::{orchestrators, seeds};
-use crate::engine::port::{Input, Pulled};
-use crate::identity::grant::BadToken;
-use crate::model::head::Position;
-use crate::model::ids::PeerAddr;
-use crate::node::blocking::run_blocking;
-use crate::node::certificates::fleet::SealingKeys;
-use crate::node::joined::Joined;
-use crate::node::message::Message;
-use crate::node::peers::seed_client::{SeedClient, SeedError, SeedStatus};
-use crate::node::subscriber::joining::CallError;
-use crate::node::view::View;
-use crate::telemetry::service;
+use crate::blocking::run_blocking;
+use crate::certificates::fleet::SealingKeys;
+use crate::joined::Joined;
+use crate::message::Message;
+use crate::peers::seed_client::{SeedClient, SeedError, SeedStatus};
+use crate::subscriber::joining::CallError;
+use crate::view::View;
 
 /// How often the seed is asked for changes: as often as neighbours compare during an outage.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

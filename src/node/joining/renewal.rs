@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
+use tradewind_model::group::GroupMembership;
+use tradewind_model::key::PublicKey;
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::orchestrators;
-use crate::model::group::GroupMembership;
-use crate::model::key::PublicKey;
-use crate::node::join_token::{SignedToken, TokenSource};
-use crate::node::joined::Joined;
-use crate::node::message::Message;
-use crate::node::subscriber::writes::Orchestrators;
-use crate::node::view::View;
-use crate::telemetry::clock::Clock;
+use crate::join_token::{SignedToken, TokenSource};
+use crate::joined::Joined;
+use crate::message::Message;
+use crate::subscriber::writes::Orchestrators;
+use crate::view::View;
 
 /// How often the keys of the cluster and the file of the token are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -201,9 +201,10 @@ fn is_newer(offered: &GroupMembership, own: &GroupMembership) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::group::GroupName;
+    use tradewind_model::moment::WallTime;
+
     use super::*;
-    use crate::model::group::GroupName;
-    use crate::model::moment::WallTime;
 
     #[test]
     fn a_certificate_is_due_after_two_thirds_of_its_life_and_hourly_before_it() {

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use rand::seq::SliceRandom;
 use tokio::task::JoinSet;
+use tradewind_model::head::Position;
+use tradewind_model::ids::PeerAddr;
 
-use crate::model::head::Position;
-use crate::model::ids::PeerAddr;
-use crate::node::peers::names;
-use crate::node::peers::seed_client::{SeedClient, SeedError};
+use crate::peers::names;
+use crate::peers::seed_client::{SeedClient, SeedError};
 
 /// Between the attempts at two addresses of one name.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(25);

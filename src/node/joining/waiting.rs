@@ -13,18 +13,18 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tradewind_control::port::access::Access;
+use tradewind_control::port::connections::PortBounds;
+use tradewind_control::port::token::Token;
+use tradewind_control::port::{background, connections, problem};
+use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::telemetry::service;
 
 use super::candidate::Candidate;
 use super::error::JoinError;
 use super::progress::Progress;
-use crate::control_port::access::Access;
-use crate::control_port::connections::{self, PortBounds};
-use crate::control_port::token::Token;
-use crate::control_port::{background, problem};
-use crate::node::disk;
-use crate::node::options::NodeOptions;
-use crate::proxy::listener::sockets::Inherited;
-use crate::telemetry::service;
+use crate::disk;
+use crate::options::NodeOptions;
 
 /// When the peer port begins to answer. A node usually has its verdict by then, so scripts that take the
 /// first answer of `/livez` for a node that has joined keep working.
@@ -40,7 +40,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lets the candidate join, however long that takes. The peer port is taken from `sockets` or opened,
 /// and left there for the node, so that it refuses no connection in between.
-pub(crate) async fn join(
+pub async fn join(
     candidate: &Candidate,
     options: &NodeOptions,
     sockets: &mut Inherited,

@@ -22,18 +22,18 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags,
 };
-
-use crate::proxy::listener::sockets::{BRIDGE_STATE, Datagrams, Inherited};
+use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, Inherited};
 
 /// The old process, which still serves.
-pub(crate) struct OldProcess {
+pub struct OldProcess {
     stream: UnixStream,
     path: PathBuf,
     /// It has confirmed that it stops.
@@ -42,7 +42,7 @@ pub(crate) struct OldProcess {
 
 /// No sockets were taken over. The old process keeps serving.
 #[derive(Debug)]
-pub(crate) enum TakeError {
+pub enum TakeError {
     /// The new process could not serve, for this reason.
     Unprepared(String),
     /// The old process did not hand over.
@@ -58,7 +58,7 @@ impl From<io::Error> for TakeError {
 /// Receives the listening sockets of the process at `path`; none if no process listens there. `prepare`
 /// runs only where there is such a process, which keeps serving if it fails. The sockets of HTTP/3 are
 /// received only where that is served here, too.
-pub(crate) fn take(
+pub fn take(
     path: &Path,
     mut http3: bool,
     prepare: impl FnOnce() -> Result<(), String>,
@@ -124,7 +124,7 @@ impl OldProcess {
 
     /// Reports that this process serves, and waits until the old one confirms that it stops. If the
     /// old process is gone without a confirmation, this one continues, so that one process serves.
-    pub(crate) fn replaced(mut self) -> io::Result<()> {
+    pub fn replaced(mut self) -> io::Result<()> {
         if self.has_left.load(Relaxed) {
             return Ok(());
         }
@@ -173,7 +173,7 @@ fn is_closed(error: &io::Error) -> bool {
 /// The socket at which successors find this process. It has a temporary name until `open`, so that
 /// it does not replace the socket of the old process, or of another one that starts at the same
 /// time.
-pub(crate) struct HandoverSocket {
+pub struct HandoverSocket {
     listener: Option<tokio::net::UnixListener>,
     temporary: PathBuf,
     path: PathBuf,
@@ -181,7 +181,7 @@ pub(crate) struct HandoverSocket {
 
 impl HandoverSocket {
     /// Binds the socket under its temporary name. Fails if `path` can't be used.
-    pub(crate) fn make(path: &Path) -> io::Result<HandoverSocket> {
+    pub fn make(path: &Path) -> io::Result<HandoverSocket> {
         check_free(path)?;
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(format!(".{}", std::process::id()));
@@ -195,7 +195,7 @@ impl HandoverSocket {
     }
 
     /// Moves the socket to its final name, so that successors find this process.
-    pub(crate) fn open(mut self) -> Option<tokio::net::UnixListener> {
+    pub fn open(mut self) -> Option<tokio::net::UnixListener> {
         let opened = check_free(&self.path).and_then(|()| fs::rename(&self.temporary, &self.path));
         if let Err(error) = opened {
             let path = self.path.display();

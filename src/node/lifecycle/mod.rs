@@ -1,6 +1,6 @@
 //! How a node starts, ends, and hands its sockets over to another process.
 
-pub(crate) mod hand_over;
+pub mod hand_over;
 mod ports;
 mod serving;
 mod shutdown;

@@ -5,11 +5,11 @@ use std::os::fd::AsFd;
 
 use socket2::SockRef;
 use tokio::net::TcpListener;
+use tradewind_platform::net::sockets::{Inherited, Sockets};
+use tradewind_proxy::listener::quic::sockets::Http3Sockets;
 
-use crate::node::error::NodeError;
-use crate::node::options::NodeOptions;
-use crate::proxy::listener::quic::sockets::Http3Sockets;
-use crate::proxy::listener::sockets::{Inherited, Sockets};
+use crate::error::NodeError;
+use crate::options::NodeOptions;
 
 /// The listening sockets.
 pub(super) struct Ports {

@@ -5,31 +5,29 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
+use tradewind_control::port::background;
+use tradewind_model::head::Position;
+use tradewind_platform::net::sockets::Sockets;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_platform::telemetry::tracer::Tracer;
+use tradewind_proxy::cache::store::CacheStore;
+use tradewind_proxy::exchange::shedding::Shedding;
+use tradewind_proxy::listener::quic::sockets::Http3Sockets;
+use tradewind_proxy::listener::threads::ProxyConfig;
+use tradewind_proxy::routes::auth_sources::AuthSources;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_proxy::routes::table::RoutesState;
+use tradewind_proxy::upstream::relays::Relaying;
+use tradewind_proxy::upstream::resolve::AddressPolicy;
 
-use crate::control_port::background;
-use crate::model::head::Position;
-use crate::model::release::RELEASE;
-use crate::node::activation::{Activator, LocalNode};
-use crate::node::disk;
-use crate::node::error::NodeError;
-use crate::node::fleet_addresses;
-use crate::node::message::Message;
-use crate::node::options::NodeOptions;
-use crate::node::traffic::cache_upkeep;
-use crate::node::traffic::limits::limit_dns_threads;
-use crate::proxy::cache::store::CacheStore;
-use crate::proxy::exchange::shedding::Shedding;
-use crate::proxy::listener::quic::sockets::Http3Sockets;
-use crate::proxy::listener::sockets::Sockets;
-use crate::proxy::listener::threads::ProxyConfig;
-use crate::proxy::routes::auth_sources::AuthSources;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::routes::table::RoutesState;
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::AddressPolicy;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::request_metrics::RequestMetrics;
-use crate::telemetry::tracer::Tracer;
+use crate::activation::{Activator, LocalNode};
+use crate::error::NodeError;
+use crate::message::Message;
+use crate::options::NodeOptions;
+use crate::traffic::cache_upkeep;
+use crate::traffic::limits::limit_dns_threads;
+use crate::{disk, fleet_addresses};
 
 /// The state that traffic threads and rule activation share.
 pub(super) struct Serving {
@@ -116,7 +114,7 @@ impl Serving {
         let resource = vec![
             ("service.name", "tradewind".to_owned()),
             ("service.instance.id", options.id.to_string()),
-            ("service.version", RELEASE.to_owned()),
+            ("service.version", options.release.to_owned()),
             ("cloud.region", options.region.clone()),
         ];
         let traces = options.traffic.traces.as_ref();

@@ -10,24 +10,24 @@ use arc_swap::ArcSwap;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+use tradewind_engine::port::Input;
+use tradewind_platform::net::sockets::Datagrams;
+use tradewind_proxy::listener::quic::sockets::RunningSockets;
+use tradewind_proxy::listener::threads::{DrainCause, ProxyHandle};
+use tradewind_proxy::routes::sites::Routes;
 
 use super::hand_over;
-use crate::engine::port::Input;
-use crate::node::Node;
-use crate::node::disk::Disk;
-use crate::node::message::{End, Message};
-use crate::node::traffic::levels_file::LevelsFile;
-use crate::proxy::listener::quic::sockets::RunningSockets;
-use crate::proxy::listener::sockets::Datagrams;
-use crate::proxy::listener::threads::{DrainCause, ProxyHandle};
-use crate::proxy::routes::sites::Routes;
+use crate::Node;
+use crate::disk::Disk;
+use crate::message::{End, Message};
+use crate::traffic::levels_file::LevelsFile;
 
 impl Node {
     /// Serves until `stopping`, then shuts down gracefully: reports itself as not ready for
     /// `delay`, accepts no more connections, and gives requests in progress `patience` to end.
     /// `hurry` cuts both waits short. A process that connects to `handover`, before or during the
     /// shutdown, takes over from this node, which triggers `stopping` too.
-    pub(crate) async fn serve(
+    pub async fn serve(
         self,
         handover: Option<&UnixListener>,
         (delay, patience): (Duration, Duration),
@@ -85,19 +85,14 @@ impl Node {
     }
 
     /// Shuts down gracefully without a successor.
-    pub(crate) async fn shutdown(
-        self,
-        delay: Duration,
-        patience: Duration,
-        hurry: CancellationToken,
-    ) {
+    pub async fn shutdown(self, delay: Duration, patience: Duration, hurry: CancellationToken) {
         let stopping = CancellationToken::new();
         stopping.cancel();
         self.serve(None, (delay, patience), &stopping, &hurry).await;
     }
 
     /// Ends at once, like a crash: sends and stores nothing more.
-    pub(crate) fn kill(self) {
+    pub fn kill(self) {
         self.driver.abort();
         self.ended.send_replace(true);
     }

@@ -11,53 +11,51 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tradewind_control::port::background;
+use tradewind_control::port::own_address::OwnAddress;
+use tradewind_engine::Engine;
+use tradewind_engine::config::{EngineConfig, StoredState, Topology};
+use tradewind_engine::port::Input;
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::key::PrivateKey;
+use tradewind_platform::net::sockets::{Inherited, Sockets};
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::listener::threads::ProxyHandle;
+use tradewind_proxy::routes::sites::Routes;
 
 use super::hand_over::OldProcess;
 use super::ports::{Ports, takes_only_v6};
 use super::serving::Serving;
 use super::tasks::{read_for_traffic, start_tasks};
-use crate::control_port::background;
-use crate::control_port::own_address::OwnAddress;
-use crate::engine::Engine;
-use crate::engine::config::{EngineConfig, StoredState, Topology};
-use crate::engine::port::Input;
-use crate::model::ids::PeerAddr;
-use crate::model::key::PrivateKey;
-use crate::model::release::RELEASE;
-use crate::node::Node;
-use crate::node::blocking::run_blocking;
-use crate::node::certificates::fleet::SealingKeys;
-use crate::node::disk;
-use crate::node::driver::control_clients::ControlClients;
-use crate::node::driver::follow::Follow;
-use crate::node::driver::purges::PurgeEffects;
-use crate::node::driver::task::{self, Driver};
-use crate::node::error::NodeError;
-use crate::node::joined::Joined;
-use crate::node::message::Message;
-use crate::node::net::address_policy::PeerPolicy;
-use crate::node::options::NodeOptions;
-use crate::node::peer_server;
-use crate::node::peers::names;
-use crate::node::reports::dashboard::FleetPage;
-use crate::node::reports::metrics::NodeMetrics;
-use crate::node::reports::problems::Problems;
-use crate::node::view::View;
-use crate::proxy::listener::sockets::{Inherited, Sockets};
-use crate::proxy::listener::threads::ProxyHandle;
-use crate::proxy::routes::sites::Routes;
-use crate::telemetry::clock::Clock;
+use crate::blocking::run_blocking;
+use crate::certificates::fleet::SealingKeys;
+use crate::driver::control_clients::ControlClients;
+use crate::driver::follow::Follow;
+use crate::driver::purges::PurgeEffects;
+use crate::driver::task;
+use crate::driver::task::Driver;
+use crate::error::NodeError;
+use crate::joined::Joined;
+use crate::message::Message;
+use crate::net::address_policy::PeerPolicy;
+use crate::options::NodeOptions;
+use crate::peers::names;
+use crate::reports::dashboard::FleetPage;
+use crate::reports::metrics::NodeMetrics;
+use crate::reports::problems::Problems;
+use crate::view::View;
+use crate::{Node, disk, peer_server};
 
 impl Node {
     /// Starts a node on the caller's runtime. Traffic runs on threads of its own.
-    pub(crate) async fn start(options: NodeOptions) -> Result<Node, NodeError> {
+    pub async fn start(options: NodeOptions) -> Result<Node, NodeError> {
         Node::start_with(options, Inherited::default(), None, async {}).await
     }
 
     /// Starts a node with inherited listening sockets. Closes those for addresses that it does not
     /// use. Fails without rules if the `old` process, which it would replace, has some. Clients wait
     /// until `prepared` has ended, which begins when the node follows its fleet.
-    pub(crate) async fn start_with(
+    pub async fn start_with(
         options: NodeOptions,
         inherited: Inherited,
         old: Option<&OldProcess>,
@@ -91,6 +89,7 @@ impl Node {
         let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
         let server = Arc::new(peer_server::PeerState {
+            release: options.release,
             node: options.id.clone(),
             region: options.region.clone(),
             view: view.clone(),
@@ -126,7 +125,7 @@ impl Node {
             relays: clients.relays.clone(),
         });
         read_for_traffic(&options, &server, &proxy, &clients, &_served, &over)?;
-        crate::node::readiness::start(&server, &over, old.is_some());
+        crate::readiness::start(&server, &over, old.is_some());
         let peers = peer_server::serve(listener, server.clone(), over.clone());
         let file_read = start_tasks(&options, &server, &serving.policy, &clients.peers, over);
         let driver = new_driver(&options, &server, engine, mailbox, clients);
@@ -258,7 +257,7 @@ fn engine_config(
             let of_clients = options.traffic.of_clients(&sockets.addresses);
             of_clients.iter().map(ToString::to_string).collect()
         },
-        program_version: RELEASE.to_string(),
+        program_version: options.release.to_string(),
         key,
         trusted: options.trusted.clone(),
         orchestrators: options.orchestrator_urls(),

@@ -8,9 +8,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-
-use crate::control_port::own_address::OwnAddress;
-use crate::model::ids::PeerAddr;
+use tradewind_control::port::own_address::OwnAddress;
+use tradewind_model::ids::PeerAddr;
 
 /// Checks learned peer addresses.
 #[derive(Debug)]

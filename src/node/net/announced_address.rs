@@ -6,10 +6,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tradewind_control::port::own_address::OwnAddress;
+use tradewind_model::follow::Hello;
+use tradewind_model::ids::PeerAddr;
+
 use super::address_policy::PeerPolicy;
-use crate::control_port::own_address::OwnAddress;
-use crate::model::follow::Hello;
-use crate::model::ids::PeerAddr;
 
 /// The address that orchestrators know.
 #[derive(Clone, Debug)]
@@ -47,8 +48,9 @@ impl AnnouncedAddress {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::samples::hello;
+
     use super::*;
-    use crate::engine::followers::tests::hello;
 
     /// What is reported to the orchestrator, and whether the node is beside it.
     fn told(announced: &AnnouncedAddress, local: &str) -> (Option<PeerAddr>, bool) {

@@ -13,15 +13,15 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tower::Service;
+use tradewind_control::port::token::Token;
+use tradewind_platform::http_client::stream::Stream;
+use tradewind_platform::identity::stream;
+use tradewind_platform::identity::tls::{ControlTls, Peer};
+use tradewind_proxy::upstream::distance::Delayed;
 
 use super::any_address;
 use super::observed::{Observed, Seen};
 use super::revocable::Revocable;
-use crate::control_port::token::Token;
-use crate::http_client::stream::Stream;
-use crate::identity::stream;
-use crate::identity::tls::{ControlTls, Peer};
-use crate::proxy::upstream::distance::Delayed;
 
 /// One-way distance to `host:port`, for demonstrations.
 pub(crate) type ControlDistance = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
@@ -31,7 +31,7 @@ pub(crate) type ServerCheck = fn(&Peer) -> Result<(), &'static str>;
 
 /// Opens control connections.
 #[derive(Clone)]
-pub(crate) struct Connector {
+pub struct Connector {
     distance: Option<ControlDistance>,
     tls: Option<Arc<ControlTls>>,
     /// Whether a server without TLS is accepted, too.
@@ -48,7 +48,7 @@ pub(crate) struct Connector {
 type Line = Box<dyn Stream>;
 
 impl Connector {
-    pub(crate) fn new(distance: Option<ControlDistance>) -> Connector {
+    pub fn new(distance: Option<ControlDistance>) -> Connector {
         Connector {
             distance,
             tls: None,
@@ -61,7 +61,7 @@ impl Connector {
     }
 
     /// Opens connections with TLS. A fleet that migrates has nodes without it: `takes_plain`.
-    pub(crate) fn with_tls(self, tls: Option<Arc<ControlTls>>, takes_plain: bool) -> Connector {
+    pub fn with_tls(self, tls: Option<Arc<ControlTls>>, takes_plain: bool) -> Connector {
         Connector { tls, takes_plain, ..self }
     }
 

@@ -3,6 +3,6 @@
 pub(super) mod address_policy;
 pub(super) mod announced_address;
 mod any_address;
-pub(crate) mod connect;
+pub mod connect;
 pub(super) mod observed;
 mod revocable;

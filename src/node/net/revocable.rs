@@ -8,10 +8,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use crate::control_port::token::Token;
-use crate::identity::grant::REVOKED_CERTIFICATE;
-use crate::identity::tls::Peer;
+use tradewind_control::port::token::Token;
+use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
+use tradewind_platform::identity::tls::Peer;
 
 /// Sends nothing more after the revocation, so no further request is answered.
 pub(super) struct Revocable<S> {

@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use http::StatusCode;
 use serde_json::Value;
-
-use crate::engine::port::OverrideWrite;
-use crate::model::ids::WriteId;
-use crate::model::limits;
+use tradewind_engine::port::OverrideWrite;
+use tradewind_model::ids::WriteId;
+use tradewind_model::limits;
 
 /// What is known of a write with a key.
 pub(crate) struct Remembered {

@@ -13,27 +13,27 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue};
 use serde_json::{Map, Value, json};
+use tradewind_control::port::caller::Caller;
+use tradewind_control::port::problem;
+use tradewind_control::wire::peer::pull::pull_frame_chunks;
+use tradewind_control::wire::problem_document::ProblemDocument;
+use tradewind_model::delta::{Changes, Delta};
+use tradewind_model::exchange::PullFrame;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{Epoch, NodeId, Revision, RuleId};
+use tradewind_model::moment::Moment;
+use tradewind_model::record::Body as RuleBody;
+use tradewind_model::record_kind::RecordKind;
+use tradewind_model::rule_set::{Effective, Origin, Overlay, RuleSet};
+use tradewind_rules::schema::quantity::show_duration;
+use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of};
+use tradewind_rules::wire::secrets::{has_secrets, hide_json};
 
 use super::super::view::View;
 use super::preconditions::{is_known, rule_tag};
 use super::state::PeerState;
-use crate::control_port::caller::Caller;
-use crate::control_port::problem;
-use crate::model::delta::{Changes, Delta};
-use crate::model::exchange::PullFrame;
-use crate::model::head::Position;
-use crate::model::ids::{Epoch, NodeId, Revision, RuleId};
-use crate::model::moment::Moment;
-use crate::model::record::Body as RuleBody;
-use crate::model::record_kind::RecordKind;
-use crate::model::rule_set::{Effective, Origin, Overlay, RuleSet};
-use crate::node::peers::client::PROTOBUF;
-use crate::schema::quantity::show_duration;
-use crate::wire::peer::pull::pull_frame_chunks;
-use crate::wire::problem_document::ProblemDocument;
-use crate::wire::rules::document::rule_data_to_json;
-use crate::wire::rules::rollout_proto::{rollout_json, rollout_of};
-use crate::wire::rules::secrets::{has_secrets, hide_json};
+use crate::peers::client::PROTOBUF;
 
 /// GET /v1/configuration.
 pub(super) async fn many(
@@ -146,7 +146,7 @@ impl Selection {
                 "rule" => {
                     let id =
                         RuleId::parse(value).ok_or_else(|| bad("rule", "this is not a rule id"))?;
-                    if selection.rules.len() >= crate::model::limits::PULL_RULES {
+                    if selection.rules.len() >= tradewind_model::limits::PULL_RULES {
                         return Err(bad("rule", "too many rules are named"));
                     }
                     selection.rules.push(id);

@@ -7,18 +7,19 @@ use axum::extract::{RawQuery, State};
 use axum::response::Response;
 use http::{Request, StatusCode};
 use serde_json::{Value, json};
+use tradewind_control::port::problem;
+use tradewind_model::ids::RuleId;
+use tradewind_model::latency::AddressLatency;
+use tradewind_model::relay_problem::{RelayProblem, RelayStatus};
+use tradewind_proxy::phases::explain;
+use tradewind_proxy::phases::explain::NodeState;
+use tradewind_proxy::phases::explain::described_request::described_request;
+use tradewind_proxy::phases::explain::json::explanation_json;
+use tradewind_proxy::phases::explain::targets::ExplainedTarget;
+use tradewind_routing::explain::Explained;
+use tradewind_rules::wire::combined_settings::Level;
 
 use super::state::PeerState;
-use crate::control_port::described_request::described_request;
-use crate::control_port::explanation::explanation_json;
-use crate::control_port::problem;
-use crate::model::ids::RuleId;
-use crate::model::latency::AddressLatency;
-use crate::model::relay_problem::{RelayProblem, RelayStatus};
-use crate::proxy::phases::explain::targets::ExplainedTarget;
-use crate::proxy::phases::explain::{self, NodeState};
-use crate::routing::explain::Explained;
-use crate::wire::rules::combined_settings::Level;
 
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201`.
 pub(super) async fn explain(
@@ -204,8 +205,9 @@ fn round(number: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::relay_problem::RelayName;
+
     use super::*;
-    use crate::model::relay_problem::RelayName;
 
     #[test]
     fn relays_disagree_if_the_check_fails_at_some_of_those_that_are_reachable() {

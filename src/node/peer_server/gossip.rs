@@ -8,14 +8,15 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use tokio::sync::oneshot;
+use tradewind_control::port::problem;
+use tradewind_control::wire::peer::json;
+use tradewind_control::wire::peer::json::ListedNeighbour;
+use tradewind_control::wire::stream::usage_proto;
+use tradewind_engine::times::TIMES;
 
 use super::super::message::Message;
 use super::state::PeerState;
-use crate::control_port::problem;
-use crate::engine::times::TIMES;
-use crate::node::peers::client::PROTOBUF;
-use crate::wire::peer::json::{self, ListedNeighbour};
-use crate::wire::stream::usage_proto;
+use crate::peers::client::PROTOBUF;
 
 /// POST configuration-update: a digest; the response says what each side lacks.
 pub(super) async fn update(State(server): State<Arc<PeerState>>, body: Bytes) -> Response {

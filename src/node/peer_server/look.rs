@@ -12,23 +12,23 @@ use serde_json::{Value, json};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
+use tradewind_control::port::{exposition, problem};
+use tradewind_control::wire::stream::traffic_proto;
+use tradewind_engine::port::{Event, Input};
+use tradewind_model::head::Position;
+use tradewind_model::moment::millis;
+use tradewind_model::readiness::NotReadyCause;
+use tradewind_model::release;
+use tradewind_model::release::VERSION;
+use tradewind_platform::telemetry::metric_text::{own_expiry, samples, value};
 
 use super::super::message::Message;
 use super::super::view::View;
 use super::event_stream::event_stream;
 use super::state::PeerState;
-use crate::control_port::exposition;
-use crate::control_port::problem;
-use crate::engine::port::{Event, Input};
-use crate::model::head::Position;
-use crate::model::moment::millis;
-use crate::model::readiness::NotReadyCause;
-use crate::model::release::{self, VERSION};
-use crate::node::peers::client::{PROTOBUF, SUMMARY_HEADER};
-use crate::node::reports::{cache_summary, readiness};
-use crate::node::traffic::limits;
-use crate::telemetry::metric_text::{own_expiry, samples, value};
-use crate::wire::stream::traffic_proto;
+use crate::peers::client::{PROTOBUF, SUMMARY_HEADER};
+use crate::reports::{cache_summary, readiness};
+use crate::traffic::limits;
 
 /// GET /v1/status: one row of the fleet table.
 pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
@@ -44,7 +44,7 @@ pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
         "node": server.node.as_str(),
         "region": server.region,
         "version": VERSION,
-        "commit": release::commit(),
+        "commit": release::commit_of(server.release),
         "cluster": head.map(|head| head.cluster.to_string()),
         "fingerprint": head.map(|head| head.fingerprint.to_string()),
         "accepted": position(status.accepted),
@@ -264,7 +264,8 @@ fn scrape(server: &PeerState) -> String {
 
 /// Writes who the node is, and how its process is.
 fn write_process(server: &PeerState, text: &mut String) {
-    let (node, region, commit) = (&server.node, &server.region, release::commit().unwrap_or(""));
+    let (node, region, commit) =
+        (&server.node, &server.region, release::commit_of(server.release).unwrap_or(""));
     let labels =
         format!("node=\"{node}\",region={region:?},version=\"{VERSION}\",commit=\"{commit}\"");
     samples("tradewind_node_info", "gauge", "Who the node is; always 1.", [(labels, 1)], text);
@@ -294,8 +295,11 @@ fn write_process(server: &PeerState, text: &mut String) {
 }
 
 /// GET /version.
-pub(super) async fn version() -> Response {
-    problem::json(StatusCode::OK, &json!({ "version": VERSION, "commit": release::commit() }))
+pub(super) async fn version(State(server): State<Arc<PeerState>>) -> Response {
+    problem::json(
+        StatusCode::OK,
+        &json!({ "version": VERSION, "commit": release::commit_of(server.release) }),
+    )
 }
 
 /// Rejected rules that the health page names.

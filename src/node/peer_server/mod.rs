@@ -30,22 +30,21 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, HeaderValue};
 use http::{Method, StatusCode, Uri};
+pub(crate) use look::{event_json, not_ready_cause};
+pub(crate) use state::{Bodies, PeerState};
+use state::{CONFIGURATION_BYTES, DIGEST_BYTES};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tradewind_control::port::access::{Access, head_of, refused};
+use tradewind_control::port::bodies::{BodyError, HeldBody};
+use tradewind_control::port::caller::{Caller, Port};
+use tradewind_control::port::connections::PortBounds;
+use tradewind_control::port::signature::ContentDigest;
+use tradewind_control::port::{connections, page, problem};
+use tradewind_control::wire::problem_document::ProblemDocument;
 
 use super::peers::bytes::Direction;
 use super::peers::client::{NODE_HEADER, REGION_HEADER};
-use crate::control_port::access::{Access, head_of, refused};
-use crate::control_port::bodies::{BodyError, HeldBody};
-use crate::control_port::caller::{Caller, Port};
-use crate::control_port::connections::{self, PortBounds};
-use crate::control_port::signature::ContentDigest;
-use crate::control_port::{page, problem};
-use crate::wire::problem_document::ProblemDocument;
-pub(crate) use look::{event_json, not_ready_cause};
-pub(crate) use state::{Bodies, PeerState};
-
-use state::{CONFIGURATION_BYTES, DIGEST_BYTES};
 
 fn router(server: Arc<PeerState>) -> Router {
     let shown = server.page.clone();

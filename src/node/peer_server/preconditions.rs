@@ -4,10 +4,9 @@
 //! write that the client wanted to prevent. On a read it is ignored; the response is complete then.
 
 use http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
-
-use crate::engine::port::Expected;
-use crate::model::ids::{NodeId, Version};
-use crate::model::rule_set::{Effective, Origin};
+use tradewind_engine::port::Expected;
+use tradewind_model::ids::{NodeId, Version};
+use tradewind_model::rule_set::{Effective, Origin};
 
 /// The tag of a rule's version: `"v7"`, or `"v8.fra2"` for an override.
 ///
@@ -175,11 +174,11 @@ const NOT_A_TAG: &str =
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use tradewind_model::ids::RuleId;
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::record::Body;
 
     use super::*;
-    use crate::model::ids::RuleId;
-    use crate::model::moment::WallTime;
-    use crate::model::record::Body;
 
     type Fields<'a> = &'a [(&'a str, &'a [u8])];
 

@@ -1,19 +1,19 @@
 //! What a node checks about protection and readiness when it writes rules itself, without an orchestrator.
 
 use bytes::Bytes;
+use tradewind_control::wire::rules::readiness::{NoHealthCheck, check_health_checks, ready_rule};
+use tradewind_control::wire::rules::scope::served_hosts;
+use tradewind_engine::port::{OverrideWrite, WriteRefused};
+use tradewind_engine::protection::auth_services::auth_service_warning;
+use tradewind_engine::protection::order::order_overrides;
+use tradewind_engine::protection::warnings::{Warning, removed_protection};
+use tradewind_model::ids::RuleId;
+use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
+use tradewind_model::rule_set::RuleSet;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_rules::wire::protection::{StoredRules, is_site, newest};
 
-use crate::engine::port::{OverrideWrite, WriteRefused};
-use crate::engine::protection::auth_services::auth_service_warning;
-use crate::engine::protection::order::order_overrides;
-use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
-use crate::engine::protection::warnings::{Warning, removed_protection};
-use crate::model::ids::RuleId;
-use crate::model::rule_set::RuleSet;
-use crate::node::blocking::run_blocking;
-use crate::proxy::routes::sites::Routes;
-use crate::wire::rules::protection::{StoredRules, is_site, newest};
-use crate::wire::rules::readiness::{NoHealthCheck, check_health_checks, ready_rule};
-use crate::wire::rules::scope::served_hosts;
+use crate::blocking::run_blocking;
 
 /// Fills in which overrides each write requires, and returns the warnings for the writer.
 pub(super) fn prepare_overrides(

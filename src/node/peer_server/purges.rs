@@ -17,20 +17,20 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use tradewind_control::port::caller::{Caller, Right};
+use tradewind_control::port::problem;
+use tradewind_control::port::purge_endpoint::read_request;
+use tradewind_control::wire::purges::batch_proto::{encode_update, parse_positions};
+use tradewind_control::wire::purges::request::PurgeRequest;
+use tradewind_control::wire::purges::response::{LISTED_PURGES, Purged, limit_warnings, list_json};
+use tradewind_engine::purges::issuer::Receipt;
+use tradewind_engine::purges::port::PurgeRefused;
+use tradewind_model::purge_batch::PurgeUpdate;
 
 use super::state::PeerState;
-use crate::control_port::caller::{Caller, Right};
-use crate::control_port::problem;
-use crate::control_port::purge_endpoint::read_request;
-use crate::engine::purges::issuer::Receipt;
-use crate::engine::purges::port::PurgeRefused;
-use crate::model::purge_batch::PurgeUpdate;
-use crate::node::message::Message;
-use crate::node::peers::client::PROTOBUF;
-use crate::node::peers::purge_progress::Search;
-use crate::wire::purges::batch_proto::{encode_update, parse_positions};
-use crate::wire::purges::request::PurgeRequest;
-use crate::wire::purges::response::{LISTED_PURGES, Purged, limit_warnings, list_json};
+use crate::message::Message;
+use crate::peers::client::PROTOBUF;
+use crate::peers::purge_progress::Search;
 
 /// How long the response waits until a purge has come back from the orchestrator to this node.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -2,15 +2,15 @@
 
 use axum::response::Response;
 use http::StatusCode;
+use tradewind_control::port::problem;
+use tradewind_control::wire::problem_document::ProblemDocument;
+use tradewind_engine::port::WriteRefused;
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::limits;
+use tradewind_model::readiness::{DRAIN_PREFIX, is_drain_rule_id};
+use tradewind_rules::wire::by_id::ReadError;
 
 use super::super::subscriber::writes::{Refusal, RefusalKind};
-use crate::control_port::problem;
-use crate::engine::port::WriteRefused;
-use crate::model::ids::{NodeId, RuleId, Version};
-use crate::model::limits;
-use crate::model::readiness::{DRAIN_PREFIX, is_drain_rule_id};
-use crate::wire::problem_document::ProblemDocument;
-use crate::wire::rules::by_id::ReadError;
 
 /// Why a body was not read as rules.
 pub(super) fn unreadable(error: &ReadError) -> Box<ProblemDocument> {

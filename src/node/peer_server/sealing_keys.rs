@@ -7,9 +7,9 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::Value;
+use tradewind_control::port::problem;
 
 use super::state::PeerState;
-use crate::control_port::problem;
 
 /// GET sealing-keys.
 pub(super) async fn all(State(server): State<Arc<PeerState>>, request: Request) -> Response {

@@ -13,22 +13,20 @@ use axum::extract::{RawQuery, Request, State};
 use axum::response::Response;
 use http::StatusCode;
 use http::header::AUTHORIZATION;
+use tradewind_control::port::connections::Addresses;
+use tradewind_control::port::problem;
+use tradewind_control::wire::problem_document::ProblemDocument;
+use tradewind_model::exchange::PullFrame;
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits;
+use tradewind_model::overrides::OverrideSet;
+use tradewind_platform::identity::grant::BadToken;
+use tradewind_platform::identity::group_token::{GroupRefusal, GroupToken};
 
 use super::configuration::{frames, parse_position, since_frames};
 use super::sealing_keys;
 use super::state::PeerState;
-use crate::control_port::connections::Addresses;
-use crate::control_port::problem;
-use crate::identity::grant::BadToken;
-use crate::identity::group_token::{GroupRefusal, GroupToken};
-use crate::model::exchange::PullFrame;
-use crate::model::ids::RuleId;
-use crate::model::limits;
-use crate::model::overrides::OverrideSet;
-use crate::node::peers::seed_client::{
-    NO_SEED, SeedStatus, TOKEN_REFUSED, TOKEN_REVOKED, TOKEN_UNKNOWN,
-};
-use crate::wire::problem_document::ProblemDocument;
+use crate::peers::seed_client::{NO_SEED, SeedStatus, TOKEN_REFUSED, TOKEN_REVOKED, TOKEN_UNKNOWN};
 
 /// What the paths of these endpoints begin with.
 pub(super) const PREFIX: &str = "/v1/seed/";

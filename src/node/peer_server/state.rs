@@ -7,6 +7,19 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{Semaphore, broadcast, mpsc, watch};
+use tradewind_control::port::access::Access;
+use tradewind_control::port::bodies::BodyMemory;
+use tradewind_model::head::Position;
+use tradewind_model::ids::NodeId;
+use tradewind_platform::identity::tls::ControlTls;
+use tradewind_platform::telemetry::access_log::AccessLog;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_proxy::applied_purges::PurgeProgress;
+use tradewind_proxy::cache::store::CacheStore;
+use tradewind_proxy::routes::auth_sources::AuthSources;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_proxy::routes::table::RoutesState;
 
 use super::super::activation::Activator;
 use super::super::blocking::run_blocking;
@@ -15,33 +28,21 @@ use super::super::message::Message;
 use super::super::subscriber::writes::Orchestrators;
 use super::super::view::View;
 use super::answers;
-use crate::control_port::access::Access;
-use crate::control_port::bodies::BodyMemory;
-use crate::identity::tls::ControlTls;
-use crate::model::head::Position;
-use crate::model::ids::NodeId;
-use crate::node::certificates::fleet::SealingKeys;
-use crate::node::joined::Joined;
-use crate::node::net::address_policy::PeerPolicy;
-use crate::node::peers::client::PeerClient;
-use crate::node::peers::names::Unresolved;
-use crate::node::reports::dashboard::FleetPage;
-use crate::node::reports::metrics::NodeMetrics;
-use crate::node::reports::relay_problems::RelayAccess;
-use crate::node::traffic::options::TrafficOptions;
-use crate::node::traffic::relays::FleetRelays;
-use crate::node::traffic::shared_limits::SharedLimits;
-use crate::proxy::applied_purges::PurgeProgress;
-use crate::proxy::cache::store::CacheStore;
-use crate::proxy::routes::auth_sources::AuthSources;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::routes::table::RoutesState;
-use crate::telemetry::access_log::AccessLog;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::request_metrics::RequestMetrics;
+use crate::certificates::fleet::SealingKeys;
+use crate::joined::Joined;
+use crate::net::address_policy::PeerPolicy;
+use crate::peers::client::PeerClient;
+use crate::peers::names::Unresolved;
+use crate::reports::dashboard::FleetPage;
+use crate::reports::metrics::NodeMetrics;
+use crate::reports::relay_problems::RelayAccess;
+use crate::traffic::options::TrafficOptions;
+use crate::traffic::relays::FleetRelays;
+use crate::traffic::shared_limits::SharedLimits;
 
 /// What all handlers share.
 pub(crate) struct PeerState {
+    pub(crate) release: &'static str,
     pub(crate) node: NodeId,
     pub(crate) region: String,
     pub(crate) view: Arc<ArcSwap<View>>,

@@ -9,12 +9,12 @@ use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use tradewind_control::port::problem;
+use tradewind_model::network::Network;
+use tradewind_platform::telemetry::access_log::AccessLog;
+use tradewind_platform::telemetry::tap::TapFilter;
 
 use super::event_stream::event_stream;
-use crate::control_port::problem;
-use crate::model::network::Network;
-use crate::telemetry::access_log::AccessLog;
-use crate::telemetry::tap::TapFilter;
 
 /// `?rule=shop&host=shop.example&client=10.0.0.0/8&status=5xx&rate=20`: lines of the access log, at
 /// most so many a second, and `{"skipped":7}` for the others.

@@ -8,11 +8,11 @@ use rand::seq::IndexedRandom;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tradewind_model::rate_limit::REPORT_DELAY_MAX;
 
 use super::client::PeerClient;
-use crate::model::rate_limit::REPORT_DELAY_MAX;
-use crate::node::blocking::run_blocking;
-use crate::node::traffic::shared_limits::SharedLimits;
+use crate::blocking::run_blocking;
+use crate::traffic::shared_limits::SharedLimits;
 
 /// Copies the levels of shared limits from neighbours: as soon as a new process has neighbours, and again
 /// when it may have missed reports because it had no orchestrator. That includes the seconds before it

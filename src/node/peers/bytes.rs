@@ -2,13 +2,13 @@
 //! people and programs to the peer port count as well.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::BodyExt;
-
-use crate::telemetry::metric_text;
+use tradewind_platform::telemetry::metric_text;
 
 /// The counters, shared by the client for peers and the peer port.
 #[derive(Clone, Debug, Default)]

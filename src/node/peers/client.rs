@@ -11,33 +11,34 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
+use tradewind_control::port::own_address::OwnAddress;
+use tradewind_control::port::signature::{Credentials, Signer};
+use tradewind_control::wire::peer::json;
+use tradewind_control::wire::peer::pull::PullDecoder;
+use tradewind_control::wire::purges::batch_proto::{
+    MAX_UPDATE_BYTES, decode_update, positions_text,
+};
+use tradewind_control::wire::stream::{traffic_proto, usage_proto};
+use tradewind_engine::port::{PullWhat, Pulled};
+use tradewind_engine::times::TIMES;
+use tradewind_model::digest::{Digest, DigestReply};
+use tradewind_model::exchange::PullFrame;
+use tradewind_model::follow::RelayNode;
+use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
+use tradewind_model::latency::LatencyInfoRow;
+use tradewind_model::peer::PeerCard;
+use tradewind_model::purge::PurgePositions;
+use tradewind_model::purge_batch::PurgeUpdate;
+use tradewind_model::rate_limit::{BucketLevel, UsageReport};
+use tradewind_model::record;
+use tradewind_model::traffic::TrafficSummary;
+use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
+use tradewind_platform::identity::sealing::SealingKey;
+use tradewind_proto::error::WireError;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bytes::{Direction, PeerBytes};
-use crate::control_port::own_address::OwnAddress;
-use crate::control_port::signature::{Credentials, Signer};
-use crate::engine::port::{PullWhat, Pulled};
-use crate::engine::times::TIMES;
-use crate::http_client::client::{HttpClient, HttpError, Options};
-use crate::identity::sealing::SealingKey;
-use crate::model::digest::{Digest, DigestReply};
-use crate::model::exchange::PullFrame;
-use crate::model::follow::RelayNode;
-use crate::model::ids::{NodeId, PeerAddr, RuleId, Version};
-use crate::model::latency::LatencyInfoRow;
-use crate::model::peer::PeerCard;
-use crate::model::purge::PurgePositions;
-use crate::model::purge_batch::PurgeUpdate;
-use crate::model::rate_limit::{BucketLevel, UsageReport};
-use crate::model::record;
-use crate::model::traffic::TrafficSummary;
-use crate::node::net::connect::Connector;
-use crate::wire::error::WireError;
-use crate::wire::peer::json;
-use crate::wire::peer::pull::PullDecoder;
-use crate::wire::purges::batch_proto::{MAX_UPDATE_BYTES, decode_update, positions_text};
-use crate::wire::rules::document::rule_data_from_json;
-use crate::wire::stream::traffic_proto;
-use crate::wire::stream::usage_proto;
+use crate::net::connect::Connector;
 
 /// Media type of pulled bodies.
 pub(crate) const PROTOBUF: &str = "application/x-protobuf";
@@ -144,7 +145,7 @@ impl PeerClient {
         let path = format!("/v1/configuration/{id}");
         let response = self.send(Method::GET, from, &path, JSON, Bytes::new()).await?;
         let status = response.status();
-        let bytes = gather(response, crate::model::limits::RULE_BYTES * 2).await?;
+        let bytes = gather(response, tradewind_model::limits::RULE_BYTES * 2).await?;
         let json: serde_json::Value =
             serde_json::from_slice(&bytes).map_err(|_| PeerError::Unreadable("rule"))?;
         let Some(version) = json["version"].as_u64().and_then(Version::new) else {

@@ -15,12 +15,12 @@ use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tradewind_engine::port::Input;
+use tradewind_model::ids::PeerAddr;
+use tradewind_platform::dns;
 
-use crate::dns;
-use crate::engine::port::Input;
-use crate::model::ids::PeerAddr;
-use crate::node::message::Message;
-use crate::node::net::address_policy::PeerPolicy;
+use crate::message::Message;
+use crate::net::address_policy::PeerPolicy;
 
 /// Failed lookups: the reason by URL.
 pub(crate) type Unresolved = Arc<ArcSwap<BTreeMap<String, String>>>;
@@ -198,8 +198,9 @@ const PER_NAME: usize = 8;
 mod tests {
     use std::sync::Mutex;
 
+    use tradewind_control::port::own_address::OwnAddress;
+
     use super::*;
-    use crate::control_port::own_address::OwnAddress;
 
     type Zone = Arc<Mutex<BTreeMap<String, Vec<&'static str>>>>;
 

@@ -8,9 +8,9 @@ use rand::seq::IndexedRandom;
 use tokio::sync::watch;
 
 use super::client::PeerClient;
-use crate::node::net::address_policy::PeerPolicy;
-use crate::node::traffic::parents::FleetParents;
-use crate::node::view::View;
+use crate::net::address_policy::PeerPolicy;
+use crate::traffic::parents::FleetParents;
+use crate::view::View;
 
 /// Asks one neighbour at a time, at growing intervals, until the node has a list or ends.
 pub(crate) async fn run(

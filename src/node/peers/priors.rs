@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
+use tradewind_model::head::Position;
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::latency::LatencyInfoRow;
+use tradewind_model::rule::TargetAddress;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::routes::table::RoutesState;
+use tradewind_routing::prior::{PeerReport, Prior, triangulate};
 
 use super::client::PeerClient;
-use crate::model::head::Position;
-use crate::model::ids::PeerAddr;
-use crate::model::latency::LatencyInfoRow;
-use crate::model::rule::TargetAddress;
-use crate::node::view::View;
-use crate::proxy::routes::table::RoutesState;
-use crate::routing::prior::{PeerReport, Prior, triangulate};
-use crate::telemetry::clock::Clock;
+use crate::view::View;
 
 /// Imports estimates until the node ends; `active` signals changes of the active rules.
 pub(crate) async fn run(

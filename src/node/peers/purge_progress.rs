@@ -9,14 +9,14 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
+use tradewind_engine::purges::issuer::Receipt;
+use tradewind_engine::purges::progress::Progress;
+use tradewind_model::ids::{NodeId, PeerAddr};
+use tradewind_model::peer::PeerCard;
+use tradewind_model::purge::PurgePositions;
 
 use super::client::{PeerClient, PeerError};
-use crate::engine::purges::issuer::Receipt;
-use crate::engine::purges::progress::Progress;
-use crate::model::ids::{NodeId, PeerAddr};
-use crate::model::peer::PeerCard;
-use crate::model::purge::PurgePositions;
-use crate::node::net::address_policy::PeerPolicy;
+use crate::net::address_policy::PeerPolicy;
 
 /// Nodes that are asked at the same time.
 const MAX_CONCURRENT_VISITS: usize = 64;

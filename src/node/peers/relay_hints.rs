@@ -11,13 +11,13 @@ use rand::seq::SliceRandom;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tradewind_model::follow::RelayNode;
+use tradewind_model::ids::PeerAddr;
 
 use super::client::PeerClient;
-use crate::model::follow::RelayNode;
-use crate::model::ids::PeerAddr;
-use crate::node::net::address_policy::PeerPolicy;
-use crate::node::traffic::relays::FleetRelays;
-use crate::node::view::View;
+use crate::net::address_policy::PeerPolicy;
+use crate::traffic::relays::FleetRelays;
+use crate::view::View;
 
 /// Asks until the node ends: as soon as there is a neighbour, and then at growing intervals.
 pub(crate) async fn run(
@@ -91,9 +91,10 @@ const MAX_INTERVAL: Duration = Duration::from_secs(60);
 mod tests {
     use std::net::SocketAddr;
 
+    use tradewind_control::port::own_address::OwnAddress;
+    use tradewind_model::ids::NodeId;
+
     use super::*;
-    use crate::control_port::own_address::OwnAddress;
-    use crate::model::ids::NodeId;
 
     #[test]
     fn a_hint_needs_an_address_that_a_node_can_have() {

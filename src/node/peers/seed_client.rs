@@ -11,19 +11,19 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{Request, Response};
 use serde::{Deserialize, Serialize};
+use tradewind_engine::port::Pulled;
+use tradewind_engine::times::TIMES;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{Epoch, PeerAddr, Revision};
+use tradewind_model::limits;
+use tradewind_model::overrides::Override;
+use tradewind_platform::http_client::client::{HttpClient, Options};
+use tradewind_platform::identity::sealing::SealingKey;
+use tradewind_platform::identity::stream::OTHER_CLUSTER;
+use tradewind_platform::identity::tls::{ControlTls, Peer};
 
 use super::client::{PeerError, gather, read_pulled, read_sealing_keys};
-use crate::engine::port::Pulled;
-use crate::engine::times::TIMES;
-use crate::http_client::client::{HttpClient, Options};
-use crate::identity::sealing::SealingKey;
-use crate::identity::stream::OTHER_CLUSTER;
-use crate::identity::tls::{ControlTls, Peer};
-use crate::model::head::Position;
-use crate::model::ids::{Epoch, PeerAddr, Revision};
-use crate::model::limits;
-use crate::model::overrides::Override;
-use crate::node::net::connect::Connector;
+use crate::net::connect::Connector;
 
 /// The code of the problem with which a seed refuses a revoked token.
 pub(crate) const TOKEN_REVOKED: &str = "token_revoked";

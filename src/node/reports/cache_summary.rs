@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::model::cache_traffic::{CacheSize, CacheSummary, RuleCacheTraffic};
-use crate::model::traffic::Requests;
-use crate::proxy::cache::store::Statistics;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::telemetry::metric_text;
+use tradewind_model::cache_traffic::{CacheSize, CacheSummary, RuleCacheTraffic};
+use tradewind_model::traffic::Requests;
+use tradewind_platform::telemetry::metric_text;
+use tradewind_proxy::cache::store::Statistics;
+use tradewind_proxy::routes::active::ActiveRoute;
 
 /// Rules in a summary; fewer fit into a message.
 const RULES_MAX: usize = 64;

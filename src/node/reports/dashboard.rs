@@ -15,39 +15,39 @@ use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::watch;
 use tonic::transport::Channel;
+use tradewind_control::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
+use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
+use tradewind_control::wire::readiness_document::add_readiness;
+use tradewind_engine::auth_problems::auth_problems;
+use tradewind_engine::fleet_traffic::FleetTraffic;
+use tradewind_engine::node_state::{Severity, correct};
+use tradewind_engine::overview::{Overview, Rules};
+use tradewind_engine::problems::Problem;
+use tradewind_engine::readiness::{drain_notices, not_ready_problems};
+use tradewind_engine::refusal_problems::{Versions, refusal_problems};
+use tradewind_engine::refused_clients::refused_clients;
+use tradewind_engine::relay_problems::relay_problems;
+use tradewind_engine::traffic_problems::traffic_problems;
+use tradewind_model::follow::FeedState;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision};
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::traffic::TrafficSummary;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::routes::sites::Routes;
 
-use crate::engine::auth_problems::auth_problems;
-use crate::engine::fleet_traffic::FleetTraffic;
-use crate::engine::node_state::{Severity, correct};
-use crate::engine::overview::{Overview, Rules};
-use crate::engine::problems::Problem;
-use crate::engine::readiness::{drain_notices, not_ready_problems};
-use crate::engine::refusal_problems::{Versions, refusal_problems};
-use crate::engine::refused_clients::refused_clients;
-use crate::engine::relay_problems::relay_problems;
-use crate::engine::traffic_problems::traffic_problems;
-use crate::model::follow::FeedState;
-use crate::model::head::Position;
-use crate::model::ids::{Epoch, NodeId, PeerAddr, Revision};
-use crate::model::moment::Moment;
-use crate::model::release::RELEASE;
-use crate::model::rule::RULE_FORMAT;
-use crate::model::traffic::TrafficSummary;
-use crate::node::options::NodeOptions;
-use crate::node::peers::client::{PeerClient, PeerError};
-use crate::node::reports::readers::Readers;
-use crate::node::reports::readiness::drained_regions;
-use crate::node::reports::site_summary::LastSiteSummary;
-use crate::node::subscriber::writes::Orchestrators;
-use crate::node::view::View;
-use crate::proxy::routes::sites::Routes;
-use crate::telemetry::clock::Clock;
-use crate::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
-use crate::wire::purges::response::{DASHBOARD_PURGES, list_json};
-use crate::wire::readiness_document::add_readiness;
+use crate::options::NodeOptions;
+use crate::peers::client::{PeerClient, PeerError};
+use crate::reports::readers::Readers;
+use crate::reports::readiness::drained_regions;
+use crate::reports::site_summary::LastSiteSummary;
+use crate::subscriber::writes::Orchestrators;
+use crate::view::View;
 
 /// The state behind the dashboard.
 pub(crate) struct FleetPage {
+    release: &'static str,
     node: NodeId,
     region: String,
     /// The address on which this node is a relay.
@@ -93,6 +93,7 @@ impl FleetPage {
         let listens = options.traffic.listen_relay.first().copied();
         let relay_address = options.traffic.relay_advertise.or(listens);
         Arc::new(FleetPage {
+            release: options.release,
             node,
             region,
             relay_address,
@@ -143,7 +144,7 @@ impl FleetPage {
             }
         }
         document["source"] = serde_json::json!({
-            "kind": "node", "name": self.node.as_str(), "programVersion": RELEASE,
+            "kind": "node", "name": self.node.as_str(), "programVersion": self.release,
         });
         if let Some(url) = &state.orchestrator {
             document["source"]["orchestrator"] = url.as_str().into();
@@ -188,6 +189,7 @@ impl FleetPage {
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };
         let mut document = fleet_document(FleetFacts {
             source: ("node", self.node.as_str()),
+            release: self.release,
             cluster: head.map(|head| head.cluster.to_string()).unwrap_or_default(),
             position: view.status.active.unwrap_or(nowhere),
             now,
@@ -228,7 +230,7 @@ impl FleetPage {
             state: own_state(view),
             draining: view.status.draining,
             revision: view.status.active.map(|active| active.revision.0),
-            program_version: RELEASE.to_owned(),
+            program_version: self.release.to_owned(),
             relay_address: self.relay_address,
             ..row(&self.node, &self.region, "this node")
         };

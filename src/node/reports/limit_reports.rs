@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::node::message::Message;
-use crate::node::peers::client::PeerClient;
-use crate::node::traffic::shared_limits::SharedLimits;
+use crate::message::Message;
+use crate::peers::client::PeerClient;
+use crate::traffic::shared_limits::SharedLimits;
 
 /// Reports until the node ends.
 pub(crate) async fn run(

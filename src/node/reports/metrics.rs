@@ -6,17 +6,19 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::engine::config::Status;
-use crate::engine::port::Event;
-use crate::model::follow::{FeedState, Path};
-use crate::model::head::Position;
-use crate::model::latency::LatencyInfoRow;
-use crate::model::moment::{Moment, WallTime};
-use crate::node::activation::Activator;
-use crate::node::peers::bytes::PeerBytes;
-use crate::node::view::View;
-use crate::telemetry::histogram::{self, FROM_A_MILLISECOND, Histogram};
-use crate::telemetry::metric_text::{samples, value};
+use tradewind_engine::config::Status;
+use tradewind_engine::port::Event;
+use tradewind_model::follow::{FeedState, Path};
+use tradewind_model::head::Position;
+use tradewind_model::latency::LatencyInfoRow;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_platform::telemetry::histogram;
+use tradewind_platform::telemetry::histogram::{FROM_A_MILLISECOND, Histogram};
+use tradewind_platform::telemetry::metric_text::{samples, value};
+
+use crate::activation::Activator;
+use crate::peers::bytes::PeerBytes;
+use crate::view::View;
 
 /// Counters and histograms of the control side.
 #[derive(Debug)]

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::identity::tls::ControlTls;
-use crate::model::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
-use crate::model::moment::{Moment, WallTime};
-use crate::tls::store::Certificates;
+use tradewind_model::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_platform::identity::tls::ControlTls;
+use tradewind_platform::tls::store::Certificates;
 
 /// Where they are, and what the last look at them has found.
 pub(crate) struct OwnCertificates {

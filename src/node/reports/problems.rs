@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 /// The current problems, and what was logged.
 pub(crate) struct Problems {

@@ -7,8 +7,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 /// Connects the threads that serve the document with the task that updates it.
 #[derive(Default)]

@@ -1,10 +1,10 @@
 //! The answers of `ready` rules and the drained regions, for the metrics and the dashboard.
 
-use crate::engine::readiness::DrainedRegion;
-use crate::model::rule::Action;
-use crate::model::rule_set::RuleSet;
-use crate::proxy::routes::sites::Routes;
-use crate::telemetry::metric_text::samples;
+use tradewind_engine::readiness::DrainedRegion;
+use tradewind_model::rule::Action;
+use tradewind_model::rule_set::RuleSet;
+use tradewind_platform::telemetry::metric_text::samples;
+use tradewind_proxy::routes::sites::Routes;
 
 /// The most `ready` rules with a series of their own.
 const MAX_SERIES: usize = 100;

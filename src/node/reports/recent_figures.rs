@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
-use crate::model::traffic::Figures;
-use crate::node::activation::Staged;
-use crate::node::blocking::run_blocking;
-use crate::proxy::routes::sites::Routes;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::traffic::Figures;
+use tradewind_proxy::routes::active::RouteTraffic;
+use tradewind_proxy::routes::sites::Routes;
+
+use crate::activation::Staged;
+use crate::blocking::run_blocking;
 
 /// The readings.
 #[derive(Default)]
@@ -119,9 +121,10 @@ const MANY: usize = 25_000;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::latencies::Latencies;
+    use tradewind_model::traffic::Requests;
+
     use super::*;
-    use crate::model::latencies::Latencies;
-    use crate::model::traffic::Requests;
 
     #[test]
     fn a_reading_is_what_the_counters_were() {

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
-use crate::model::refusal::{
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::refusal::{
     RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests, StatusClasses,
 };
-use crate::model::traffic::Requests;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::telemetry::request_metrics::RequestMetrics;
+use tradewind_model::traffic::Requests;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_proxy::routes::active::ActiveRoute;
 
 /// For this long after a refusal, a rule is listed whenever it has requests. Otherwise the
 /// orchestrator would see the refusals of a quiet rule, but not the requests that it serves.

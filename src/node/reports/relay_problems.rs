@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use crate::identity::tls::ControlTls;
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
-use crate::model::relay_problem::{RelayFault, RelayName, RelayProblem, RelayStatus};
-use crate::node::traffic::relays::FleetRelays;
-use crate::proxy::routes::active::TargetState;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::upstream::relays::Relay;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::relay_problem::{RelayFault, RelayName, RelayProblem, RelayStatus};
+use tradewind_platform::identity::tls::ControlTls;
+use tradewind_proxy::routes::active::TargetState;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_proxy::upstream::relays::Relay;
+
+use crate::traffic::relays::FleetRelays;
 
 /// What decides whether this node can use the relays of other regions.
 pub(crate) struct RelayAccess {

@@ -9,20 +9,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tradewind_engine::protection::host_index::HostIndex;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::outline::{Outline, OutlineReader};
+use tradewind_model::record::Record;
+use tradewind_model::rule::{HostPattern, Rule};
+use tradewind_model::traffic::{Figures, RolloutFigures};
+use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_rules::wire::protection::{StoredRules, is_site};
+use tradewind_rules::wire::rollout_proto::{StagedData, decode};
+
 use super::recent_figures::RecentFigures;
-use crate::engine::protection::host_index::HostIndex;
-use crate::engine::protection::outline::{Outline, OutlineReader};
-use crate::model::head::Position;
-use crate::model::ids::{RuleId, Version};
-use crate::model::ledger::Ledger;
-use crate::model::record::Record;
-use crate::model::rule::{HostPattern, Rule};
-use crate::model::traffic::{Figures, RolloutFigures};
-use crate::node::activation::Staged;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::routes::sites::Routes;
-use crate::wire::rules::protection::{StoredRules, is_site};
-use crate::wire::rules::rollout_proto::{StagedData, decode};
+use crate::activation::Staged;
 
 /// The sites that are being rolled out.
 #[derive(Default)]

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use crate::engine::protection::scope::Scope;
-use crate::model::rule::Action;
-use crate::proxy::routes::sites::Routes;
-use crate::wire::fleet_protection::SiteSummary;
+use tradewind_control::wire::fleet_protection::SiteSummary;
+use tradewind_engine::protection::scope::Scope;
+use tradewind_model::rule::Action;
+use tradewind_proxy::routes::sites::Routes;
 
 /// The summary of the routing table that was asked about last.
 #[derive(Default)]

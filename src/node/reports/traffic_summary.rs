@@ -9,6 +9,21 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
+use tradewind_model::ids::RuleId;
+use tradewind_model::latencies::Latencies;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::TargetAddress;
+use tradewind_model::traffic::{
+    Attempts, Requests, RolloutFigures, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+};
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_proxy::cache::store::CacheStore;
+use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
+use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
+use tradewind_proxy::routes::auth_sources::AuthSources;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_routing::cell::Standing;
 
 use super::cache_summary;
 use super::dashboard::FleetPage;
@@ -17,24 +32,9 @@ use super::recent_figures::RecentFigures;
 use super::refusal_summary::RefusalSummarizer;
 use super::relay_problems::RelayProblems;
 use super::site_figures::SiteFigures;
-use crate::model::ids::RuleId;
-use crate::model::latencies::Latencies;
-use crate::model::moment::Moment;
-use crate::model::rule::TargetAddress;
-use crate::model::traffic::{
-    Attempts, Requests, RolloutFigures, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
-};
-use crate::node::activation::Activator;
-use crate::node::message::Message;
-use crate::node::view::View;
-use crate::proxy::cache::store::CacheStore;
-use crate::proxy::phases::rate_limit::limiter::RateLimiter;
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
-use crate::proxy::routes::auth_sources::AuthSources;
-use crate::proxy::routes::sites::Routes;
-use crate::routing::cell::Standing;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::request_metrics::RequestMetrics;
+use crate::activation::Activator;
+use crate::message::Message;
+use crate::view::View;
 
 /// The parts of a node that summaries are made from.
 pub(crate) struct SummarySources {

@@ -4,8 +4,7 @@ use std::error::Error;
 use std::io;
 
 use tonic::{Code, Status};
-
-use crate::identity::grant::REVOKED_CERTIFICATE;
+use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 
 /// Why a follow stream could not be opened, or ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +93,7 @@ impl FollowFailure {
 }
 
 /// Whether the server speaks another protocol: HTTP without gRPC, or no HTTP/2.
-pub(crate) fn is_not_grpc(status: &Status) -> bool {
+pub fn is_not_grpc(status: &Status) -> bool {
     let message = status.message();
     let is_broken = |error: &h2::Error| error.is_library() && error.is_go_away();
     status.code() == Code::Unimplemented
@@ -109,7 +108,7 @@ fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn
 }
 
 /// What to do about it.
-pub(crate) const NOT_GRPC: &str = "the server does not answer gRPC: --orchestrator needs the orchestrator's \
+pub const NOT_GRPC: &str = "the server does not answer gRPC: --orchestrator needs the orchestrator's \
                         gRPC port (7400 by default), not its HTTP port, and no TLS";
 /// How tonic describes a response without a gRPC status, and one whose body is not gRPC.
 const NO_GRPC_STATUS: &str = "grpc-status header missing";

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
+use tradewind_platform::http_client::client::root_cause;
+use tradewind_platform::identity::stream::OTHER_CLUSTER;
+use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
+use tradewind_proto::v1::{JoinRequest, RenewRequest};
 
 use super::failure::{NOT_GRPC, is_not_grpc};
-use crate::http_client::client::root_cause;
-use crate::identity::stream::OTHER_CLUSTER;
-use crate::node::net::connect::Connector;
-use crate::wire::proto::identity_service_client::IdentityServiceClient;
-use crate::wire::proto::{JoinRequest, RenewRequest};
+use crate::net::connect::Connector;
 
 /// For a call that may be repeated at another orchestrator.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);

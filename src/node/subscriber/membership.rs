@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::watch;
-
-use crate::engine::times::TIMES;
+use tradewind_engine::times::TIMES;
 
 /// What is known about each orchestrator, by URL.
 #[derive(Clone)]

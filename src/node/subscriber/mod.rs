@@ -3,21 +3,30 @@
 //! One task per stream: it opens the stream, sends the hello, and turns messages into inputs of the
 //! engine, which decides when to open a stream and to which orchestrator.
 
-pub(crate) mod failure;
+pub mod failure;
 pub(super) mod joining;
 mod membership;
 pub(crate) mod writes;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use failure::FollowFailure;
+use membership::{OrchestratorUrl, Progress};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Endpoint;
 use tonic::{Code, Status, Streaming};
+use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use tradewind_engine::port::{Input, StreamMessage, Ticket};
+use tradewind_engine::times::TIMES;
+use tradewind_model::exchange::{FromNode, FromOrchestrator};
+use tradewind_proto::v1::follow_service_client::FollowServiceClient;
+use tradewind_proto::v1::{FollowRequest, FollowResponse};
 
 use super::net::address_policy::PeerPolicy;
 use super::net::announced_address::AnnouncedAddress;
@@ -25,14 +34,6 @@ use super::net::connect::Connector;
 use super::net::observed::Seen;
 use super::traffic::relays::FleetRelays;
 use super::traffic::shared_limits::{SharedLimits, StreamLimits};
-use crate::engine::port::{Input, StreamMessage, Ticket};
-use crate::engine::times::TIMES;
-use crate::model::exchange::{FromNode, FromOrchestrator};
-use crate::wire::proto::follow_service_client::FollowServiceClient;
-use crate::wire::proto::{FollowRequest, FollowResponse};
-use crate::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
-use failure::FollowFailure;
-use membership::{OrchestratorUrl, Progress};
 
 /// Runs one stream until it ends; returns why. Sends what the orchestrator says to `inputs`.
 pub(crate) async fn run(

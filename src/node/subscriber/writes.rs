@@ -17,22 +17,24 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
+use tradewind_control::wire::commit_note::add_note;
+use tradewind_control::wire::peer::write_proto::{
+    ForwardedResult, ForwardedWrite, apply_request, read_apply,
+};
+use tradewind_control::wire::purges::request::PurgeRequest;
+use tradewind_control::wire::purges::response::Purged;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::WriteId;
+use tradewind_platform::identity::sealing::SealingKey;
+use tradewind_proto::v1::certificate_service_client::CertificateServiceClient;
+use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
+use tradewind_proto::v1::purge_service_client::PurgeServiceClient;
+use tradewind_proto::v1::rule_service_client::RuleServiceClient;
+use tradewind_proto::v1::{GetFleetRequest, GetSealingKeysRequest, RequestCertificateRequest};
 
 use super::failure::FollowFailure;
 use super::membership::{Membership, OrchestratorUrl};
-use crate::identity::sealing::SealingKey;
-use crate::model::commit_note::CommitNote;
-use crate::model::ids::WriteId;
-use crate::node::net::connect::Connector;
-use crate::wire::commit_note::add_note;
-use crate::wire::peer::write_proto::{ForwardedResult, ForwardedWrite, apply_request, read_apply};
-use crate::wire::proto::certificate_service_client::CertificateServiceClient;
-use crate::wire::proto::fleet_service_client::FleetServiceClient;
-use crate::wire::proto::purge_service_client::PurgeServiceClient;
-use crate::wire::proto::rule_service_client::RuleServiceClient;
-use crate::wire::proto::{GetFleetRequest, GetSealingKeysRequest, RequestCertificateRequest};
-use crate::wire::purges::request::PurgeRequest;
-use crate::wire::purges::response::Purged;
+use crate::net::connect::Connector;
 
 /// The orchestrators that the node knows: configured ones, and those that one of them named.
 #[derive(Clone)]

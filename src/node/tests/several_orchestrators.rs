@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -17,18 +18,18 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
+use tradewind_control::wire::stream::follow_proto::follow_responses;
+use tradewind_engine::config::Pace;
+use tradewind_model::exchange::FromOrchestrator;
+use tradewind_model::follow::Welcome;
+use tradewind_model::head::Beacon;
+use tradewind_model::ids::NodeId;
+use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::Ledger;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::follow_service_server::{FollowService, FollowServiceServer};
 
-use crate::engine::config::Pace;
-use crate::model::exchange::FromOrchestrator;
-use crate::model::follow::Welcome;
-use crate::model::head::Beacon;
-use crate::model::ids::NodeId;
-use crate::model::key::PrivateKey;
-use crate::model::ledger::Ledger;
-use crate::node::{Node, NodeOptions, PeerAuth, TrafficOptions};
-use crate::wire::proto;
-use crate::wire::proto::follow_service_server::{FollowService, FollowServiceServer};
-use crate::wire::stream::follow_proto::follow_responses;
+use crate::{Node, NodeOptions, PeerAuth, TrafficOptions};
 
 /// What the orchestrators of the cluster share.
 #[derive(Clone)]
@@ -138,6 +139,7 @@ impl FollowService for Small {
 fn options(data: &Path, first: SocketAddr) -> NodeOptions {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     NodeOptions {
+        release: "0.2.0",
         id: NodeId::parse("a").unwrap(),
         region: String::new(),
         labels: BTreeMap::new(),

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 /// Percent of the limit above which the cache shrinks.
 const SHRINK: u64 = 80;

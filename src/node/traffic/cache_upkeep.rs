@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::cache::store::CacheStore;
 
 use super::cache_pressure::CachePressure;
 use super::limits::resident;
-use crate::proxy::cache::store::CacheStore;
-use crate::telemetry::clock::Clock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest pause between sweeps. Purged entries are unusable at once, so a sweep only frees memory.

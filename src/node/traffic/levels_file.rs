@@ -3,15 +3,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
-
-use crate::proxy::phases::rate_limit::limiter::RateLimiter;
-use crate::storage::private_file;
-use crate::telemetry::clock::Clock;
-use crate::wire::stream::usage_proto;
+use tradewind_control::wire::stream::usage_proto;
+use tradewind_platform::storage::private_file;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
 
 /// The file with the levels of a node's buckets.
 pub(crate) struct LevelsFile {
@@ -101,9 +101,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::rate_limit::{BucketId, BucketLevel, RateLimit};
+
     use super::*;
-    use crate::model::moment::WallTime;
-    use crate::model::rate_limit::{BucketId, BucketLevel, RateLimit};
 
     const HOUR: Duration = Duration::from_secs(3_600);
 

@@ -11,33 +11,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tradewind_model::limits::REGEX_NODE_BYTES;
+use tradewind_platform::dns;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::exchange::bounds::{Bounds, IDLE_CONNECTIONS, KEEP_ALIVE};
+use tradewind_proxy::exchange::shedding;
+use tradewind_proxy::exchange::shedding::Shedding;
+use tradewind_proxy::transport::buffers::Buffers;
+use tradewind_proxy::upstream::idle_budget::MaxIdle;
 
 use super::memory_pressure::MemoryPressure;
-use crate::dns;
-use crate::model::limits::REGEX_NODE_BYTES;
-use crate::proxy::exchange::bounds::{Bounds, IDLE_CONNECTIONS, KEEP_ALIVE};
-use crate::proxy::exchange::shedding::{self, Shedding};
-use crate::proxy::transport::buffers::Buffers;
-use crate::proxy::upstream::idle_budget::MaxIdle;
-use crate::telemetry::clock::Clock;
 
 /// NodeLimits set by the operator; `None` derives the limit from the machine.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct NodeLimits {
+pub struct NodeLimits {
     /// Client connections, over all traffic threads.
-    pub(crate) connections: Option<usize>,
+    pub connections: Option<usize>,
     /// Idle connections to targets, over all traffic threads.
-    pub(crate) idle_connections: Option<usize>,
+    pub idle_connections: Option<usize>,
     /// Concurrent requests, over all traffic threads.
-    pub(crate) requests: Option<u32>,
+    pub requests: Option<u32>,
     /// Memory of the process, in bytes.
-    pub(crate) memory: Option<u64>,
+    pub memory: Option<u64>,
     /// Memory of the response cache, in bytes.
-    pub(crate) cache: Option<u64>,
+    pub cache: Option<u64>,
     /// Body of one request, in bytes.
-    pub(crate) body: Option<u64>,
+    pub body: Option<u64>,
     /// Idle time after which a client connection is closed.
-    pub(crate) idle: Option<Duration>,
+    pub idle: Option<Duration>,
 }
 
 impl NodeLimits {

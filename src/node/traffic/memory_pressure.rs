@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 /// The decision so far.
 #[derive(Debug)]

@@ -9,51 +9,51 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
+use tradewind_control::port::background;
+use tradewind_model::network::Network;
+use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::telemetry::tracer::TraceOptions;
+use tradewind_platform::tls::store::Certificates;
+use tradewind_proxy::listener::quic::sockets::Http3Sockets;
+use tradewind_proxy::listener::threads::{ListenError, Tls};
+use tradewind_proxy::upstream::tls::TargetTls;
 
 use super::limits::NodeLimits;
-use crate::control_port::background;
-use crate::model::network::Network;
-use crate::node::error::NodeError;
-use crate::proxy::listener::quic::sockets::Http3Sockets;
-use crate::proxy::listener::sockets::Inherited;
-use crate::proxy::listener::threads::{ListenError, Tls};
-use crate::proxy::upstream::tls::TargetTls;
-use crate::telemetry::tracer::TraceOptions;
-use crate::tls::store::Certificates;
+use crate::error::NodeError;
 
 /// Options of the traffic ports besides the addresses for plain HTTP.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TrafficOptions {
+pub struct TrafficOptions {
     /// Addresses for TLS.
-    pub(crate) listen_tls: Vec<SocketAddr>,
+    pub listen_tls: Vec<SocketAddr>,
     /// Addresses for other nodes, which send requests for targets of this region. Some of those for TLS
     /// may be among them.
-    pub(crate) listen_relay: Vec<SocketAddr>,
+    pub listen_relay: Vec<SocketAddr>,
     /// Where other regions reach those addresses, if that is somewhere else.
-    pub(crate) relay_advertise: Option<SocketAddr>,
+    pub relay_advertise: Option<SocketAddr>,
     /// The certificates for those addresses.
-    pub(crate) certificates: Option<Arc<Certificates>>,
+    pub certificates: Option<Arc<Certificates>>,
     /// Whether HTTP/3 is served at the addresses for TLS.
-    pub(crate) http3: bool,
+    pub http3: bool,
     /// Whether requests over plain HTTP are redirected to HTTPS.
-    pub(crate) redirect_https: HttpsRedirect,
+    pub redirect_https: HttpsRedirect,
     /// Load balancers that send the PROXY protocol.
-    pub(crate) announcers: Vec<Network>,
+    pub announcers: Vec<Network>,
     /// Proxies whose `Forwarded` headers are trusted.
-    pub(crate) believed: Vec<Network>,
+    pub believed: Vec<Network>,
     /// CAs for the certificates of `https` targets, as PEM files; none uses the public
     /// roots.
-    pub(crate) target_authorities: Vec<PathBuf>,
+    pub target_authorities: Vec<PathBuf>,
     /// The client certificate for targets that require one, as a PEM file.
-    pub(crate) target_identity: Option<PathBuf>,
-    pub(crate) ceilings: NodeLimits,
+    pub target_identity: Option<PathBuf>,
+    pub ceilings: NodeLimits,
     /// None exports no traces.
-    pub(crate) traces: Option<TraceOptions>,
+    pub traces: Option<TraceOptions>,
 }
 
 /// Whether a node redirects requests over plain HTTP to HTTPS, before it looks at its rules.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum HttpsRedirect {
+pub enum HttpsRedirect {
     #[default]
     Off,
     /// To the port of the first address for TLS.

@@ -11,20 +11,19 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
+use tradewind_engine::relays::parents::ParentHealth;
+use tradewind_model::follow::RelayNode;
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_model::relay::{ProbeAnswer, RelayState};
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::cache::store::CacheStore;
+use tradewind_proxy::upstream::parents::{Parent, Parents};
+use tradewind_proxy::upstream::relay_probe::{ProbeConnection, probe};
+use tradewind_proxy::upstream::relays::Relaying;
 
 use super::parents::FleetParents;
-use crate::engine::relays::directory::ProbeAnswer;
-use crate::engine::relays::health::RelayState;
-use crate::engine::relays::parents::ParentHealth;
-use crate::model::follow::RelayNode;
-use crate::model::ids::NodeId;
-use crate::model::limits;
-use crate::model::moment::Moment;
-use crate::proxy::cache::store::CacheStore;
-use crate::proxy::upstream::parents::{Parent, Parents};
-use crate::proxy::upstream::relay_probe::{ProbeConnection, probe};
-use crate::proxy::upstream::relays::Relaying;
-use crate::telemetry::clock::Clock;
 
 /// Keeps the table of parents.
 pub(crate) struct ParentProber {

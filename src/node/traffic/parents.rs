@@ -8,11 +8,10 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
-
-use crate::model::follow::RelayNode;
-use crate::proxy::upstream::parents::Parents;
-use crate::storage::private_file;
-use crate::wire::peer::json;
+use tradewind_control::wire::peer::json;
+use tradewind_model::follow::RelayNode;
+use tradewind_platform::storage::private_file;
+use tradewind_proxy::upstream::parents::Parents;
 
 /// The parents that this node knows.
 #[derive(Clone)]
@@ -95,8 +94,9 @@ const FILE: &str = "parents.json";
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::ids::NodeId;
+
     use super::*;
-    use crate::model::ids::NodeId;
 
     #[test]
     fn the_list_of_a_neighbour_never_replaces_another_one() {

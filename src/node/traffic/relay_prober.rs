@@ -12,13 +12,13 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
+use tradewind_engine::relays::directory::RelayId;
+use tradewind_engine::relays::is_revoked;
+use tradewind_proxy::upstream::relay_probe::{ProbeConnection, ProbeResult, probe};
+use tradewind_proxy::upstream::relays::Relaying;
 
 use super::relays::FleetRelays;
-use crate::engine::relays::directory::RelayId;
-use crate::engine::relays::is_revoked;
-use crate::node::view::View;
-use crate::proxy::upstream::relay_probe::{ProbeConnection, ProbeResult, probe};
-use crate::proxy::upstream::relays::Relaying;
+use crate::view::View;
 
 /// Probes the relays that this node knows.
 pub(crate) struct RelayProber {

@@ -12,19 +12,19 @@ use arc_swap::ArcSwap;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
+use tradewind_control::port::token::Token;
+use tradewind_engine::relays::directory::{KnownRelay, RelayDirectory};
+use tradewind_model::follow::{RelayList, RelayNode};
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::relay::RelayState;
+use tradewind_platform::identity::tls::ControlTls;
+use tradewind_platform::storage::private_file;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
+use tradewind_proxy::upstream::relays::{Relaying, Relays};
 
 use super::parents::FleetParents;
-use crate::control_port::token::Token;
-use crate::engine::relays::directory::{KnownRelay, RelayDirectory};
-use crate::engine::relays::health::RelayState;
-use crate::identity::tls::ControlTls;
-use crate::model::follow::{RelayList, RelayNode};
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::proxy::transport::node_identity::{NodeIdentity, NodePeer};
-use crate::proxy::upstream::relays::{Relaying, Relays};
-use crate::storage::private_file;
-use crate::telemetry::clock::Clock;
 
 /// A relay that the operator names: the region, and the address of its `--relay-listen`.
 pub(crate) type NamedRelay = (String, SocketAddr);

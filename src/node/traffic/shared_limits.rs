@@ -7,17 +7,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
+use tradewind_engine::usage::UsageGossip;
+use tradewind_engine::usage_delay::{NodeDelays, SenderDelay};
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::{Moment, WallTime, millis};
+use tradewind_model::rate_limit::{OthersUsage, REPORT_DELAY_MAX, UsageReport};
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::metric_text;
+use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
 
 use super::levels_file::LevelsFile;
-use crate::engine::usage::UsageGossip;
-use crate::engine::usage_delay::{NodeDelays, SenderDelay};
-use crate::model::ids::NodeId;
-use crate::model::moment::{Moment, WallTime, millis};
-use crate::model::rate_limit::{OthersUsage, REPORT_DELAY_MAX, UsageReport};
-use crate::node::view::View;
-use crate::proxy::phases::rate_limit::limiter::RateLimiter;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::metric_text;
+use crate::view::View;
 
 /// What this node knows of shared limits.
 #[derive(Clone)]

@@ -10,6 +10,10 @@ use std::sync::{Arc, PoisonError};
 
 use instant_acme::{Account, Error, ExternalAccountKey, NewAccount};
 use tokio::sync::Mutex;
+use tradewind_model::certificate::{AcmeAccount, CertificateRecord, ManagedName, Sealed};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::moment::WallTime;
+use tradewind_platform::identity::sealing::SealingKey;
 
 use super::authority_client::AuthorityClient;
 use super::credentials::{AccountKey, Credentials};
@@ -18,14 +22,10 @@ use super::key_change::{KeyChange, change_key};
 use super::nonce::with_fresh_nonce;
 use super::replacement::{has_new_cluster_key, replace_after_rotation};
 use super::writing::{put, write};
-use crate::identity::sealing::SealingKey;
-use crate::model::certificate::{AcmeAccount, CertificateRecord, ManagedName, Sealed};
-use crate::model::commit_note::CommitNote;
-use crate::model::moment::WallTime;
-use crate::orchestrator::acme_settings::AcmeSettings;
-use crate::orchestrator::acme_status::AcmeStatus;
-use crate::orchestrator::identity::ClusterIdentity;
-use crate::orchestrator::records::Records;
+use crate::acme_settings::AcmeSettings;
+use crate::acme_status::AcmeStatus;
+use crate::identity::ClusterIdentity;
+use crate::records::Records;
 
 /// The CA, and the account there.
 pub(super) struct Authority {

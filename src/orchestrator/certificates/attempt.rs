@@ -7,6 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use instant_acme::Error;
+use tradewind_model::certificate::{
+    CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin, OrderUnderWay,
+};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_platform::identity::sealing::SealingKey;
 
 use super::failed::{Failed, Retry};
 use super::issued::Issued;
@@ -16,15 +22,9 @@ use super::order::{self, Solver};
 use super::permission::agrees;
 use super::rehearsal::rehearse;
 use super::writing::{put, write};
-use crate::identity::sealing::SealingKey;
-use crate::model::certificate::{
-    CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin, OrderUnderWay,
-};
-use crate::model::commit_note::CommitNote;
-use crate::model::moment::{WallTime, millis};
-use crate::orchestrator::acme_settings::{AcmePace, AcmeSettings};
-use crate::orchestrator::command::DriverError;
-use crate::orchestrator::indexes::certificate_records::HeldName;
+use crate::acme_settings::{AcmePace, AcmeSettings};
+use crate::command::DriverError;
+use crate::indexes::certificate_records::HeldName;
 
 /// Orders the certificate of a name, unless another orchestrator does. Returns how long all names
 /// should wait if the CA has reported a rate limit of the whole account.

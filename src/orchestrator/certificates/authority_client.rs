@@ -10,9 +10,8 @@ use http::header::RETRY_AFTER;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error};
-
-use crate::http_client::client::{HttpClient, Options};
-use crate::http_client::dialer::Dialer;
+use tradewind_platform::http_client::client::{HttpClient, Options};
+use tradewind_platform::http_client::dialer::Dialer;
 
 /// Sends requests to the CA.
 #[derive(Clone)]

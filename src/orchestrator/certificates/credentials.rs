@@ -6,11 +6,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use instant_acme::{AccountCredentials, Error, Key};
 use serde::{Deserialize, Serialize};
+use tradewind_model::certificate::Sealed;
+use tradewind_platform::identity::sealing::SealingKey;
 
 use super::failed::Failed;
-use crate::identity::sealing::SealingKey;
-use crate::model::certificate::Sealed;
-use crate::orchestrator::store::key_file::ClusterKeys;
+use crate::store::key_file::ClusterKeys;
 
 /// What the credentials are sealed for.
 const ABOUT: &str = "acme account";

@@ -4,10 +4,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 use instant_acme::CertificateIdentifier;
-
-use crate::model::moment::WallTime;
-use crate::tls::pem::Pem;
-use crate::tls::x509::X509;
+use tradewind_model::moment::WallTime;
+use tradewind_platform::tls::pem::Pem;
+use tradewind_platform::tls::x509::X509;
 
 /// A certificate with its private key.
 pub(super) struct Issued {

@@ -8,6 +8,10 @@ use instant_acme::Account;
 use tokio::sync::Notify;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
+use tradewind_engine::followers::Follower;
+use tradewind_model::certificate::{AcmeAccount, CertificateRecord};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::moment::{WallTime, millis};
 
 use super::account::Authority;
 use super::attempt::attempt;
@@ -17,17 +21,13 @@ use super::renewal_info::follow_windows;
 use super::revocation::revoke_replaced;
 use super::rule_hosts::follow_rules;
 use super::writing::{put, write};
-use crate::engine::followers::Follower;
-use crate::model::certificate::{AcmeAccount, CertificateRecord};
-use crate::model::commit_note::CommitNote;
-use crate::model::moment::{WallTime, millis};
-use crate::orchestrator::acme_settings::{AcmePace, AcmeSettings};
-use crate::orchestrator::acme_status::AcmeStatus;
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::identity::ClusterIdentity;
-use crate::orchestrator::indexes::certificate_records::HeldName;
-use crate::orchestrator::records::Records;
-use crate::orchestrator::shared::Shared;
+use crate::acme_settings::{AcmePace, AcmeSettings};
+use crate::acme_status::AcmeStatus;
+use crate::fleet::state::FleetState;
+use crate::identity::ClusterIdentity;
+use crate::indexes::certificate_records::HeldName;
+use crate::records::Records;
+use crate::shared::Shared;
 
 /// How many orders may run at one time.
 const MAX_ATTEMPTS: usize = 4;

@@ -1,18 +1,19 @@
 //! The names that the fleet has certificates for: added and removed by operators, and by the hosts of rules.
 
-use super::writing::{put, remove, write};
-use crate::model::certificate::{
+use tradewind_model::certificate::{
     CertificateRecord, Challenge, ManagedName, NameOrigin, certificate_id, name_id,
 };
-use crate::model::commit_note::CommitNote;
-use crate::model::limits;
-use crate::model::moment::WallTime;
-use crate::model::rule::HostPattern;
-use crate::orchestrator::command::DriverError;
-use crate::orchestrator::indexes::certificate_records::HeldName;
-use crate::orchestrator::records::Records;
-use crate::schema::section::Normal;
-use crate::schema::text::host_pattern;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::limits;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::HostPattern;
+use tradewind_rules::schema::section::Normal;
+use tradewind_rules::schema::text::host_pattern;
+
+use super::writing::{put, remove, write};
+use crate::command::DriverError;
+use crate::indexes::certificate_records::HeldName;
+use crate::records::Records;
 
 /// Why a name cannot be changed.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +49,7 @@ pub(crate) fn read_name(text: &str) -> Result<String, NameError> {
 }
 
 /// Like `read_name`, with the error as text for callers outside the orchestrator.
-pub(crate) fn certifiable_name(text: &str) -> Result<String, String> {
+pub fn certifiable_name(text: &str) -> Result<String, String> {
     read_name(text).map_err(|error| error.to_string())
 }
 
@@ -152,7 +153,7 @@ pub(super) async fn change(
     records: &Records,
     name: &str,
     note: CommitNote,
-    intents: impl Fn(&HeldName) -> Vec<crate::engine::write::Intent>,
+    intents: impl Fn(&HeldName) -> Vec<tradewind_engine::write::Intent>,
 ) -> Result<(), NameError> {
     for _ in 0..ATTEMPTS {
         let held = records.certificates().names.remove(name);

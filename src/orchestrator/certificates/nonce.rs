@@ -14,8 +14,8 @@ macro_rules! with_fresh_nonce {
         let mut attempts = 1;
         loop {
             let result = $call;
-            if attempts == $crate::orchestrator::certificates::nonce::MAX_ATTEMPTS
-                || !$crate::orchestrator::certificates::nonce::is_refused(&result)
+            if attempts == $crate::certificates::nonce::MAX_ATTEMPTS
+                || !$crate::certificates::nonce::is_refused(&result)
             {
                 break result;
             }

@@ -8,9 +8,8 @@ use bytes::Bytes;
 use http::{Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tower::BoxError;
-
-use crate::http_client::client::{HttpClient, Options};
-use crate::http_client::dialer::Dialer;
+use tradewind_platform::http_client::client::{HttpClient, Options};
+use tradewind_platform::http_client::dialer::Dialer;
 
 /// Whether the application agrees to `URL?domain=NAME`; none if it does not answer.
 pub(crate) async fn agrees(dialer: &Dialer, url: &str, name: &str) -> Option<bool> {

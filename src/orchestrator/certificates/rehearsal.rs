@@ -13,11 +13,11 @@ use http::header::USER_AGENT;
 use http::{Request, StatusCode};
 use tokio::task::JoinSet;
 use tower::BoxError;
+use tradewind_model::acme::{PATH, REHEARSAL};
+use tradewind_platform::http_client::client::{HttpClient, Options};
+use tradewind_platform::http_client::dialer::{Destination, Dialer};
 
 use super::failed::Failed;
-use crate::http_client::client::{HttpClient, Options};
-use crate::http_client::dialer::{Destination, Dialer};
-use crate::proxy::phases::acme::{PATH, REHEARSAL};
 
 /// What is found at one address of a name.
 enum Finding {

@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use instant_acme::Error;
+use tradewind_model::certificate::{CertificateRecord, ManagedName};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::moment::{WallTime, millis};
 
 use super::issued::identifier;
 use super::keeper::Keeper;
 use super::replacement::restore_postponed;
 use super::writing::{put, write};
-use crate::model::certificate::{CertificateRecord, ManagedName};
-use crate::model::commit_note::CommitNote;
-use crate::model::moment::{WallTime, millis};
-use crate::orchestrator::indexes::certificate_records::HeldName;
+use crate::indexes::certificate_records::HeldName;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);

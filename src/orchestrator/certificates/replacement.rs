@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
+use tradewind_engine::write::Intent;
+use tradewind_model::certificate::{AcmeAccount, CertificateRecord, ManagedName};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_platform::identity::sealing::SealingKey;
+
 use super::names::NameError;
 use super::uploads::expose_all;
 use super::writing::{put, write};
-use crate::engine::write::Intent;
-use crate::identity::sealing::SealingKey;
-use crate::model::certificate::{AcmeAccount, CertificateRecord, ManagedName};
-use crate::model::commit_note::CommitNote;
-use crate::model::moment::{WallTime, millis};
-use crate::orchestrator::command::DriverError;
-use crate::orchestrator::identity::ClusterIdentity;
-use crate::orchestrator::indexes::certificate_records::HeldName;
-use crate::orchestrator::records::Records;
+use crate::command::DriverError;
+use crate::identity::ClusterIdentity;
+use crate::indexes::certificate_records::HeldName;
+use crate::records::Records;
 
 /// The time between two replacements. Let's Encrypt takes 300 orders in three hours.
 const ORDER_INTERVAL: Duration = Duration::from_secs(40);

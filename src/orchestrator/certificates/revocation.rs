@@ -6,15 +6,15 @@
 use bytes::Bytes;
 use instant_acme::{Account, Error, RevocationReason, RevocationRequest};
 use rustls::pki_types::CertificateDer;
+use tradewind_model::certificate::CertificateRecord;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_platform::tls::x509::X509;
 
 use super::failed::{Failed, is_of_type, is_refusal};
 use super::keeper::{Keeper, retry_delay};
 use super::names;
 use super::nonce::with_fresh_nonce;
 use super::writing::put;
-use crate::model::certificate::CertificateRecord;
-use crate::model::commit_note::CommitNote;
-use crate::tls::x509::X509;
 
 /// Revokes what waits for it, until the orchestrator ends.
 pub(super) async fn revoke_replaced(keeper: &Keeper) {

@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use tradewind_model::certificate::NameOrigin;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::rule::HostPattern;
+use tradewind_rules::wire::document::hosts_of;
 
 use super::keeper::Keeper;
 use super::names::{add, forget_unneeded, read_name};
 use super::rehearsal::rehearse;
-use crate::model::certificate::NameOrigin;
-use crate::model::moment::{WallTime, millis};
-use crate::model::rule::HostPattern;
-use crate::orchestrator::acme_status::SkippedHost;
-use crate::orchestrator::indexes::ledger_index::LedgerIndex;
-use crate::wire::rules::document::hosts_of;
+use crate::acme_status::SkippedHost;
+use crate::indexes::ledger_index::LedgerIndex;
 
 /// How many hosts are checked and added at one time.
 const MAX_NEW_HOSTS: usize = 32;

@@ -6,20 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::names::NameError;
-use super::writing::{put, remove, write};
-use crate::engine::write::Intent;
-use crate::identity::sealing::SealingKey;
-use crate::model::certificate::{
+use tradewind_engine::write::Intent;
+use tradewind_model::certificate::{
     CertificateRecord, FleetCertificate, SealingKeyId, Upload, upload_id,
 };
-use crate::model::commit_note::CommitNote;
-use crate::model::limits;
-use crate::model::moment::{WallTime, millis};
-use crate::orchestrator::indexes::certificate_records::{HeldUploads, Versioned};
-use crate::orchestrator::records::Records;
-use crate::orchestrator::store::key_file::ClusterKeys;
-use crate::tls::upload::CertificatePair;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::limits;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_platform::identity::sealing::SealingKey;
+use tradewind_platform::tls::upload::CertificatePair;
+
+use super::names::NameError;
+use super::writing::{put, remove, write};
+use crate::indexes::certificate_records::{HeldUploads, Versioned};
+use crate::records::Records;
+use crate::store::key_file::ClusterKeys;
 
 /// Attempts to write while others change the same records.
 const ATTEMPTS: usize = 10;

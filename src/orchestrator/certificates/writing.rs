@@ -1,14 +1,15 @@
 //! Writes records about certificates, each only if it is as it was read.
 
-use crate::engine::write::{Intent, Write};
-use crate::engine::write_error::{FaultKind, WriteError};
-use crate::model::certificate::CertificateRecord;
-use crate::model::commit_note::CommitNote;
-use crate::model::ids::RuleId;
-use crate::model::record::Body;
-use crate::orchestrator::command::DriverError;
-use crate::orchestrator::records::Records;
-use crate::wire::certificate_proto::encode;
+use tradewind_control::wire::certificate_proto::encode;
+use tradewind_engine::write::{Intent, Write};
+use tradewind_engine::write_error::{FaultKind, WriteError};
+use tradewind_model::certificate::CertificateRecord;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::RuleId;
+use tradewind_model::record::Body;
+
+use crate::command::DriverError;
+use crate::records::Records;
 
 /// A record in place of the one with this version; 0 for a new one.
 pub(crate) fn put(record: &CertificateRecord, version: u64) -> Intent {

@@ -5,31 +5,31 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::engine::adoption::Adoption;
-use crate::engine::commits::Commits;
-use crate::engine::filed::{Filed, FiledKind};
-use crate::engine::followers::Forgetting;
-use crate::engine::log_entry::LogEntry;
-use crate::engine::protection::older_nodes::has_older_nodes;
-use crate::engine::recovery::{Offer, RecoverError};
-use crate::engine::write::{Answer, Write};
-use crate::engine::write_memory::Remembered;
-use crate::model::commit_note::CommitNote;
-use crate::model::delta::Refusal;
-use crate::model::head::{Head, SignedHead};
-use crate::model::ids::{NodeId, RuleId, WriteId};
-use crate::model::ledger::Ledger;
-use crate::model::limits;
-use crate::orchestrator::command::{Command, DriverError, Outcome, Reply, Request};
-use crate::orchestrator::expressions::Expressions;
-use crate::orchestrator::indexes::balance;
-use crate::orchestrator::indexes::pools;
-use crate::orchestrator::indexes::protection::ProtectionChanges;
-use crate::orchestrator::records::Records;
-use crate::orchestrator::shared::Shared;
-use crate::orchestrator::store::Group;
-use crate::orchestrator::store::node_table::NodeChange;
-use crate::orchestrator::store::recent_changes::RecentChange;
+use tradewind_engine::adoption::Adoption;
+use tradewind_engine::commits::Commits;
+use tradewind_engine::filed::{Filed, FiledKind};
+use tradewind_engine::followers::Forgetting;
+use tradewind_engine::log_entry::LogEntry;
+use tradewind_engine::protection::older_nodes::has_older_nodes;
+use tradewind_engine::recovery::{Offer, RecoverError};
+use tradewind_engine::write::{Answer, Write};
+use tradewind_engine::write_memory::Remembered;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::delta::Refusal;
+use tradewind_model::head::{Head, SignedHead};
+use tradewind_model::ids::{NodeId, RuleId, WriteId};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits;
+
+use crate::command::{Command, DriverError, Outcome, Reply, Request};
+use crate::expressions::Expressions;
+use crate::indexes::protection::ProtectionChanges;
+use crate::indexes::{balance, pools};
+use crate::records::Records;
+use crate::shared::Shared;
+use crate::store::Group;
+use crate::store::node_table::NodeChange;
+use crate::store::recent_changes::RecentChange;
 
 /// What decisions depend on.
 #[derive(Clone)]
@@ -369,7 +369,7 @@ impl Turn {
     }
 
     fn take_adoption(&mut self, adoption: &Adoption) {
-        use crate::model::follow::SettledOutcome::Adopted;
+        use tradewind_model::follow::SettledOutcome::Adopted;
         let adopted = adoption.settled.iter().filter(|settled| settled.outcome == Adopted);
         self.adopted += adopted.count() as u64;
         self.conflicts += adoption.conflicts.len() as u64;

@@ -12,19 +12,19 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tradewind_engine::fence::Fence;
+use tradewind_engine::followers::{Forgetting, Gate};
+use tradewind_engine::times::TIMES;
+use tradewind_model::head::Beacon;
+use tradewind_model::moment::Moment;
 
 use super::deciding::{Newest, State, Turn};
 use super::log_writer::{Decided, Sharing};
-use crate::engine::fence::Fence;
-use crate::engine::followers::{Forgetting, Gate};
-use crate::engine::times::TIMES;
-use crate::model::head::Beacon;
-use crate::model::moment::Moment;
-use crate::orchestrator::command::{Command, DriverError};
-use crate::orchestrator::etcd::log::Place;
-use crate::orchestrator::shared::Shared;
-use crate::orchestrator::store::error::StoreError;
-use crate::orchestrator::store::{Group, Held, Store};
+use crate::command::{Command, DriverError};
+use crate::etcd::log::Place;
+use crate::shared::Shared;
+use crate::store::error::StoreError;
+use crate::store::{Group, Held, Store};
 
 /// The thread, to be waited for.
 pub(crate) struct Driver {

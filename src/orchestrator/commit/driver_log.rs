@@ -3,17 +3,18 @@
 
 use std::fmt::Display;
 
+use tradewind_control::wire::log_proto::decode_entry;
+use tradewind_engine::log_entry::LogEntry;
+
 use super::deciding::Turn;
 use super::driver::Loop;
 use super::log_reading::LogReading;
 use super::log_writer::Decided;
-use crate::engine::log_entry::LogEntry;
-use crate::orchestrator::command::{Command, DriverError, Reply};
-use crate::orchestrator::etcd::base::Whole;
-use crate::orchestrator::etcd::log::{LogError, Logged, Newer, News, Place, Proposed};
-use crate::orchestrator::store::Group;
-use crate::orchestrator::store::recent_changes::RecentChanges;
-use crate::wire::log_proto::decode_entry;
+use crate::command::{Command, DriverError, Reply};
+use crate::etcd::base::Whole;
+use crate::etcd::log::{LogError, Logged, Newer, News, Place, Proposed};
+use crate::store::Group;
+use crate::store::recent_changes::RecentChanges;
 
 impl Loop {
     /// Something was read from the log, or became of an own entry.

@@ -5,20 +5,21 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_control::wire::log_proto::{decode_entries, decode_entry};
+use tradewind_engine::commits::Commits;
+use tradewind_engine::filed::{Filed, FiledKind};
+use tradewind_engine::log_entry::LogEntry;
+use tradewind_model::delta::Refusal;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::record::Record;
+use tradewind_proto::error::WireError;
+
 use super::deciding::{State, Turn};
-use crate::engine::commits::Commits;
-use crate::engine::filed::{Filed, FiledKind};
-use crate::engine::log_entry::LogEntry;
-use crate::model::delta::Refusal;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::record::Record;
-use crate::orchestrator::etcd::base::Whole;
-use crate::orchestrator::etcd::log::{Logged, Place};
-use crate::orchestrator::identity::ClusterIdentity;
-use crate::orchestrator::store::history::is_same;
-use crate::wire::error::WireError;
-use crate::wire::log_proto::{decode_entries, decode_entry};
+use crate::etcd::base::Whole;
+use crate::etcd::log::{Logged, Place};
+use crate::identity::ClusterIdentity;
+use crate::store::history::is_same;
 
 /// What the log comes to.
 pub(crate) struct LogReading {

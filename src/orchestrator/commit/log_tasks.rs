@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, sleep};
+use tradewind_control::port::background;
+use tradewind_control::port::own_address::OwnAddress;
 
 use super::log_writer::POLL_INTERVAL;
-use crate::control_port::background;
-use crate::control_port::own_address::OwnAddress;
-use crate::orchestrator::command::Command;
-use crate::orchestrator::etcd::log::{LogError, News, SharedLog};
-use crate::orchestrator::fleet::others::Others;
-use crate::orchestrator::identity::ClusterIdentity;
-use crate::orchestrator::records::Records;
-use crate::orchestrator::shared::Shared;
+use crate::command::Command;
+use crate::etcd::log::{LogError, News, SharedLog};
+use crate::fleet::others::Others;
+use crate::identity::ClusterIdentity;
+use crate::records::Records;
+use crate::shared::Shared;
 
 /// Runs until the orchestrator ends.
 pub(crate) async fn follow(shared: Arc<Shared>, log: Arc<SharedLog>) {

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tradewind_control::wire::log_proto::{LogId, encode_entry, join_entries};
+use tradewind_engine::log_entry::LogEntry;
+use tradewind_model::key::PublicKey;
 
 use super::deciding::{Newest, State, Turn};
 use super::log_reading::LogReading;
-use crate::engine::log_entry::LogEntry;
-use crate::model::key::PublicKey;
-use crate::orchestrator::command::{Command, Reply};
-use crate::orchestrator::etcd::log::{LogError, Logged, News, Place, SharedLog, State as LogState};
-use crate::orchestrator::store::Store;
-use crate::wire::log_proto::{LogId, encode_entry, join_entries};
+use crate::command::{Command, Reply};
+use crate::etcd::log::{LogError, Logged, News, Place, SharedLog, State as LogState};
+use crate::store::Store;
 
 /// A group of commands that is decided and not stored.
 pub(crate) struct Decided {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Clone, PartialEq, Eq)]
 pub struct EtcdOptions {
     /// `HOST:PORT` of its members.
-    pub(in crate::orchestrator) members: Vec<String>,
+    pub(crate) members: Vec<String>,
     /// What all keys begin with; ends with a slash.
     pub(super) prefix: String,
     /// Whether connections use TLS.

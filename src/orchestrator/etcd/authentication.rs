@@ -10,10 +10,9 @@ use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-
-use super::messages::AuthenticateRequest;
-use super::messages::auth_client::AuthClient;
-use crate::control_port::background;
+use tradewind_control::port::background;
+use tradewind_proto::etcd::AuthenticateRequest;
+use tradewind_proto::etcd::auth_client::AuthClient;
 
 /// A token; none where etcd has no users yet.
 pub(super) type Token = Option<MetadataValue<Ascii>>;

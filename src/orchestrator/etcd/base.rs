@@ -3,13 +3,13 @@
 //! What an orchestrator reads that has no copy, or one from which no entry leads on.
 
 use bytes::Bytes;
+use tradewind_control::wire::log_proto::{Content, EntryHash, LogBase, LogId, LogValue};
+use tradewind_proto::etcd::TxnRequest;
 
 use super::log::{
     BASE, INLINE, LOG, LONG_TIMEOUT, LogError, Newer, SharedLog, entry_key, lost, parts_key,
 };
-use super::messages::TxnRequest;
 use super::place::{Logged, Place};
-use crate::wire::log_proto::{Content, EntryHash, LogBase, LogId, LogValue};
 
 /// Everything that a log holds.
 pub(crate) struct Whole {

@@ -3,12 +3,12 @@
 //! Every request may reach etcd twice. Callers send only what a repeat does not change, or compare
 //! revisions so that they notice. Invariant: an error says whether the request may have been done.
 
-use std::fmt;
-use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use std::{fmt, io};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -19,20 +19,20 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 use tower::service_fn;
-
-use super::address::EtcdOptions;
-use super::authentication::{Authentication, Token};
-use super::messages::kv_client::KvClient;
-use super::messages::lease_client::LeaseClient;
-use super::messages::watch_client::WatchClient;
-use super::messages::{
+use tradewind_control::port::own_address::source_towards;
+use tradewind_control::wire::grpc_status::was_not_sent;
+use tradewind_platform::tls::client_files::ClientFiles;
+use tradewind_proto::etcd::kv_client::KvClient;
+use tradewind_proto::etcd::lease_client::LeaseClient;
+use tradewind_proto::etcd::watch_client::WatchClient;
+use tradewind_proto::etcd::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, RangeRequest, TxnRequest,
     TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
-use crate::control_port::own_address::source_towards;
-use crate::orchestrator::connecting::{Connected, dial};
-use crate::proxy::upstream::tls::TargetTls;
-use crate::wire::grpc_status::was_not_sent;
+
+use super::address::EtcdOptions;
+use super::authentication::{Authentication, Token};
+use crate::connecting::{Connected, dial};
 
 /// A cluster of etcd.
 pub(super) struct Client {
@@ -72,7 +72,7 @@ impl Client {
         let refused = |error: &dyn fmt::Display| EtcdError::Refused(error.to_string());
         let tls = options
             .has_tls
-            .then(|| TargetTls::new(options.ca.as_slice(), options.certificate.as_deref()));
+            .then(|| ClientFiles::new(options.ca.as_slice(), options.certificate.as_deref()));
         let tls = tls.transpose().map_err(|error| refused(&error))?.map(Arc::new);
         let members = options.members.iter().map(|member| {
             let endpoint = Endpoint::from_shared(format!("http://{member}"))?;
@@ -338,7 +338,7 @@ fn explained(status: &Status) -> String {
     }
 }
 
-async fn connect(tls: Option<Arc<TargetTls>>, uri: Uri) -> Connected {
+async fn connect(tls: Option<Arc<ClientFiles>>, uri: Uri) -> Connected {
     let (host, stream) = dial(&uri).await?;
     let Some(tls) = tls else { return Ok(TokioIo::new(Box::new(stream))) };
     // A renewed certificate counts from the next connection on.
@@ -346,7 +346,7 @@ async fn connect(tls: Option<Arc<TargetTls>>, uri: Uri) -> Connected {
         tracing::warn!(%error, "the certificate files for etcd cannot be used; the last stay");
     }
     let name = ServerName::try_from(host).map_err(io::Error::other)?;
-    let stream = TlsConnector::from(tls.client_config()).connect(name, stream).await?;
+    let stream = TlsConnector::from(tls.current().any.clone()).connect(name, stream).await?;
     Ok(TokioIo::new(Box::new(stream)))
 }
 

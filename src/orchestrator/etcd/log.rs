@@ -8,16 +8,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tradewind_control::wire::log_proto::{
+    Content, EntryHash, LogBase, LogHead, LogId, LogMember, LogValue,
+};
+use tradewind_model::key::PublicKey;
+use tradewind_proto::error::WireError;
+use tradewind_proto::etcd::{KeyValue, RequestOp, TxnRequest, TxnResponse};
 
 use super::address::EtcdOptions;
 use super::base::Whole;
 use super::client::{Client, EtcdError};
-use super::messages::{KeyValue, RequestOp, TxnRequest, TxnResponse};
 use super::operations::{Found, Prefix};
 pub(crate) use super::place::{Logged, Place};
-use crate::model::key::PublicKey;
-use crate::wire::error::WireError;
-use crate::wire::log_proto::{Content, EntryHash, LogBase, LogHead, LogId, LogMember, LogValue};
 
 /// The log of one cluster.
 pub(crate) struct SharedLog {

@@ -1,13 +1,13 @@
 //! Which orchestrators take part in the shared log, and the watch for new entries.
 
 use tonic::Streaming;
+use tradewind_control::wire::log_proto::LogMember;
+use tradewind_proto::etcd::WatchResponse;
+use tradewind_proto::etcd::event::EventType;
 
 use super::client::EtcdError;
 use super::log::{LOG, LONG_TIMEOUT, LogError, Logged, MEMBERS, SharedLog};
-use super::messages::WatchResponse;
-use super::messages::event::EventType;
 use super::operations::after;
-use crate::wire::log_proto::LogMember;
 
 impl SharedLog {
     /// Entries that are added after a revision of etcd, as they are added.

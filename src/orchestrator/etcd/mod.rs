@@ -5,7 +5,7 @@
 //! `membership` names those who take part, `operations` are the parts of transactions. `address`
 //! reads what an operator says about it. What entries mean is not known here.
 
-pub(crate) mod address;
+pub mod address;
 mod authentication;
 pub(super) mod base;
 mod client;
@@ -13,9 +13,3 @@ pub(super) mod log;
 mod membership;
 mod operations;
 mod place;
-
-/// The generated messages and clients of `proto/etcd`.
-#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
-mod messages {
-    tonic::include_proto!("etcdserverpb");
-}

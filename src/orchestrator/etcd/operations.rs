@@ -1,11 +1,10 @@
 //! The parts of transactions: what is read, written, removed and compared under the prefix.
 
 use bytes::Bytes;
-
-use super::messages::compare::{CompareResult, CompareTarget, TargetUnion};
-use super::messages::request_op::Request;
-use super::messages::response_op::Response;
-use super::messages::{
+use tradewind_proto::etcd::compare::{CompareResult, CompareTarget, TargetUnion};
+use tradewind_proto::etcd::request_op::Request;
+use tradewind_proto::etcd::response_op::Response;
+use tradewind_proto::etcd::{
     Compare, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, TxnResponse,
 };
 

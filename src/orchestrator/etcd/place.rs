@@ -4,8 +4,7 @@
 //! histories. Invariant: whoever is at equal places has taken the same entries.
 
 use bytes::Bytes;
-
-use crate::wire::log_proto::{EntryHash, LogId};
+use tradewind_control::wire::log_proto::{EntryHash, LogId};
 
 /// A place in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-
-use crate::engine::fleet_traffic::FleetTraffic;
-use crate::engine::overview::Rules;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::moment::Moment;
-use crate::telemetry::clock::Clock;
-use crate::wire::fleet_document::RULES;
-use crate::wire::rules::document::decode_rule_data;
+use tradewind_control::wire::fleet_document::RULES;
+use tradewind_engine::fleet_traffic::FleetTraffic;
+use tradewind_engine::overview::Rules;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::Moment;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_rules::wire::document::decode_rule_data;
 
 /// How long a document serves the dashboard at least.
 const MIN_LIFETIME: Duration = Duration::from_millis(450);

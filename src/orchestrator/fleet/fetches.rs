@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
-
-use crate::engine::followers::StreamId;
-use crate::model::fingerprint::Fingerprint;
-use crate::model::head::{Head, Position};
+use tradewind_engine::followers::StreamId;
+use tradewind_model::fingerprint::Fingerprint;
+use tradewind_model::head::{Head, Position};
 
 /// Which ledgers are being fetched from followers.
 #[derive(Default)]

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+use tradewind_engine::followers::Forgetting;
+use tradewind_engine::groups::departed;
+use tradewind_model::ids::NodeId;
 
 use super::state::FleetState;
-use crate::engine::followers::Forgetting;
-use crate::engine::groups::departed;
-use crate::model::ids::NodeId;
-use crate::orchestrator::command::{Command, DriverError};
-use crate::orchestrator::records::Records;
+use crate::command::{Command, DriverError};
+use crate::records::Records;
 
 /// How often lost nodes are looked for. A goodbye does not wait for it.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

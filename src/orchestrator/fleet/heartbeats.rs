@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::broadcast;
+use tradewind_control::wire::sync_source::read_markers;
+use tradewind_engine::sync_sources::{SourceStatus, SyncSources, TooManySources};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::WallTime;
+use tradewind_model::sync_source::{Heartbeat, Marker, Markers};
+use tradewind_platform::telemetry::clock::Clock;
 
-use crate::engine::sync_sources::{SourceStatus, SyncSources, TooManySources};
-use crate::model::ledger::Ledger;
-use crate::model::moment::WallTime;
-use crate::model::sync_source::{Heartbeat, Marker, Markers};
-use crate::orchestrator::indexes::ledger_index::LedgerIndex;
-use crate::telemetry::clock::Clock;
-use crate::wire::sync_source::read_markers;
+use crate::indexes::ledger_index::LedgerIndex;
 
 /// What this orchestrator knows about the sources of `sync`.
 pub(crate) struct Heartbeats {

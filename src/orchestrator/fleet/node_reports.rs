@@ -6,10 +6,9 @@
 use std::sync::Arc;
 
 use tokio::sync::broadcast;
-
-use crate::engine::followers::StreamId;
-use crate::model::exchange::FromNode;
-use crate::model::ids::NodeId;
+use tradewind_engine::followers::StreamId;
+use tradewind_model::exchange::FromNode;
+use tradewind_model::ids::NodeId;
 
 /// A message of a node on a stream; none when the stream has ended.
 pub(crate) type NodeMessage = (NodeId, StreamId, Option<FromNode>);

@@ -7,8 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
-
-use crate::engine::followers::StreamId;
+use tradewind_engine::followers::StreamId;
 
 type Frames = mpsc::Sender<Vec<Bytes>>;
 

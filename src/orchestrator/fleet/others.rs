@@ -2,14 +2,15 @@
 //!
 //! Empty and without effect where there is no shared log.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::sync::watch;
+use tradewind_engine::colleagues::Colleagues;
+use tradewind_model::moment::WallTime;
 
 use super::node_reports::NodeReports;
-use crate::engine::colleagues::Colleagues;
-use crate::model::moment::WallTime;
 
 /// What is known about the other orchestrators, and what is sent to them.
 pub(crate) struct Others {

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::engine::node_state::Severity;
-use crate::engine::problems::Problem;
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
+use tradewind_engine::node_state::Severity;
+use tradewind_engine::problems::Problem;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
 
 /// Nodes that were refused lately.
 #[derive(Default)]

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-use crate::engine::relays::AnnouncedRelays;
+use tradewind_engine::relays::AnnouncedRelays;
 
 /// The relays of the fleet, as they were last seen to change.
 pub(crate) struct FleetRelays(watch::Sender<Arc<AnnouncedRelays>>);

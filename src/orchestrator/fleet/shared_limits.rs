@@ -1,19 +1,19 @@
 //! Sends every node what the others have used of rate limits that the fleet shares.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
-
-use crate::engine::usage::{SeenReports, UsageSums};
-use crate::engine::usage_delay::NodeDelays;
-use crate::model::exchange::FromOrchestrator;
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::model::rate_limit::{OthersUsage, UsageReport};
-use crate::telemetry::clock::Clock;
+use tradewind_engine::usage::{SeenReports, UsageSums};
+use tradewind_engine::usage_delay::NodeDelays;
+use tradewind_model::exchange::FromOrchestrator;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::rate_limit::{OthersUsage, UsageReport};
+use tradewind_platform::telemetry::clock::Clock;
 
 /// The reports of the last moment, and where their sums go.
 pub(crate) struct SharedLimits {

@@ -4,6 +4,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tradewind_engine::clocks::Clocks;
+use tradewind_engine::fleet_traffic::FleetTraffic;
+use tradewind_engine::followers::{Followers, Forgetting};
+use tradewind_engine::node_state::Observation;
+use tradewind_engine::overview::{Overview, Rules};
+use tradewind_engine::relay_regions::RelayRegions;
+use tradewind_engine::rollout::stages::Member;
+use tradewind_model::head::Position;
+use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::NodeSelector;
+use tradewind_model::traffic::TrafficSummary;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::pools::Pools;
+use tradewind_rules::schema::problems::closest;
 
 use super::document_cache::{DocumentCache, choose_rules};
 use super::fetches::Fetches;
@@ -12,23 +28,7 @@ use super::orders::Orders;
 use super::refusals::Refusals;
 use super::relays::FleetRelays;
 use super::shared_limits::SharedLimits;
-use crate::engine::clocks::Clocks;
-use crate::engine::fleet_traffic::FleetTraffic;
-use crate::engine::followers::{Followers, Forgetting};
-use crate::engine::node_state::Observation;
-use crate::engine::overview::{Overview, Rules};
-use crate::engine::relay_regions::RelayRegions;
-use crate::engine::rollout::stages::Member;
-use crate::model::head::Position;
-use crate::model::ids::NodeId;
-use crate::model::ledger::Ledger;
-use crate::model::moment::Moment;
-use crate::model::rule::NodeSelector;
-use crate::model::traffic::TrafficSummary;
-use crate::orchestrator::indexes::certificate_records::OlderNodes;
-use crate::routing::pools::Pools;
-use crate::schema::problems::closest;
-use crate::telemetry::clock::Clock;
+use crate::indexes::certificate_records::OlderNodes;
 
 /// The nodes, what they report, and what is sent to them besides the ledger.
 pub(crate) struct FleetState {

@@ -15,21 +15,21 @@ use axum::{Extension, Router};
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tradewind_control::port::caller::Caller;
+use tradewind_control::port::problem;
+use tradewind_engine::write::{Intent, Write};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::wire::rollout_proto::without_rollout;
+use tradewind_rules::wire::secrets::hide_json;
 
-use crate::control_port::caller::Caller;
-use crate::control_port::problem;
-use crate::engine::write::{Intent, Write};
-use crate::model::commit_note::CommitNote;
-use crate::model::ids::{NodeId, RuleId};
-use crate::orchestrator::records::Records;
-use crate::orchestrator::service::checked_write::write_and_warn;
-use crate::orchestrator::service::fleet;
-use crate::orchestrator::service::rights::Rights;
-use crate::orchestrator::shared::Shared;
-use crate::orchestrator::store::history::HistoryEntry;
-use crate::wire::rules::document::rule_data_to_json;
-use crate::wire::rules::rollout_proto::without_rollout;
-use crate::wire::rules::secrets::hide_json;
+use crate::records::Records;
+use crate::service::checked_write::write_and_warn;
+use crate::service::fleet;
+use crate::service::rights::Rights;
+use crate::shared::Shared;
+use crate::store::history::HistoryEntry;
 
 /// The endpoints.
 pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: Arc<Shared>) -> Router<S> {

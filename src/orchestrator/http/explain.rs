@@ -1,59 +1,50 @@
 //! GET /v1/explain: what the rules of the ledger do with a request.
 //!
-//! It activates the rules of the request's host in a routing table of its own, which serves no
-//! traffic, and explains with the same code as a node. Nodes choose the targets, so the orchestrator
-//! adds where the last requests of the rule went from each region.
+//! The code of a node explains the request. Nodes choose the targets, so the orchestrator adds where
+//! the last requests of the rule went from each region.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::sync::Arc;
 
 use axum::extract::{RawQuery, State};
 use axum::response::Response;
-use http::{Request, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
+use tradewind_control::port::explain::{ActiveRules, Explain, Explained};
+use tradewind_control::port::problem;
+use tradewind_engine::followers::Follower;
+use tradewind_engine::problems::Problem;
+use tradewind_engine::relay_problems::relay_problems_of_rule;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::plural::plural;
+use tradewind_model::rule::{NodeSelector, Rule, TargetAddress};
+use tradewind_model::traffic::share;
+use tradewind_rules::wire::pools::pool_targets_json;
+use tradewind_rules::wire::rollout_proto::rollout_of;
 
-use crate::control_port::described_request::described_request;
-use crate::control_port::explanation::explanation_json;
-use crate::control_port::problem;
-use crate::engine::followers::Follower;
-use crate::engine::problems::Problem;
-use crate::engine::protection::outline::OutlineReader;
-use crate::engine::relay_problems::relay_problems_of_rule;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::plural::plural;
-use crate::model::record::Record;
-use crate::model::rule::{NodeSelector, TargetAddress};
-use crate::model::traffic::share;
-use crate::orchestrator::fleet::state::{FleetState, relay_regions};
-use crate::orchestrator::records::Records;
-use crate::proxy::phases::explain::explanation::Explanation;
-use crate::proxy::phases::explain::{self, request::host_of};
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::routes::table::{RouteChange, RoutesState};
-use crate::routing::pools::Pools;
-use crate::wire::rules::combined_settings::Level;
-use crate::wire::rules::document::{decode_rule_data, may_be_for_host};
-use crate::wire::rules::pools::{is_pool, pool_targets_json};
-use crate::wire::rules::protection::StoredRules;
-use crate::wire::rules::rollout_proto::rollout_of;
+use crate::fleet::state::{FleetState, relay_regions};
+use crate::records::Records;
 
 /// What the endpoint needs.
 #[derive(Clone)]
 pub(crate) struct Explainer {
     records: Arc<Records>,
     fleet: Arc<FleetState>,
+    explain: Option<Explain>,
     /// Each request reads all rules: one at a time.
     turn: Arc<Semaphore>,
 }
 
 impl Explainer {
-    pub(crate) fn new(records: Arc<Records>, fleet: Arc<FleetState>) -> Explainer {
-        Explainer { records, fleet, turn: Arc::new(Semaphore::new(1)) }
+    pub(crate) fn new(
+        records: Arc<Records>,
+        fleet: Arc<FleetState>,
+        explain: Option<Explain>,
+    ) -> Explainer {
+        Explainer { records, fleet, explain, turn: Arc::new(Semaphore::new(1)) }
     }
 }
 
@@ -61,15 +52,22 @@ pub(crate) async fn explain(
     State(explainer): State<Explainer>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let request = match described_request(query.as_deref().unwrap_or_default()) {
-        Ok(request) => request,
-        Err(detail) => return problem::bad_query(&detail),
+    let Some(explain) = explainer.explain else {
+        let detail = "this orchestrator explains no requests; ask a node";
+        return problem::response(StatusCode::NOT_FOUND, "not_found", detail);
     };
     // The semaphore is never closed.
     let _turn = explainer.turn.acquire().await;
     let (records, fleet) = (explainer.records.clone(), explainer.fleet.clone());
-    match tokio::task::spawn_blocking(move || from_fleet(&records, &fleet, &request)).await {
-        Ok(explained) => problem::json(StatusCode::OK, &explained),
+    let respond = move || {
+        let ledger = records.view().ledger.clone();
+        match explain(&query.unwrap_or_default(), &ledger, &records.pools.of(&ledger)) {
+            Ok(found) => problem::json(StatusCode::OK, &with_fleet(found, &ledger, &fleet)),
+            Err(detail) => problem::bad_query(&detail),
+        }
+    };
+    match tokio::task::spawn_blocking(respond).await {
+        Ok(response) => response,
         Err(_) => {
             let detail = "the rules could not be read";
             problem::response(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
@@ -78,53 +76,44 @@ pub(crate) async fn explain(
 }
 
 /// The rule of a request, with what the nodes do with it.
-fn from_fleet(records: &Records, fleet: &FleetState, request: &Request<()>) -> Value {
-    let ledger = records.view().ledger.clone();
-    let pools = records.pools.of(&ledger);
-    let routes = routes_for(&ledger, &pools, &host_of(request).unwrap_or_default());
-    let mut found = explain::explain(&routes, request, None);
+fn with_fleet(found: Explained, ledger: &Ledger, fleet: &FleetState) -> Value {
+    let Explained { json: mut explained, rule, involved, active } = found;
     let mut notes = Vec::new();
-    for id in involved(&found) {
-        notes.extend(differences_between_nodes(&ledger, &routes, id));
-        if let rejecting @ 1.. = rejecting(records, fleet, id) {
+    for id in &involved {
+        notes.extend(differences_between_nodes(ledger, &active, id));
+        if let rejecting @ 1.. = rejecting(ledger, fleet, id) {
             let nodes = plural(rejecting, "node");
             notes.push(format!(
                 "this version of `{id}` is rejected by {nodes}: see `tradewind status`"
             ));
         }
     }
-    found.trace.notes.extend(notes);
-    let mut explained =
-        explanation_json(&found, |id| Level::of(id, ledger.record(id)?.body.data()?));
-    let route = found.rule.as_ref().and_then(|id| routes.route(id));
-    let rule = found.rule;
-    let rejecting = rule.as_ref().map_or(0, |rule| rejecting(records, fleet, rule));
+    if let Some(listed) = explained["notes"].as_array_mut() {
+        listed.extend(notes.into_iter().map(Value::from));
+    }
+    let route = rule.as_ref().and_then(|id| active.get_key_value(id));
+    let rejecting = rule.as_ref().map_or(0, |rule| rejecting(ledger, fleet, rule));
     if let (Some(why), 1..) = (explained["why"].as_str(), rejecting) {
         let nodes = plural(rejecting, "node");
         let why = format!("{why}; but this version is rejected by {nodes}: see `tradewind status`");
         explained["why"] = why.into();
     }
-    let relays = route.map_or_else(Vec::new, |route| relay_problems(fleet, route));
+    let relays = route.map_or_else(Vec::new, |(id, rule)| relay_problems(fleet, id, rule));
     let shown = |it: &Problem| json!({ "region": it.region, "text": it.text, "next": it.next });
     explained["relayProblems"] = relays.iter().map(shown).collect();
-    explained["regions"] = route.map_or_else(|| json!([]), |route| regions(fleet, route));
-    explained["poolTargets"] =
-        route.map_or_else(|| json!([]), |route| pool_targets_json(&route.rule));
+    explained["regions"] =
+        route.map_or_else(|| json!([]), |(id, rule)| regions(ledger, fleet, id, rule));
+    explained["poolTargets"] = route.map_or_else(|| json!([]), |(_, rule)| pool_targets_json(rule));
     explained
 }
 
-/// The rules and sites that an explanation rests on.
-fn involved(found: &Explanation) -> BTreeSet<&RuleId> {
-    found.rule.iter().chain(&found.sites).chain(&found.protecting).collect()
-}
-
 /// Why some nodes do not use a rule or site as it is explained here.
-fn differences_between_nodes(ledger: &Ledger, routes: &Routes, id: &RuleId) -> Option<String> {
+fn differences_between_nodes(ledger: &Ledger, active: &ActiveRules, id: &RuleId) -> Option<String> {
     let why = if ledger.record(id)?.body.data().and_then(rollout_of).is_some() {
         "is in a rollout, so nodes use different versions of it"
-    } else if routes.route(id)?.rule.nodes != NodeSelector::default() {
+    } else if active.get(id)?.nodes != NodeSelector::default() {
         "applies only at the nodes that its `nodes` selects"
-    } else if has_rivals_at_home(routes, id) {
+    } else if has_rivals_at_home(active, id) {
         "is not used in a region that is the `home` of another matching rule for this host"
     } else {
         return None;
@@ -133,9 +122,9 @@ fn differences_between_nodes(ledger: &Ledger, routes: &Routes, id: &RuleId) -> O
 }
 
 /// Whether another rule has one of its hosts, and may take precedence in its own region.
-fn has_rivals_at_home(routes: &Routes, id: &RuleId) -> bool {
-    let Some(own) = routes.route(id).map(|route| &route.rule) else { return false };
-    routes.routes().map(|route| &route.rule).any(|other| {
+fn has_rivals_at_home(active: &ActiveRules, id: &RuleId) -> bool {
+    let Some(own) = active.get(id) else { return false };
+    active.values().any(|other| {
         own.home.is_some()
             && other.home.is_some()
             && other.home != own.home
@@ -145,19 +134,17 @@ fn has_rivals_at_home(routes: &Routes, id: &RuleId) -> bool {
 }
 
 /// What nodes report about the relays that lead to the targets of a rule.
-fn relay_problems(fleet: &FleetState, route: &ActiveRoute) -> Vec<Problem> {
-    let ActiveRoute { id, rule, .. } = route;
+fn relay_problems(fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec<Problem> {
     let (traffic, followers) = (fleet.traffic(), fleet.followers());
     relay_problems_of_rule(&traffic, &relay_regions(&followers), id, rule, fleet.clock.now())
 }
 
 /// How many nodes do not have the newest version of a rule in force.
-fn rejecting(records: &Records, fleet: &FleetState, rule: &RuleId) -> usize {
-    let ledger = records.view().ledger.clone();
+fn rejecting(ledger: &Ledger, fleet: &FleetState, rule: &RuleId) -> usize {
     let Some(revision) = ledger.record(rule).map(|record| record.revision) else { return 0 };
     let followers = fleet.followers();
     let rejects = |follower: &&Follower| {
-        follower.rejects(&ledger, revision).any(|rejected| rejected.id == *rule)
+        follower.rejects(ledger, revision).any(|rejected| rejected.id == *rule)
     };
     followers.iter().filter(rejects).count()
 }
@@ -166,16 +153,17 @@ fn rejecting(records: &Records, fleet: &FleetState, rule: &RuleId) -> usize {
 type Flow<'a> = (&'a TargetAddress, u64, Option<f64>);
 
 /// Where requests of a rule go, by the region of the nodes.
-fn regions(fleet: &FleetState, route: &ActiveRoute) -> Value {
+fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Value {
+    let version = ledger.record(id).map(|record| record.version);
     let (sums, _) = fleet.traffic().recent(fleet.clock.now());
     // The sums are in the order of the regions.
     let mut regions: Vec<(String, Vec<Flow<'_>>)> = Vec::new();
     let flows = sums
         .flows
         .into_iter()
-        .filter(|((_, place), _)| place.rule == route.id && place.version == route.payload.version);
+        .filter(|((_, place), _)| place.rule == *id && place.version == version);
     for ((region, place), (attempts, latencies)) in flows {
-        if let Some(target) = route.rule.target_at(place.place) {
+        if let Some(target) = rule.target_at(place.place) {
             let flow = (&target.address, attempts.total(), latencies.quantile(0.5));
             match regions.last_mut().filter(|(last, _)| *last == region) {
                 Some((_, flows)) => flows.push(flow),
@@ -196,40 +184,4 @@ fn regions(fleet: &FleetState, route: &ActiveRoute) -> Value {
         json!({ "region": region, "targets": targets.collect::<Vec<_>>() })
     });
     listed.collect()
-}
-
-/// The rules that may be for a host, those of their auth services and their pools, as a node activates
-/// them. Nothing probes their targets or loads their password files.
-fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
-    let mut ids = BTreeSet::new();
-    for record in ledger.records().filter(|record| record.is_live_rule()) {
-        let Some(data) =
-            record.body.data().filter(|data| !is_pool(data) && may_be_for_host(data, host))
-        else {
-            continue;
-        };
-        ids.insert(record.id.clone());
-        if StoredRules.protects(data) {
-            ids.extend(StoredRules.outline(data).into_iter().flat_map(|rule| rule.auth_rules));
-        }
-    }
-    let change = |record: &Record| {
-        let rule = Some(Arc::new(decode_rule_data(record.body.data()?).ok()?));
-        let (id, created) = (record.id.clone(), record.created);
-        Some(RouteChange { id, version: Some(record.version), rule, created })
-    };
-    let mut changes: Vec<RouteChange> =
-        ids.iter().filter_map(|id| change(ledger.record(id)?)).collect();
-    let used = changes.iter().flat_map(|change| &change.rule).flat_map(|rule| rule.pool_names());
-    let adding: BTreeSet<&RuleId> =
-        used.flat_map(|name| pools.sources(name)).map(|(id, _)| id).collect();
-    let adding: Vec<RouteChange> =
-        adding.into_iter().filter_map(|id| change(ledger.record(id)?)).collect();
-    changes.extend(adding);
-    let mut state = RoutesState::new(Arc::default());
-    state.set_cluster(Some(ledger.head().cluster));
-    // Nodes reject a rule whose expressions cannot be compiled, too.
-    state.apply(changes);
-    state.publish();
-    state.published().load_full()
 }

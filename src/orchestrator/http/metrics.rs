@@ -3,15 +3,16 @@
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::engine::fence::Fence;
-use crate::engine::groups::groups;
-use crate::engine::node_state::{NodeState, is_lost, node_state};
-use crate::model::expiry::Expiry;
-use crate::orchestrator::inventory;
-use crate::orchestrator::metrics::Metrics;
-use crate::orchestrator::shared::Shared;
-use crate::telemetry::histogram;
-use crate::telemetry::metric_text::{own_expiry, samples, usage_dropped, value};
+use tradewind_engine::fence::Fence;
+use tradewind_engine::groups::groups;
+use tradewind_engine::node_state::{NodeState, is_lost, node_state};
+use tradewind_model::expiry::Expiry;
+use tradewind_platform::telemetry::histogram;
+use tradewind_platform::telemetry::metric_text::{own_expiry, samples, usage_dropped, value};
+
+use crate::inventory;
+use crate::metrics::Metrics;
+use crate::shared::Shared;
 
 /// All metrics as text.
 pub(super) fn text(shared: &Shared) -> String {

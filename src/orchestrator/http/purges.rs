@@ -8,14 +8,14 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::json;
+use tradewind_control::port::access::{Access, refused};
+use tradewind_control::port::caller::Caller;
+use tradewind_control::port::problem;
+use tradewind_control::port::purge_endpoint::{read_request, too_large};
+use tradewind_control::wire::purges::request::MAX_REQUEST_BYTES;
+use tradewind_control::wire::purges::response::{LISTED_PURGES, list_json};
 
-use crate::control_port::access::{Access, refused};
-use crate::control_port::caller::Caller;
-use crate::control_port::problem;
-use crate::control_port::purge_endpoint::{read_request, too_large};
-use crate::orchestrator::shared::Shared;
-use crate::wire::purges::request::MAX_REQUEST_BYTES;
-use crate::wire::purges::response::{LISTED_PURGES, list_json};
+use crate::shared::Shared;
 
 /// How long a client may take to send the body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);

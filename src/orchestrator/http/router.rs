@@ -14,23 +14,22 @@ use axum::{Extension, Router};
 use http_body::Body as _;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use tradewind_control::port::access::{Access, refused};
+use tradewind_control::port::caller::{Caller, Port};
+use tradewind_control::port::{exposition, page, problem};
+use tradewind_control::wire::fleet_proto::NodePage;
+use tradewind_model::release;
+use tradewind_model::release::VERSION;
+use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of};
+use tradewind_rules::wire::secrets::hide_json;
 
-use super::dashboard_actions;
 use super::explain::{Explainer, explain};
-use super::metrics;
-use super::purges;
-use crate::control_port::access::{Access, refused};
-use crate::control_port::caller::{Caller, Port};
-use crate::control_port::{exposition, page, problem};
-use crate::model::release::{self, VERSION};
-use crate::orchestrator::fleet::document_cache::Reader;
-use crate::orchestrator::fleet_document;
-use crate::orchestrator::service::fleet;
-use crate::orchestrator::shared::Shared;
-use crate::wire::fleet_proto::NodePage;
-use crate::wire::rules::document::rule_data_to_json;
-use crate::wire::rules::rollout_proto::{rollout_json, rollout_of};
-use crate::wire::rules::secrets::hide_json;
+use super::{dashboard_actions, metrics, purges};
+use crate::fleet::document_cache::Reader;
+use crate::fleet_document;
+use crate::service::fleet;
+use crate::shared::Shared;
 
 #[derive(Clone)]
 struct Site {
@@ -45,7 +44,7 @@ pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
         access.clone(),
         Arc::new(move || fleet_document::text(&documented, Reader::Dashboard)),
     );
-    let explainer = Explainer::new(shared.records.clone(), shared.fleet.clone());
+    let explainer = Explainer::new(shared.records.clone(), shared.fleet.clone(), shared.explain);
     let actions = dashboard_actions::router(shared.clone());
     let site = Site { shared, access };
     let guarded = Router::new()
@@ -121,7 +120,7 @@ async fn version(State(site): State<Site>) -> Response {
     let cluster = site.shared.cluster.id.to_string();
     let body = json!({
         "version": VERSION,
-        "commit": release::commit(),
+        "commit": release::commit_of(site.shared.release),
         "role": "orchestrator",
         "cluster": cluster,
         "name": site.shared.cluster.name,

@@ -3,19 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-
-use crate::engine::followers::Followers;
-use crate::engine::problems::named;
-use crate::engine::protection::host_index::HostIndex;
-use crate::engine::protection::outline::OutlineReader;
-use crate::engine::protection::warnings::Warning;
-use crate::engine::write::Intent;
-use crate::model::follow::Hello;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::record_kind::RecordKind;
-use crate::wire::rules::balance_use::{BALANCE_FORMAT, StickyUse, balance_field, sticky_use};
-use crate::wire::rules::protection::{StoredRules, newest};
+use tradewind_engine::followers::Followers;
+use tradewind_engine::problems::named;
+use tradewind_engine::protection::host_index::HostIndex;
+use tradewind_engine::protection::warnings::Warning;
+use tradewind_engine::write::Intent;
+use tradewind_model::follow::Hello;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::outline::OutlineReader;
+use tradewind_model::record_kind::RecordKind;
+use tradewind_rules::wire::balance_use::{BALANCE_FORMAT, StickyUse, balance_field, sticky_use};
+use tradewind_rules::wire::protection::{StoredRules, newest};
 
 /// A rule has a field for levels or sticky cookies, which some nodes do not know. Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

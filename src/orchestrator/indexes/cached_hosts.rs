@@ -3,17 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
+use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
+use tradewind_engine::protection::host_index::HostIndex;
+use tradewind_engine::protection::scope::Scope;
+use tradewind_model::head::Position;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::purge::Purge;
+use tradewind_model::record::Record;
+use tradewind_model::rule::HostPattern;
+use tradewind_rules::wire::protection::has_cache;
+use tradewind_rules::wire::rollout_proto::versions;
+
 use super::ledger_index::LedgerIndex;
-use crate::engine::protection::host_index::HostIndex;
-use crate::engine::protection::scope::Scope;
-use crate::model::head::Position;
-use crate::model::ledger::Ledger;
-use crate::model::purge::Purge;
-use crate::model::record::Record;
-use crate::model::rule::HostPattern;
-use crate::wire::rules::protection::has_cache;
-use crate::wire::rules::rollout_proto::versions;
-use crate::wire::rules::scope::{rule_scope, site_scope};
 
 /// Hosts that one warning names.
 const MAX_NAMED_HOSTS: usize = 10;

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::ledger_index::LedgerIndex;
-use crate::model::certificate::{
+use tradewind_control::wire::certificate_proto::decode;
+use tradewind_model::certificate::{
     AcmeAccount, CertificateRecord, FleetCertificate, ManagedName, Upload,
 };
-use crate::model::follow::Report;
-use crate::model::ids::NodeId;
-use crate::model::ledger::Ledger;
-use crate::model::moment::WallTime;
-use crate::model::record_kind::RecordKind;
-use crate::wire::certificate_proto::decode;
+use tradewind_model::follow::Report;
+use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::WallTime;
+use tradewind_model::record_kind::RecordKind;
+
+use super::ledger_index::LedgerIndex;
 
 /// The records about certificates, as of the last question.
 #[derive(Debug, Default)]

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::head::Position;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::record::Record;
+use tradewind_model::head::Position;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::record::Record;
 
 /// What was read of the rules that have it.
 #[derive(Debug)]

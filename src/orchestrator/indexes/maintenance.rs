@@ -2,10 +2,11 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use crate::model::ledger::Ledger;
-use crate::model::moment::WallTime;
-use crate::orchestrator::indexes::ledger_index::LedgerIndex;
-use crate::wire::rules::document::maintenance_hosts;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::WallTime;
+use tradewind_rules::wire::document::maintenance_hosts;
+
+use crate::indexes::ledger_index::LedgerIndex;
 
 /// The rules for maintenance, as of the last question: their hosts, and since when.
 #[derive(Debug, Default)]

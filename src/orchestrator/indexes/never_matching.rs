@@ -9,20 +9,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
+use tradewind_engine::node_state::Severity;
+use tradewind_engine::problems::Problem;
+use tradewind_engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
+use tradewind_model::head::Position;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::outline::OutlineReader;
+use tradewind_model::record::Record;
+use tradewind_routing::shadowing::Shadowing;
+use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_rules::wire::pools::{is_pool, is_same_route};
+use tradewind_rules::wire::protection::StoredRules;
 
-use crate::engine::node_state::Severity;
-use crate::engine::problems::Problem;
-use crate::engine::protection::outline::OutlineReader;
-use crate::engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
-use crate::model::head::Position;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::record::Record;
-use crate::orchestrator::view::Published;
-use crate::routing::shadowing::Shadowing;
-use crate::wire::rules::document::decode_rule_data;
-use crate::wire::rules::pools::{is_pool, is_same_route};
-use crate::wire::rules::protection::StoredRules;
+use crate::view::Published;
 
 /// Rules that can never match, each with the one that takes its requests.
 pub(crate) type Pairs = Vec<(RuleId, RuleId)>;

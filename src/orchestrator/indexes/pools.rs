@@ -6,22 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::engine::followers::Followers;
-use crate::engine::node_state::Severity;
-use crate::engine::problems::{Problem, named};
-use crate::engine::protection::warnings::Warning;
-use crate::engine::write::Intent;
-use crate::model::head::Position;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::limits::TARGETS_PER_RULE;
-use crate::model::moment::{WallTime, millis};
-use crate::model::plural::plural;
-use crate::model::pool::{POOLS_FORMAT, PoolName};
-use crate::model::record::Record;
-use crate::model::record_kind::RecordKind;
-use crate::routing::pools::Pools;
-use crate::wire::rules::pools::{HomeRule, PoolUse, home_rule, pool, pool_field, pool_uses};
+use tradewind_engine::followers::Followers;
+use tradewind_engine::node_state::Severity;
+use tradewind_engine::problems::{Problem, named};
+use tradewind_engine::protection::warnings::Warning;
+use tradewind_engine::write::Intent;
+use tradewind_model::head::Position;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits::TARGETS_PER_RULE;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::plural::plural;
+use tradewind_model::pool::{POOLS_FORMAT, PoolName};
+use tradewind_model::record::Record;
+use tradewind_model::record_kind::RecordKind;
+use tradewind_routing::pools::Pools;
+use tradewind_rules::wire::pools::{HomeRule, PoolUse, home_rule, pool, pool_field, pool_uses};
 
 /// How long the rules of different regions may differ without a warning: a change that goes from
 /// cluster to cluster takes a while.

@@ -6,31 +6,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-
-use super::ledger_index::LedgerIndex;
-use crate::engine::followers::Followers;
-use crate::engine::node_state::Severity;
-use crate::engine::problems::Problem;
-use crate::engine::protection::auth_services::{
+use tradewind_control::wire::rules::scope;
+use tradewind_engine::followers::Followers;
+use tradewind_engine::node_state::Severity;
+use tradewind_engine::problems::Problem;
+use tradewind_engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
 };
-use crate::engine::protection::host_index::HostIndex;
-use crate::engine::protection::older_jwt::refused_tokens;
-use crate::engine::protection::older_nodes::{
+use tradewind_engine::protection::host_index::HostIndex;
+use tradewind_engine::protection::older_jwt::refused_tokens;
+use tradewind_engine::protection::older_nodes::{
     Held, NodesTooOld, check_formats, check_sites, open_hosts,
 };
-use crate::engine::protection::outline::{Outline, OutlineReader, RuleChange};
-use crate::engine::protection::scope::ServedHosts;
-use crate::engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
-use crate::engine::write::Intent;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::moment::WallTime;
-use crate::model::record::Record;
-use crate::model::record_kind::RecordKind;
-use crate::wire::rules::protection::{StoredRules, has_cache, is_site, newest};
-use crate::wire::rules::rollout_proto::{self, StagedData};
-use crate::wire::rules::scope;
+use tradewind_engine::protection::scope::ServedHosts;
+use tradewind_engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
+use tradewind_engine::write::Intent;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::WallTime;
+use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
+use tradewind_model::record::Record;
+use tradewind_model::record_kind::RecordKind;
+use tradewind_rules::wire::protection::{StoredRules, has_cache, is_site, newest};
+use tradewind_rules::wire::rollout_proto;
+use tradewind_rules::wire::rollout_proto::StagedData;
+
+use super::ledger_index::LedgerIndex;
 
 /// The index of protecting rules and of sites.
 #[derive(Default)]

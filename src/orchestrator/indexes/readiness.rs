@@ -2,15 +2,18 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use tradewind_control::wire::rules::readiness::{
+    NoHealthCheck, check_health_checks, drain, ready_rule,
+};
+use tradewind_engine::readiness::{DrainedRegion, ReadyRule};
+use tradewind_engine::write::Intent;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::readiness::Drain;
+use tradewind_model::record::Record;
+
 use super::ledger_index::LedgerIndex;
-use crate::engine::readiness::{DrainedRegion, ReadyRule};
-use crate::engine::write::Intent;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::readiness::Drain;
-use crate::model::record::Record;
-use crate::orchestrator::store::Store;
-use crate::wire::rules::readiness::{NoHealthCheck, check_health_checks, drain, ready_rule};
+use crate::store::Store;
 
 /// The index of `ready` rules and drains.
 #[derive(Debug, Default)]

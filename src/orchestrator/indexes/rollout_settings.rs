@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::model::ids::RuleId;
-use crate::model::rollout::Stage;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rollout::Stage;
 
 /// How rules whose ids begin with a prefix take over: `shop-`, `shop-=node,10%,fra,iad` or
 /// `shop-test-=now`.

@@ -5,16 +5,17 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tradewind_control::wire::fleet_protection::SiteSummary;
+use tradewind_control::wire::rules::scope::rule_scope;
+use tradewind_engine::protection::scope::Scope;
+use tradewind_model::head::Position;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::record::Record;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_rules::wire::protection::is_site;
+
 use super::ledger_index::LedgerIndex;
-use crate::engine::protection::scope::Scope;
-use crate::model::head::Position;
-use crate::model::ledger::Ledger;
-use crate::model::record::Record;
-use crate::model::rule::Rule;
-use crate::wire::fleet_protection::SiteSummary;
-use crate::wire::rules::document::decode_rule_data;
-use crate::wire::rules::protection::is_site;
-use crate::wire::rules::scope::rule_scope;
 
 /// The index of the sites.
 #[derive(Default)]

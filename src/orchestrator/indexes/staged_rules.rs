@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::record::Record;
+use tradewind_model::rollout::Rollout;
+use tradewind_model::rule::NodeSelector;
+use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_rules::wire::rollout_proto::{StagedData, decode};
 
 use super::ledger_index::LedgerIndex;
 use super::rollout_settings::RolloutSetting;
-use crate::model::ids::{RuleId, Version};
-use crate::model::ledger::Ledger;
-use crate::model::moment::{Moment, WallTime};
-use crate::model::record::Record;
-use crate::model::rollout::Rollout;
-use crate::model::rule::NodeSelector;
-use crate::wire::rules::document::decode_rule_data;
-use crate::wire::rules::rollout_proto::{StagedData, decode};
 
 /// The rollouts of an orchestrator.
 #[derive(Debug, Default)]

@@ -9,23 +9,23 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
+use tradewind_engine::rollout::decision::{Decision, Situation};
+use tradewind_engine::rollout::stages::{Member, Step};
+use tradewind_engine::write::{Intent, Write};
+use tradewind_engine::write_error::{FaultKind, WriteError};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::{NodeId, RuleId, WriteId};
+use tradewind_model::moment::Moment;
+use tradewind_model::record::Body;
+use tradewind_model::rollout::Rollout;
+use tradewind_model::rule::NodeSelector;
+use tradewind_rules::wire::rollout_proto::{StagedData, encode};
 
 use super::status::{Status, documents, under_way};
-use crate::engine::rollout::decision::{Decision, Situation};
-use crate::engine::rollout::stages::{Member, Step};
-use crate::engine::write::{Intent, Write};
-use crate::engine::write_error::{FaultKind, WriteError};
-use crate::model::commit_note::CommitNote;
-use crate::model::ids::{NodeId, RuleId, WriteId};
-use crate::model::moment::Moment;
-use crate::model::record::Body;
-use crate::model::rollout::Rollout;
-use crate::model::rule::NodeSelector;
-use crate::orchestrator::command::DriverError;
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::indexes::staged_rules::{Group, Staged};
-use crate::orchestrator::records::Records;
-use crate::wire::rules::rollout_proto::{StagedData, encode};
+use crate::command::DriverError;
+use crate::fleet::state::FleetState;
+use crate::indexes::staged_rules::{Group, Staged};
+use crate::records::Records;
 
 /// Runs until the orchestrator ends.
 pub(crate) async fn carry_on(

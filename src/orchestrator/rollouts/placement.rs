@@ -9,19 +9,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use tradewind_control::wire::rules::readiness::{drain, ready_rule};
+use tradewind_engine::protection::order::prerequisites;
+use tradewind_engine::write::Intent;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::outline::{OutlineReader, RuleChange};
+use tradewind_model::record::Body;
+use tradewind_model::rollout::Rollout;
+use tradewind_rules::wire::pools::is_pool;
+use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::rollout_proto::decode;
 
-use crate::engine::protection::order::prerequisites;
-use crate::engine::protection::outline::{OutlineReader, RuleChange};
-use crate::engine::write::Intent;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::record::Body;
-use crate::model::rollout::Rollout;
-use crate::orchestrator::indexes::staged_rules::Group;
-use crate::wire::rules::pools::is_pool;
-use crate::wire::rules::protection::StoredRules;
-use crate::wire::rules::readiness::{drain, ready_rule};
-use crate::wire::rules::rollout_proto::decode;
+use crate::indexes::staged_rules::Group;
 
 /// Where a new version takes effect.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,20 +2,21 @@
 
 use std::time::Duration;
 
+use tradewind_engine::rollout::stages::next;
+use tradewind_engine::write::Write;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits;
+use tradewind_model::record::Body;
+use tradewind_model::rollout::{Rollout, Scope, Stage, Unclear};
+use tradewind_model::rule::NodeSelector;
+use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_rules::wire::rollout_proto::{StagedData, encode};
+
 use super::placement::{Place, Placed, Unplaceable, place};
-use crate::engine::rollout::stages::next;
-use crate::engine::write::Write;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::limits;
-use crate::model::record::Body;
-use crate::model::rollout::{Rollout, Scope, Stage, Unclear};
-use crate::model::rule::NodeSelector;
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::indexes::rollout_settings::stages_for;
-use crate::orchestrator::records::Records;
-use crate::wire::rules::document::decode_rule_data;
-use crate::wire::rules::rollout_proto::{StagedData, encode};
+use crate::fleet::state::FleetState;
+use crate::indexes::rollout_settings::stages_for;
+use crate::records::Records;
 
 /// How rules are to be rolled out.
 #[derive(Clone, Debug)]

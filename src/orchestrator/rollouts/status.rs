@@ -1,13 +1,13 @@
 //! A rollout as people see it: for `rollout status` and for the dashboard.
 
 use serde_json::{Value, json};
+use tradewind_engine::rollout::decision::{Decision, Situation, decide};
+use tradewind_model::moment::Moment;
 
 use super::controller::situation;
-use crate::engine::rollout::decision::{Decision, Situation, decide};
-use crate::model::moment::Moment;
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::indexes::staged_rules::Group;
-use crate::orchestrator::records::Records;
+use crate::fleet::state::FleetState;
+use crate::indexes::staged_rules::Group;
+use crate::records::Records;
 
 /// A rollout under way.
 pub(crate) struct Status {

@@ -12,12 +12,12 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
+use tradewind_control::port::access::is_proxied;
+use tradewind_control::port::caller::{Caller, required};
+use tradewind_control::port::lasting::{Lasting, MayRead};
+use tradewind_control::port::token::Token;
 
 use super::grpc_connection::GrpcConnectInfo;
-use crate::control_port::access::is_proxied;
-use crate::control_port::caller::{Caller, required};
-use crate::control_port::lasting::{Lasting, MayRead};
-use crate::control_port::token::Token;
 
 /// A service that receives only calls that their callers may make. The `Caller` is an extension.
 #[derive(Clone)]

@@ -5,26 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tonic::{Request, Response, Status};
-
-use super::grpc_connection::GrpcConnectInfo;
-use super::rights::Rights;
-use super::uploads::refused;
-use super::{Reply, status, uploads};
-use crate::control_port::caller::Caller;
-use crate::identity::sealing::SealingKey;
-use crate::model::certificate::{Challenge, NameOrigin};
-use crate::model::limits;
-use crate::orchestrator::acme_settings::AcmeSettings;
-use crate::orchestrator::acme_status::{AcmeStatus, SkippedHost};
-use crate::orchestrator::certificates::names::{self, NameError, read_name};
-use crate::orchestrator::certificates::permission::agrees;
-use crate::orchestrator::certificates::uploads::UploadKeys;
-use crate::orchestrator::identity::ClusterIdentity;
-use crate::orchestrator::indexes::certificate_records::HeldName;
-use crate::orchestrator::records::Records;
-use crate::schema::text::host_pattern;
-use crate::wire::proto::certificate_service_server::CertificateService;
-use crate::wire::proto::{
+use tradewind_control::port::caller::Caller;
+use tradewind_model::certificate::{Challenge, NameOrigin};
+use tradewind_model::limits;
+use tradewind_platform::identity::sealing::SealingKey;
+use tradewind_proto::v1::certificate_service_server::CertificateService;
+use tradewind_proto::v1::{
     AddCertificatesRequest, AddCertificatesResponse, CertificateStatus, GetSealingKeysRequest,
     GetSealingKeysResponse, ListCertificatesRequest, ListCertificatesResponse,
     PutCertificateRequest, PutCertificateResponse, RemoveCertificateRequest,
@@ -32,6 +18,21 @@ use crate::wire::proto::{
     RenewCertificateRequest, RenewCertificateResponse, RequestCertificateRequest,
     RequestCertificateResponse,
 };
+use tradewind_rules::schema::text::host_pattern;
+
+use super::grpc_connection::GrpcConnectInfo;
+use super::rights::Rights;
+use super::uploads::refused;
+use super::{Reply, status, uploads};
+use crate::acme_settings::AcmeSettings;
+use crate::acme_status::{AcmeStatus, SkippedHost};
+use crate::certificates::names;
+use crate::certificates::names::{NameError, read_name};
+use crate::certificates::permission::agrees;
+use crate::certificates::uploads::UploadKeys;
+use crate::identity::ClusterIdentity;
+use crate::indexes::certificate_records::HeldName;
+use crate::records::Records;
 
 /// Shows and changes the fleet's certificates.
 pub(crate) struct FleetCertificates {

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use crate::engine::protection::warnings::Warning;
-use crate::engine::relay_warnings::{RelayUse, relay_warnings};
-use crate::engine::write::{Answer, Intent, Write};
-use crate::model::record_kind::RecordKind;
-use crate::orchestrator::command::DriverError;
-use crate::orchestrator::fleet::state::{FleetState, relay_regions};
-use crate::orchestrator::indexes::balance::shared_cookies;
-use crate::orchestrator::indexes::protection::ProtectionChanges;
-use crate::orchestrator::records::Records;
-use crate::wire::rules::relay_use::relay_use;
+use tradewind_control::wire::rules::relay_use::relay_use;
+use tradewind_engine::protection::warnings::Warning;
+use tradewind_engine::relay_warnings::{RelayUse, relay_warnings};
+use tradewind_engine::write::{Answer, Intent, Write};
+use tradewind_model::record_kind::RecordKind;
+
+use crate::command::DriverError;
+use crate::fleet::state::{FleetState, relay_regions};
+use crate::indexes::balance::shared_cookies;
+use crate::indexes::protection::ProtectionChanges;
+use crate::records::Records;
 
 /// Commits a write, and logs its warnings unless it is a dry run.
 pub(crate) async fn write_and_warn(

@@ -13,31 +13,31 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tower::service_fn;
+use tradewind_control::port::background;
+use tradewind_control::wire::node_reports_proto::{NodeReport, read_node_report};
+use tradewind_control::wire::purges::batch_proto::{positions_message, read_update};
+use tradewind_control::wire::sync_source::read_heartbeat;
+use tradewind_engine::followers::StreamId;
+use tradewind_model::exchange::FromNode;
+use tradewind_model::head::Position;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::WallTime;
+use tradewind_platform::identity::stream;
+use tradewind_platform::identity::tls::ControlTls;
+use tradewind_proto::field;
+use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
+use tradewind_proto::v1::relay_service_client::RelayServiceClient;
+use tradewind_proto::v1::{
+    OrchestratorState, RelayRequest, SendHeartbeatRequest, SetDrainingRequest,
+};
 
 use super::session::receiving::take_report;
 use super::status;
-use crate::control_port::background;
-use crate::engine::followers::StreamId;
-use crate::identity::stream;
-use crate::identity::tls::ControlTls;
-use crate::model::exchange::FromNode;
-use crate::model::head::Position;
-use crate::model::ids::NodeId;
-use crate::model::moment::WallTime;
-use crate::orchestrator::command::Command;
-use crate::orchestrator::connecting::{Connected, dial};
-use crate::orchestrator::fleet::others::Others;
-use crate::orchestrator::identity::ClusterIdentity;
-use crate::orchestrator::shared::Shared;
-use crate::wire::field;
-use crate::wire::node_reports_proto::{NodeReport, read_node_report};
-use crate::wire::proto::fleet_service_client::FleetServiceClient;
-use crate::wire::proto::relay_service_client::RelayServiceClient;
-use crate::wire::proto::{
-    OrchestratorState, RelayRequest, SendHeartbeatRequest, SetDrainingRequest,
-};
-use crate::wire::purges::batch_proto::{positions_message, read_update};
-use crate::wire::sync_source::read_heartbeat;
+use crate::command::Command;
+use crate::connecting::{Connected, dial};
+use crate::fleet::others::Others;
+use crate::identity::ClusterIdentity;
+use crate::shared::Shared;
 
 /// Listens to all orchestrators that the shared log names, until this one ends.
 pub(crate) async fn listen_to_all(shared: Arc<Shared>) {

@@ -3,33 +3,34 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
+use tradewind_control::port::caller::Caller;
+use tradewind_control::wire::admin_proto as words;
+use tradewind_control::wire::commit_note::note_from_headers;
+use tradewind_engine::recovery::{Consent, Recovered};
+use tradewind_engine::write::{Intent, Write};
+use tradewind_model::head::Position;
+use tradewind_model::ids::RuleId;
+use tradewind_proto::v1::control_service_server::ControlService;
+use tradewind_proto::v1::{
+    ArchivedRule, DiscardArchivedRequest, DiscardArchivedResponse, ListArchivedRequest,
+    ListArchivedResponse, RecoverFailure, RecoverRequest, RecoverResponse, RecoveryNode,
+    RestoreArchivedRequest, RestoreArchivedResponse,
+};
+use tradewind_rules::wire::rollout_proto::without_rollout;
 
 use super::Reply;
 use super::checked_write::write_and_warn;
 use super::rights::Rights;
 use super::rules::read_id;
 use super::status::{self, WriteMethod};
-use crate::control_port::caller::Caller;
-use crate::engine::recovery::{Consent, Recovered};
-use crate::engine::write::{Intent, Write};
-use crate::model::head::Position;
-use crate::model::ids::RuleId;
-use crate::orchestrator::command::{self, Command};
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::recover::{self, Done, Failure};
-use crate::orchestrator::shared::Shared;
-use crate::orchestrator::store::Store;
-use crate::orchestrator::store::archive::Archived;
-use crate::orchestrator::store::error::StoreError;
-use crate::wire::admin_proto as words;
-use crate::wire::commit_note::note_from_headers;
-use crate::wire::proto::control_service_server::ControlService;
-use crate::wire::proto::{
-    ArchivedRule, DiscardArchivedRequest, DiscardArchivedResponse, ListArchivedRequest,
-    ListArchivedResponse, RecoverFailure, RecoverRequest, RecoverResponse, RecoveryNode,
-    RestoreArchivedRequest, RestoreArchivedResponse,
-};
-use crate::wire::rules::rollout_proto::without_rollout;
+use crate::command::Command;
+use crate::fleet::state::FleetState;
+use crate::recover::{Done, Failure};
+use crate::shared::Shared;
+use crate::store::Store;
+use crate::store::archive::Archived;
+use crate::store::error::StoreError;
+use crate::{command, recover};
 
 /// Mends the orchestrator.
 pub(crate) struct Control {

@@ -6,37 +6,37 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
-
-use super::Reply;
-use super::group_identity::group_name;
-use super::grpc_connection::local_ip;
-use super::rules::read_id;
-use super::{colleague, status};
-use crate::engine::followers::{Forgetting, StreamId};
-use crate::engine::groups::groups;
-use crate::engine::node_state::Severity;
-use crate::engine::problems::Problem;
-use crate::engine::times::TIMES;
-use crate::model::exchange::FromOrchestrator;
-use crate::model::head::Position;
-use crate::model::ids::{NodeId, Revision};
-use crate::orchestrator::command::Command;
-use crate::orchestrator::fleet::document_cache::Reader;
-use crate::orchestrator::fleet::groups::forget_all;
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::fleet_document;
-use crate::orchestrator::problems::problems;
-use crate::orchestrator::records::Records;
-use crate::orchestrator::shared::Shared;
-use crate::wire::fleet_proto::{self as words, NodePage};
-use crate::wire::groups_proto::group_rows;
-use crate::wire::proto::fleet_service_server::FleetService;
-use crate::wire::proto::{
+use tradewind_control::wire::fleet_proto as words;
+use tradewind_control::wire::fleet_proto::NodePage;
+use tradewind_control::wire::groups_proto::group_rows;
+use tradewind_control::wire::stream::follow_proto::follow_frames;
+use tradewind_engine::followers::{Forgetting, StreamId};
+use tradewind_engine::groups::groups;
+use tradewind_engine::node_state::Severity;
+use tradewind_engine::problems::Problem;
+use tradewind_engine::times::TIMES;
+use tradewind_model::exchange::FromOrchestrator;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{NodeId, Revision};
+use tradewind_proto::v1::fleet_service_server::FleetService;
+use tradewind_proto::v1::{
     ForgetGroupRequest, ForgetGroupResponse, ForgetNodeRequest, ForgetNodeResponse,
     GetFleetRequest, GetFleetResponse, GetPropagationRequest, GetPropagationResponse,
     ListNodesRequest, ListNodesResponse, SetDrainingRequest, SetDrainingResponse,
 };
-use crate::wire::stream::follow_proto::follow_frames;
+
+use super::group_identity::group_name;
+use super::grpc_connection::local_ip;
+use super::rules::read_id;
+use super::{Reply, colleague, status};
+use crate::command::Command;
+use crate::fleet::document_cache::Reader;
+use crate::fleet::groups::forget_all;
+use crate::fleet::state::FleetState;
+use crate::fleet_document;
+use crate::problems::problems;
+use crate::records::Records;
+use crate::shared::Shared;
 
 /// Shows the fleet.
 pub(crate) struct Fleet {

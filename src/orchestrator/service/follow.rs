@@ -18,14 +18,14 @@ use tonic::server::NamedService;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstDecoder;
 use tower::Service;
+use tradewind_control::port::caller::Caller;
+use tradewind_model::limits;
+use tradewind_proto::v1::FollowRequest;
+use tradewind_proto::v1::follow_service_server::SERVICE_NAME;
 
 use super::grpc_connection::{GrpcConnectInfo, local_ip};
 use super::session::Session;
-use crate::control_port::caller::Caller;
-use crate::model::limits;
-use crate::orchestrator::shared::Shared;
-use crate::wire::proto::FollowRequest;
-use crate::wire::proto::follow_service_server::SERVICE_NAME;
+use crate::shared::Shared;
 
 /// Serves `tradewind.v1.FollowService`.
 #[derive(Clone)]

@@ -5,19 +5,19 @@
 use std::net::IpAddr;
 
 use tonic::Status;
-
-use super::identity::{Identities, check_key, check_lengths, lifetime};
-use crate::engine::fence::Fence;
-use crate::identity::group_token::GroupToken;
-use crate::identity::name::Identity;
-use crate::model::group::{GROUP_PREFIX, GroupMembership, GroupName, MAX_NAME_LENGTH};
-use crate::model::limits;
-use crate::model::moment::WallTime;
-use crate::model::network::Network;
-use crate::orchestrator::certificates::replacement::{Exposed, replace_all};
-use crate::wire::proto::{
+use tradewind_engine::fence::Fence;
+use tradewind_model::group::{GROUP_PREFIX, GroupMembership, GroupName, MAX_NAME_LENGTH};
+use tradewind_model::limits;
+use tradewind_model::moment::WallTime;
+use tradewind_model::network::Network;
+use tradewind_platform::identity::group_token::GroupToken;
+use tradewind_platform::identity::name::Identity;
+use tradewind_proto::v1::{
     CreateGroupTokenRequest, CreateTokenResponse, RevokeGroupRequest, RevokeGroupResponse,
 };
+
+use super::identity::{Identities, check_key, check_lengths, lifetime};
+use crate::certificates::replacement::{Exposed, replace_all};
 
 /// Networks that one token names.
 const MAX_NETWORKS: usize = 64;

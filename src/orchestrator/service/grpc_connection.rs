@@ -17,10 +17,10 @@ use tokio::time::Sleep;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
-
-use crate::control_port::connections::{ConnectionPermit, PortBounds, accept};
-use crate::identity::stream::{self, ServerStream};
-use crate::identity::tls::{ControlTls, Peer};
+use tradewind_control::port::connections::{ConnectionPermit, PortBounds, accept};
+use tradewind_platform::identity::stream;
+use tradewind_platform::identity::stream::ServerStream;
+use tradewind_platform::identity::tls::{ControlTls, Peer};
 
 /// Limits for a large fleet behind few addresses.
 pub(crate) const BOUNDS: PortBounds = PortBounds {

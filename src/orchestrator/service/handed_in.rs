@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use tonic::{Code, Status};
+use tradewind_control::port::caller::Caller;
+use tradewind_model::follow::{Settled, SettledOutcome};
+use tradewind_model::group::GroupName;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::overrides::Override;
+use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_model::record_kind::RecordKind;
+use tradewind_model::writer::may_write;
+use tradewind_platform::identity::name::Identity;
+use tradewind_rules::wire::document::rule_to_proto;
 
 use super::rights::Rights;
-use crate::control_port::caller::Caller;
-use crate::identity::name::Identity;
-use crate::model::follow::{Settled, SettledOutcome};
-use crate::model::group::GroupName;
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::overrides::Override;
-use crate::model::readiness::is_drain_rule_id;
-use crate::model::record_kind::RecordKind;
-use crate::model::writer::may_write;
-use crate::orchestrator::records::Records;
-use crate::orchestrator::shared::Shared;
-use crate::wire::rules::document::rule_to_proto;
+use crate::records::Records;
+use crate::shared::Shared;
 
 /// Whether these are the bytes of a rule, of this release or a later one: only such bytes may
 /// become history, for nobody could ever show or edit others.
@@ -64,10 +64,11 @@ pub(super) fn no_rule(offered: &Override) -> Settled {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::follow::Hello;
+    use tradewind_model::samples::hello;
+
     use super::*;
-    use crate::engine::followers::tests::hello;
-    use crate::model::follow::Hello;
-    use crate::orchestrator::{Orchestrator, OrchestratorOptions};
+    use crate::{Orchestrator, OrchestratorOptions};
 
     /// Nodes refuse such writes themselves, but not those of earlier releases, or stolen ones.
     #[tokio::test(flavor = "multi_thread")]

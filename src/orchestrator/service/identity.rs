@@ -10,42 +10,41 @@ use std::time::{Duration, Instant};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
-
-use super::Reply;
-use super::grpc_connection::remote_ip;
-use super::status;
-use crate::control_port::caller::{Caller, Right};
-use crate::engine::write::Write;
-use crate::engine::write_error::WriteError;
-use crate::identity::authority::Authority;
-use crate::identity::grant::Grant;
-use crate::identity::group_token::JoinToken;
-use crate::identity::hosts::{UNCLAIMED, covers};
-use crate::identity::name::{Identity, Role, revocation};
-use crate::identity::pools::{is_pool_pattern, with_pools};
-use crate::model::commit_note::CommitNote;
-use crate::model::group::GROUP_PREFIX;
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::key::PublicKey;
-use crate::model::limits;
-use crate::model::marks::retirement_of_key;
-use crate::model::moment::WallTime;
-use crate::model::rule::HostPattern;
-use crate::orchestrator::certificates::replacement::{Exposed, replace_all};
-use crate::orchestrator::command::DriverError;
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::identity::{ClusterIdentity, LOCAL};
-use crate::orchestrator::records::Records;
-use crate::schema::problems::quoted;
-use crate::schema::section::Normal;
-use crate::schema::text;
-use crate::wire::proto::identity_service_server::IdentityService;
-use crate::wire::proto::{
+use tradewind_control::port::caller::{Caller, Right};
+use tradewind_engine::write::Write;
+use tradewind_engine::write_error::WriteError;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::group::GROUP_PREFIX;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::key::PublicKey;
+use tradewind_model::limits;
+use tradewind_model::marks::retirement_of_key;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::HostPattern;
+use tradewind_platform::identity::authority::Authority;
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::identity::group_token::JoinToken;
+use tradewind_platform::identity::hosts::{UNCLAIMED, covers};
+use tradewind_platform::identity::name::{Identity, Role, revocation};
+use tradewind_platform::identity::pools::{is_pool_pattern, with_pools};
+use tradewind_proto::v1::identity_service_server::IdentityService;
+use tradewind_proto::v1::{
     ClusterKey, CreateGroupTokenRequest, CreateTokenRequest, CreateTokenResponse, JoinRequest,
     JoinResponse, ListKeysRequest, ListKeysResponse, RenewRequest, RenewResponse,
     RetireKeysRequest, RetireKeysResponse, RevokeGroupRequest, RevokeGroupResponse, RevokeRequest,
     RevokeResponse,
 };
+use tradewind_rules::schema::problems::quoted;
+use tradewind_rules::schema::section::Normal;
+use tradewind_rules::schema::text;
+
+use super::grpc_connection::remote_ip;
+use super::{Reply, status};
+use crate::certificates::replacement::{Exposed, replace_all};
+use crate::command::DriverError;
+use crate::fleet::state::FleetState;
+use crate::identity::{ClusterIdentity, LOCAL};
+use crate::records::Records;
 
 /// Issues what the CA certifies.
 pub(crate) struct Identities {
@@ -451,7 +450,7 @@ fn author<T>(request: &Request<T>) -> String {
 }
 
 /// How long the certificate of a node is valid; it is renewed after two thirds.
-pub(in crate::orchestrator) const NODE_CERTIFICATE: Duration = Duration::from_secs(7 * 86_400);
+pub(crate) const NODE_CERTIFICATE: Duration = Duration::from_secs(7 * 86_400);
 /// Between two log messages about nodes that may not join.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Orchestrators that a join token names.

@@ -10,28 +10,28 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-
-use super::{Reply, status};
-use crate::control_port::background;
-use crate::engine::fence::Fence;
-use crate::engine::followers::StreamId;
-use crate::engine::purges::cursor::Cursor;
-use crate::model::exchange::FromNode;
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::model::purge_batch::PurgeUpdate;
-use crate::orchestrator::dependencies::Dependencies;
-use crate::orchestrator::fleet::others::Others;
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::purges::Purges;
-use crate::orchestrator::records::Records;
-use crate::orchestrator::shared::Shared;
-use crate::wire::node_reports_proto::{
+use tradewind_control::port::background;
+use tradewind_control::wire::node_reports_proto::{
     NodeReport, node_report_message, passed_on_heartbeat, purges_message, state_message,
 };
-use crate::wire::proto::relay_service_server::RelayService;
-use crate::wire::proto::{RelayRequest, RelayResponse};
-use crate::wire::purges::batch_proto::read_positions;
+use tradewind_control::wire::purges::batch_proto::read_positions;
+use tradewind_engine::fence::Fence;
+use tradewind_engine::followers::StreamId;
+use tradewind_engine::purges::cursor::Cursor;
+use tradewind_model::exchange::FromNode;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::purge_batch::PurgeUpdate;
+use tradewind_proto::v1::relay_service_server::RelayService;
+use tradewind_proto::v1::{RelayRequest, RelayResponse};
+
+use super::{Reply, status};
+use crate::dependencies::Dependencies;
+use crate::fleet::others::Others;
+use crate::fleet::state::FleetState;
+use crate::purges::Purges;
+use crate::records::Records;
+use crate::shared::Shared;
 
 /// Reports the nodes of this orchestrator to the others.
 pub(super) struct NodeReportService {

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
+use tradewind_control::port::caller::Caller;
+use tradewind_control::port::purge_rights::limit_purges;
+use tradewind_control::wire::purges::request::PurgeRequest;
+use tradewind_control::wire::purges::response::{LISTED_PURGES, list_message};
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::purge_service_server::PurgeService;
 
 use super::Reply;
-use crate::control_port::caller::Caller;
-use crate::control_port::purge_rights::limit_purges;
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::purges::Purges;
-use crate::orchestrator::records::Records;
-use crate::wire::proto;
-use crate::wire::proto::purge_service_server::PurgeService;
-use crate::wire::purges::request::PurgeRequest;
-use crate::wire::purges::response::{LISTED_PURGES, list_message};
+use crate::fleet::state::FleetState;
+use crate::purges::Purges;
+use crate::records::Records;
 
 /// Passes calls to the purge logs.
 pub(super) struct PurgeCalls {

@@ -6,27 +6,27 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tonic::{Request, Status};
+use tradewind_control::port::caller::Caller;
+use tradewind_control::port::host_rights::{RuleChange, refuse_changes, refuse_hosts};
+use tradewind_engine::write::Intent;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::record::Body;
+use tradewind_model::rule::HostPattern;
+use tradewind_platform::identity::name::Identity;
+use tradewind_proto::v1 as proto;
+use tradewind_rules::wire::named_hosts::NamedHosts;
+use tradewind_rules::wire::pools::named_pools;
+use tradewind_rules::wire::protection::newest;
+use tradewind_rules::wire::secrets::hide;
 
-use crate::control_port::caller::Caller;
-use crate::control_port::host_rights::{RuleChange, refuse_changes, refuse_hosts};
-use crate::engine::write::Intent;
-use crate::identity::name::Identity;
-use crate::model::ids::RuleId;
-use crate::model::ledger::Ledger;
-use crate::model::record::Body;
-use crate::model::rule::HostPattern;
-use crate::orchestrator::records::Records;
-use crate::wire::proto;
-use crate::wire::rules::named_hosts::NamedHosts;
-use crate::wire::rules::pools::named_pools;
-use crate::wire::rules::protection::newest;
-use crate::wire::rules::secrets::hide;
+use crate::records::Records;
 
 /// The caller of one call.
-pub(in crate::orchestrator) struct Rights(Caller);
+pub(crate) struct Rights(Caller);
 
 impl Rights {
-    pub(in crate::orchestrator) fn new(caller: Option<Caller>) -> Rights {
+    pub(crate) fn new(caller: Option<Caller>) -> Rights {
         Rights(caller.unwrap_or(Caller::Trusted))
     }
 
@@ -62,7 +62,7 @@ impl Rights {
 
     /// The same for a return to an earlier version of a rule. It takes no host if the rule has the same
     /// hosts now, even if the caller could not have written them. Pools are always checked.
-    pub(in crate::orchestrator) async fn check_rollback(
+    pub(crate) async fn check_rollback(
         &self,
         records: &Arc<Records>,
         id: &RuleId,

@@ -5,33 +5,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::{Code, Request, Response, Status};
+use tradewind_control::port::caller::Caller;
+use tradewind_control::wire::admin_proto as words;
+use tradewind_control::wire::commit_note::note_from_headers;
+use tradewind_engine::rollout::figures::Group as Nodes;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::rollout::{Rollout, Stage, Unclear};
+use tradewind_model::traffic::{Figures, Requests};
+use tradewind_proto::v1::rollout_service_server::RolloutService;
+use tradewind_proto::v1::{
+    ControlRolloutRequest, ControlRolloutResponse, ListRolloutsRequest, ListRolloutsResponse,
+    RequestCounts, RolloutComparison, RolloutGroup, RolloutStatus, StageRulesRequest,
+    StageRulesResponse,
+};
+use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::wire::rollout_proto::read_unclear;
 
 use super::Reply;
 use super::checked_write::write_and_warn;
 use super::rights::Rights;
 use super::rules::{Rules, Writer, read_large};
 use super::status::{self, WriteMethod};
-use crate::control_port::caller::Caller;
-use crate::engine::rollout::figures::Group as Nodes;
-use crate::model::commit_note::CommitNote;
-use crate::model::rollout::{Rollout, Stage, Unclear};
-use crate::model::traffic::{Figures, Requests};
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::records::Records;
-use crate::orchestrator::rollouts::controller::{old_body, with_rollout, write};
-use crate::orchestrator::rollouts::start::{self, Plan, plan};
-use crate::orchestrator::rollouts::status::{Status as RolloutState, under_way};
-use crate::orchestrator::store::recent_changes::RecentChange;
-use crate::schema::quantity::parse_duration;
-use crate::wire::admin_proto as words;
-use crate::wire::commit_note::note_from_headers;
-use crate::wire::proto::rollout_service_server::RolloutService;
-use crate::wire::proto::{
-    ControlRolloutRequest, ControlRolloutResponse, ListRolloutsRequest, ListRolloutsResponse,
-    RequestCounts, RolloutComparison, RolloutGroup, RolloutStatus, StageRulesRequest,
-    StageRulesResponse,
-};
-use crate::wire::rules::rollout_proto::read_unclear;
+use crate::fleet::state::FleetState;
+use crate::records::Records;
+use crate::rollouts::controller::{old_body, with_rollout, write};
+use crate::rollouts::start;
+use crate::rollouts::start::{Plan, plan};
+use crate::rollouts::status::{Status as RolloutState, under_way};
+use crate::store::recent_changes::RecentChange;
 
 /// Writes rules in stages.
 pub(crate) struct Rollouts {

@@ -10,44 +10,45 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
+use tradewind_control::port::background;
+use tradewind_control::port::bodies::HeldBody;
+use tradewind_control::port::caller::Caller;
+use tradewind_control::wire::admin_proto as words;
+use tradewind_control::wire::commit_note::note_from_headers;
+use tradewind_engine::commits::Write;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::delta::Changes;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{Revision, RuleId};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::record::Record;
+use tradewind_model::record_kind::RecordKind;
+use tradewind_platform::telemetry::tracer::Tracer;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::rule_service_server::RuleService;
+use tradewind_proto::v1::{
+    ApplyRulesRequest, ApplyRulesResponse, ChangedRule, DeleteRuleRequest, DeleteRuleResponse,
+    FindNeverMatchingRequest, FindNeverMatchingResponse, GetRuleHistoryRequest,
+    GetRuleHistoryResponse, GetRuleRequest, GetRuleResponse, ListRecentChangesRequest,
+    ListRecentChangesResponse, ListRulesChangedSinceRequest, ListRulesChangedSinceResponse,
+    ListRulesRequest, ListRulesResponse, NeverMatchingRule, PutRuleRequest, PutRuleResponse,
+    ValidateRulesRequest, ValidateRulesResponse, WatchRulesRequest, WatchRulesResponse,
+};
+use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::Reply;
 use super::checked_write::write_and_warn;
 use super::rights::Rights;
 use super::status::{self, WriteMethod};
 use super::write_trace::WriteTrace;
-use crate::control_port::background;
-use crate::control_port::bodies::HeldBody;
-use crate::control_port::caller::Caller;
-use crate::engine::commits::Write;
-use crate::model::commit_note::CommitNote;
-use crate::model::delta::Changes;
-use crate::model::head::Position;
-use crate::model::ids::{Revision, RuleId};
-use crate::model::ledger::Ledger;
-use crate::model::record::Record;
-use crate::model::record_kind::RecordKind;
-use crate::orchestrator::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::indexes::staged_rules::{Group, Staged};
-use crate::orchestrator::records::Records;
-use crate::orchestrator::store::error::StoreError;
-use crate::orchestrator::store::history::{HistoryEntry, HistoryPlace};
-use crate::orchestrator::store::recent_changes::RecentChange;
-use crate::schema::problems::Problems;
-use crate::telemetry::tracer::Tracer;
-use crate::wire::admin_proto as words;
-use crate::wire::commit_note::note_from_headers;
-use crate::wire::proto::rule_service_server::RuleService;
-use crate::wire::proto::{
-    self, ApplyRulesRequest, ApplyRulesResponse, ChangedRule, DeleteRuleRequest,
-    DeleteRuleResponse, FindNeverMatchingRequest, FindNeverMatchingResponse, GetRuleHistoryRequest,
-    GetRuleHistoryResponse, GetRuleRequest, GetRuleResponse, ListRecentChangesRequest,
-    ListRecentChangesResponse, ListRulesChangedSinceRequest, ListRulesChangedSinceResponse,
-    ListRulesRequest, ListRulesResponse, NeverMatchingRule, PutRuleRequest, PutRuleResponse,
-    ValidateRulesRequest, ValidateRulesResponse, WatchRulesRequest, WatchRulesResponse,
-};
-use crate::wire::rules::rollout_proto::rollout_of;
+use crate::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
+use crate::fleet::state::FleetState;
+use crate::indexes::staged_rules::{Group, Staged};
+use crate::records::Records;
+use crate::store::error::StoreError;
+use crate::store::history::{HistoryEntry, HistoryPlace};
+use crate::store::recent_changes::RecentChange;
 
 /// Reads and writes the fleet's rules.
 #[derive(Clone)]

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
+use tradewind_engine::recovery::RecoverError;
+use tradewind_engine::write_error::{Fault, FaultKind, Faults, WriteError};
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_proto::error::WireError;
+use tradewind_rules::schema::problems::Problems;
 
-use crate::engine::recovery::RecoverError;
-use crate::engine::write_error::{Fault, FaultKind, Faults, WriteError};
-use crate::model::ids::{NodeId, RuleId};
-use crate::orchestrator::command::DriverError;
-use crate::schema::problems::Problems;
-use crate::wire::error::WireError;
+use crate::command::DriverError;
 
 /// The request that a write came in: its method determines where its rules stand.
 #[derive(Clone, Copy)]
@@ -210,8 +210,9 @@ const MESSAGE_BYTES: usize = 1 << 10;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+
     use super::*;
-    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     #[test]
     fn the_details_of_many_problems_fit_into_8_kib_of_metadata() {

@@ -18,12 +18,12 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
+use tradewind_control::port::bodies::{BodyError, BodyMemory};
+use tradewind_model::limits;
+use tradewind_rules::wire::counted::check_request;
+use tradewind_rules::wire::unknown_fields::request_unknown_fields;
 
 use super::status;
-use crate::control_port::bodies::{BodyError, BodyMemory};
-use crate::model::limits;
-use crate::wire::rules::counted::check_request;
-use crate::wire::rules::unknown_fields::request_unknown_fields;
 
 /// A service that receives only requests it understands completely.
 #[derive(Clone)]

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
+use tradewind_control::wire::sync_source::read_heartbeat;
+use tradewind_model::sync_source::Marker;
+use tradewind_proto::v1::sync_service_server::SyncService;
+use tradewind_proto::v1::{SendHeartbeatRequest, SendHeartbeatResponse};
 
 use super::rights::Rights;
 use super::{Reply, status};
-use crate::model::sync_source::Marker;
-use crate::orchestrator::fleet::state::FleetState;
-use crate::orchestrator::records::Records;
-use crate::wire::proto::sync_service_server::SyncService;
-use crate::wire::proto::{SendHeartbeatRequest, SendHeartbeatResponse};
-use crate::wire::sync_source::read_heartbeat;
+use crate::fleet::state::FleetState;
+use crate::records::Records;
 
 /// Records heartbeats.
 pub(super) struct SyncHeartbeats {

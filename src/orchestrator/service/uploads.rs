@@ -6,22 +6,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tonic::{Request, Status};
+use tradewind_control::port::caller::{Caller, Right};
+use tradewind_model::certificate::{MANUAL_SOURCE, chain_digest};
+use tradewind_model::limits;
+use tradewind_model::rule::HostPattern;
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::tls::upload::CertificatePair;
+use tradewind_proto::v1::{PutCertificateRequest, RemoveUploadsRequest, UploadStatus};
+use tradewind_rules::schema::section::Normal;
+use tradewind_rules::schema::text::host_pattern;
 
 use super::rights::Rights;
 use super::status;
-use crate::control_port::caller::{Caller, Right};
-use crate::identity::name::Identity;
-use crate::model::certificate::{MANUAL_SOURCE, chain_digest};
-use crate::model::limits;
-use crate::model::rule::HostPattern;
-use crate::orchestrator::certificates::names::NameError;
-use crate::orchestrator::certificates::uploads::{self, NewUpload, UploadKeys};
-use crate::orchestrator::identity::ClusterIdentity;
-use crate::orchestrator::records::Records;
-use crate::schema::section::Normal;
-use crate::schema::text::host_pattern;
-use crate::tls::upload::CertificatePair;
-use crate::wire::proto::{PutCertificateRequest, RemoveUploadsRequest, UploadStatus};
+use crate::certificates::names::NameError;
+use crate::certificates::uploads;
+use crate::certificates::uploads::{NewUpload, UploadKeys};
+use crate::identity::ClusterIdentity;
+use crate::records::Records;
 
 /// All uploads, by name.
 pub(super) fn rows(records: &Records, cluster: &ClusterIdentity) -> Vec<UploadStatus> {

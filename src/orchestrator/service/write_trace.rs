@@ -5,12 +5,12 @@ use std::sync::Arc;
 use rand::RngExt;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
+use tradewind_engine::write::Answer;
+use tradewind_model::moment::Moment;
+use tradewind_model::span::{Span, SpanKind, SpanValue, TraceContext};
+use tradewind_platform::telemetry::tracer::Tracer;
 
 use super::status::WriteMethod;
-use crate::engine::write::Answer;
-use crate::model::moment::Moment;
-use crate::model::span::{Span, SpanKind, SpanValue, TraceContext};
-use crate::telemetry::tracer::Tracer;
 
 /// A write in progress.
 pub(super) struct WriteTrace {

@@ -8,16 +8,16 @@ use redb::{
     AccessGuard, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
     StorageError, TableDefinition, WriteTransaction,
 };
+use tradewind_control::wire::ledger_proto as coding;
+use tradewind_engine::commits::Commits;
+use tradewind_engine::filed::{Filed, FiledKind};
+use tradewind_engine::known_heads::{KnownHeads, Line};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_platform::storage::format::open_table;
 
 use super::error::StoreError;
 use super::{Store, damaged};
-use crate::engine::commits::Commits;
-use crate::engine::filed::{Filed, FiledKind};
-use crate::engine::known_heads::{KnownHeads, Line};
-use crate::model::commit_note::CommitNote;
-use crate::model::ids::{NodeId, RuleId};
-use crate::storage::format::open_table;
-use crate::wire::ledger_proto as coding;
 
 /// An archived version, and what names it among those of its rule.
 pub(crate) struct Archived {

@@ -1,15 +1,14 @@
 //! The whole store as entries of the shared log: what an orchestrator without a copy begins with.
 
 use redb::ReadableTable;
+use tradewind_control::wire::log_proto::encode_entry;
+use tradewind_engine::filed::Filed;
+use tradewind_engine::log_entry::LogEntry;
 
-use super::Store;
-use super::archive;
 use super::error::StoreError;
 use super::history::{HISTORY, read_filed};
-use crate::engine::filed::Filed;
-use crate::engine::log_entry::LogEntry;
-use crate::orchestrator::etcd::log::Place;
-use crate::wire::log_proto::encode_entry;
+use super::{Store, archive};
+use crate::etcd::log::Place;
 
 impl Store {
     /// The histories of all rules, each oldest first, and then all archived versions.

@@ -11,18 +11,18 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use redb::{ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
+use tradewind_control::wire::commit_note::{decode_noted, encode_noted};
+use tradewind_control::wire::ledger_proto::decode_record;
+use tradewind_engine::filed::{Filed, FiledKind};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits;
+use tradewind_model::record::Record;
+use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::error::StoreError;
 use super::{RECORDS, Store, damaged};
-use crate::engine::filed::{Filed, FiledKind};
-use crate::model::commit_note::CommitNote;
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::ledger::Ledger;
-use crate::model::limits;
-use crate::model::record::Record;
-use crate::wire::commit_note::{decode_noted, encode_noted};
-use crate::wire::ledger_proto::decode_record;
-use crate::wire::rules::rollout_proto::rollout_of;
 
 /// A remembered version of a rule.
 pub(crate) struct HistoryEntry {

@@ -12,15 +12,17 @@ use std::path::{Path, PathBuf};
 
 use rand::TryRng;
 use rand::rngs::SysRng;
+use tradewind_control::wire::certificate_proto::{
+    decode_former_account_key, encode_former_account_key,
+};
+use tradewind_control::wire::ledger_proto::{decode_key_link, encode_key_link};
+use tradewind_model::file_text;
+use tradewind_model::ids::ClusterId;
+use tradewind_model::key::{KeyLink, PrivateKey, Signature};
+use tradewind_model::trust::Trust;
+use tradewind_platform::identity::sealing::SealingKey;
 
 use super::error::StoreError;
-use crate::identity::sealing::SealingKey;
-use crate::model::ids::ClusterId;
-use crate::model::key::{KeyLink, PrivateKey, Signature};
-use crate::model::trust::Trust;
-use crate::wire::certificate_proto::{decode_former_account_key, encode_former_account_key};
-use crate::wire::file_text;
-use crate::wire::ledger_proto::{decode_key_link, encode_key_link};
 
 /// The cluster key, and how it follows from the first one.
 #[derive(Clone)]
@@ -207,8 +209,9 @@ const HEADER: &str = "tradewind cluster key v1: keep a copy in a safe place\n";
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::ids::Epoch;
+
     use super::*;
-    use crate::model::ids::Epoch;
 
     #[test]
     fn a_key_is_read_from_a_copy_that_an_editor_saved() {

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use redb::{
     ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction,
 };
+use tradewind_control::wire::stream::follow_proto::{decode_hello, encode_hello};
+use tradewind_model::follow::Hello;
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
+use tradewind_platform::storage::format::open_table;
 
 use super::damaged;
 use super::error::StoreError;
-use crate::model::follow::Hello;
-use crate::model::ids::NodeId;
-use crate::model::limits;
-use crate::storage::format::open_table;
-use crate::wire::stream::follow_proto::{decode_hello, encode_hello};
 
 /// What is to be remembered of a node.
 #[derive(Clone)]

@@ -6,18 +6,19 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tradewind_engine::filed::Filed;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{Revision, RuleId};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits;
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::Record;
+use tradewind_model::record_kind::RecordKind;
+
 use super::Store;
 use super::error::StoreError;
 use super::history::HistoryEntry;
-use crate::engine::filed::Filed;
-use crate::model::commit_note::CommitNote;
-use crate::model::head::Position;
-use crate::model::ids::{Revision, RuleId};
-use crate::model::ledger::Ledger;
-use crate::model::limits;
-use crate::model::moment::WallTime;
-use crate::model::record::Record;
-use crate::model::record_kind::RecordKind;
 
 /// One commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -194,10 +195,11 @@ const HOUR: u64 = 3_600_000;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_engine::commits::{Commits, Intent, Write};
+    use tradewind_model::key::PrivateKey;
+    use tradewind_model::record::Body;
+
     use super::*;
-    use crate::engine::commits::{Commits, Intent, Write};
-    use crate::model::key::PrivateKey;
-    use crate::model::record::Body;
 
     fn id(text: &str) -> RuleId {
         RuleId::parse(text).unwrap()
@@ -236,7 +238,10 @@ mod tests {
     fn only_the_last_hour_and_the_newest_commits_are_listed() {
         let recent = RecentChanges::default();
         let change = |at: u64| RecentChange {
-            position: Position { epoch: crate::model::ids::Epoch(1), revision: Default::default() },
+            position: Position {
+                epoch: tradewind_model::ids::Epoch(1),
+                revision: Default::default(),
+            },
             at: WallTime(at),
             note: CommitNote::default(),
             rules: Vec::new(),

@@ -10,21 +10,21 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
+use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use tradewind_model::delta::{Delta, Refusal};
+use tradewind_model::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::follow::{FeedState, Hello, Path as Way, RejectedRule, Report, Welcome};
+use tradewind_model::head::Position;
+use tradewind_model::ids::NodeId;
+use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::trust::Trust;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::follow_service_client::FollowServiceClient;
+use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 
-use crate::model::delta::{Delta, Refusal};
-use crate::model::exchange::{FromNode, FromOrchestrator};
-use crate::model::follow::{FeedState, Hello, Path as Way, RejectedRule, Report, Welcome};
-use crate::model::head::Position;
-use crate::model::ids::NodeId;
-use crate::model::key::PrivateKey;
-use crate::model::ledger::Ledger;
-use crate::model::rule::RULE_FORMAT;
-use crate::model::trust::Trust;
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::wire::proto;
-use crate::wire::proto::follow_service_client::FollowServiceClient;
-use crate::wire::proto::rule_service_client::RuleServiceClient;
-use crate::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use crate::{Orchestrator, OrchestratorOptions};
 
 /// Long enough for a busy machine; nothing waits for it when all is well.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -51,8 +51,8 @@ pub(super) fn rule(id: &str, port: u16) -> proto::Rule {
         "match": { "hosts": ["shop.example.com"] },
         "targets": [{ "url": format!("http://127.0.0.1:{port}") }],
     });
-    let parsed = crate::wire::rules::document::rule_data_from_json(id, &data).unwrap();
-    crate::wire::rules::document::rule_to_proto(&parsed.id, &parsed.data).unwrap()
+    let parsed = tradewind_rules::wire::document::rule_data_from_json(id, &data).unwrap();
+    tradewind_rules::wire::document::rule_to_proto(&parsed.id, &parsed.data).unwrap()
 }
 
 pub(super) fn put(id: &str, port: u16) -> proto::PutRuleRequest {

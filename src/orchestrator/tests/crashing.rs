@@ -19,11 +19,11 @@ use tonic::Code;
 use tonic::transport::Channel;
 use tonic_types::StatusExt;
 use tower::service_fn;
+use tradewind_proto::v1::rule_service_client::RuleServiceClient;
+use tradewind_proto::v1::{GetRuleRequest, ListRulesRequest, PutRuleRequest};
 
 use super::bed::{eventually, put};
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::wire::proto::rule_service_client::RuleServiceClient;
-use crate::wire::proto::{GetRuleRequest, ListRulesRequest, PutRuleRequest};
+use crate::{Orchestrator, OrchestratorOptions};
 
 const DIRECTORY: &str = "TRADEWIND_TEST_DIRECTORY";
 const SERVES: &str = "serves at ";

@@ -2,12 +2,12 @@
 
 use tonic::Code;
 use tonic_types::StatusExt;
+use tradewind_model::ledger::Ledger;
+use tradewind_proto::v1::rule_service_client::RuleServiceClient;
+use tradewind_proto::v1::rule_write::Kind;
+use tradewind_proto::v1::{ApplyRulesRequest, RuleWrite, WatchRulesRequest};
 
 use super::bed::{Node, channel, eventually, put, rule, rules, start};
-use crate::model::ledger::Ledger;
-use crate::wire::proto::rule_service_client::RuleServiceClient;
-use crate::wire::proto::rule_write::Kind;
-use crate::wire::proto::{ApplyRulesRequest, RuleWrite, WatchRulesRequest};
 
 #[tokio::test]
 async fn ten_thousand_rules_are_one_commit_and_their_faults_fit_one_answer() {

@@ -1,22 +1,22 @@
 //! Claims about streams.
 
 use tonic::Code;
-
-use super::bed::{Node, channel, eventually, node_key, put, rules, start};
-use crate::model::exchange::{FromNode, FromOrchestrator};
-use crate::model::follow::{RejectedRule, SettledOutcome};
-use crate::model::ids::{RuleId, Version};
-use crate::model::key::Signature;
-use crate::model::ledger::Ledger;
-use crate::model::moment::WallTime;
-use crate::model::overrides::Override;
-use crate::model::record::Body;
-use crate::orchestrator::fleet::document_cache::Reader;
-use crate::orchestrator::fleet_document;
-use crate::wire::proto::fleet_service_client::FleetServiceClient;
-use crate::wire::proto::{
+use tradewind_model::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::follow::{RejectedRule, SettledOutcome};
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::key::Signature;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::WallTime;
+use tradewind_model::overrides::Override;
+use tradewind_model::record::Body;
+use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
+use tradewind_proto::v1::{
     GetPropagationRequest, GetPropagationResponse, GetRuleHistoryRequest, ListNodesRequest,
 };
+
+use super::bed::{Node, channel, eventually, node_key, put, rules, start};
+use crate::fleet::document_cache::Reader;
+use crate::fleet_document;
 
 fn tick(said: &FromOrchestrator) -> Option<u64> {
     match said {
@@ -85,7 +85,7 @@ async fn a_slow_follower_skips_to_the_newest_and_slows_nobody() {
             targets.clear();
             for port in 0..100 {
                 let url = format!("http://127.0.0.{}:{}", 1 + number % 200, 9000 + port);
-                targets.push(crate::wire::proto::Target { url, ..first.clone() });
+                targets.push(tradewind_proto::v1::Target { url, ..first.clone() });
             }
             targets[0].url = format!("http://127.0.0.1:{}", 20_000 + number);
             client.put_rule(request).await.unwrap();
@@ -310,7 +310,7 @@ async fn beacons_reach_a_follower_that_never_catches_up() {
             targets.clear();
             for port in 0..400 {
                 let url = format!("http://127.0.{}.1:{}", number % 250, 9000 + port);
-                targets.push(crate::wire::proto::Target { url, ..first.clone() });
+                targets.push(tradewind_proto::v1::Target { url, ..first.clone() });
             }
             client.put_rule(request).await.unwrap();
         }

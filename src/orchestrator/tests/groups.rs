@@ -12,17 +12,17 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
-
-use crate::identity::grant::cluster_key_of;
-use crate::identity::name::Identity;
-use crate::identity::stream;
-use crate::identity::tls::{ControlTls, Credentials};
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::wire::proto::fleet_service_client::FleetServiceClient;
-use crate::wire::proto::identity_service_client::IdentityServiceClient;
-use crate::wire::proto::{
+use tradewind_platform::identity::grant::cluster_key_of;
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::identity::stream;
+use tradewind_platform::identity::tls::{ControlTls, Credentials};
+use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
+use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
+use tradewind_proto::v1::{
     CreateGroupTokenRequest, JoinRequest, ListNodesRequest, RenewRequest, RevokeGroupRequest,
 };
+
+use crate::{Orchestrator, OrchestratorOptions};
 
 /// An orchestrator with a CA.
 struct Cluster {

@@ -4,16 +4,14 @@ use std::fs;
 use std::path::Path;
 
 use axum::routing::get;
+use tradewind_control::wire::peer::pull::encode_pull_frame;
+use tradewind_engine::recovery::RecoverError;
+use tradewind_model::exchange::PullFrame;
+use tradewind_model::ledger::Ledger;
 
 use super::bed::{Node, put, rules, start};
-use crate::engine::recovery::RecoverError;
-use crate::model::exchange::PullFrame;
-use crate::model::ledger::Ledger;
-use crate::orchestrator::keeping::{
-    RecoverFailure, RecoverOptions, back_up, recover, rotate_keys, show_key,
-};
-use crate::orchestrator::store::error::StoreError;
-use crate::wire::peer::pull::encode_pull_frame;
+use crate::keeping::{RecoverFailure, RecoverOptions, back_up, recover, rotate_keys, show_key};
+use crate::store::error::StoreError;
 
 /// A stopped orchestrator with two rules; gives its ledger.
 async fn stopped(home: &Path) -> Ledger {

@@ -9,20 +9,20 @@ use bytes::BytesMut;
 use tokio::sync::oneshot;
 use tonic::Code;
 use tonic_types::StatusExt;
-
-use super::bed::{Node, channel, eventually, put, rules, start};
-use crate::model::exchange::{FromNode, FromOrchestrator, PullFrame};
-use crate::model::ids::Epoch;
-use crate::model::ledger::Ledger;
-use crate::orchestrator::Orchestrator;
-use crate::orchestrator::command::Command;
-use crate::wire::admin_proto::write_from_put;
-use crate::wire::peer::pull::encode_pull_frame;
-use crate::wire::proto::control_service_client::ControlServiceClient;
-use crate::wire::proto::{
+use tradewind_control::wire::admin_proto::write_from_put;
+use tradewind_control::wire::peer::pull::encode_pull_frame;
+use tradewind_model::exchange::{FromNode, FromOrchestrator, PullFrame};
+use tradewind_model::ids::Epoch;
+use tradewind_model::ledger::Ledger;
+use tradewind_proto::v1::control_service_client::ControlServiceClient;
+use tradewind_proto::v1::{
     GetRuleHistoryRequest, GetRuleRequest, HistoricRule, ListArchivedRequest, RecoverRequest,
     RecoverResponse, RestoreArchivedRequest,
 };
+
+use super::bed::{Node, channel, eventually, put, rules, start};
+use crate::Orchestrator;
+use crate::command::Command;
 
 async fn recover(
     orchestrator: &Orchestrator,

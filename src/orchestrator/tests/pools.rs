@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::pool::{NO_ENDPOINTS_HOST, POOLS_FORMAT};
 
 use super::bed::{Node, start};
 use super::protection::{apply, rolling_out_shop, rollout, stage};
-use crate::model::moment::{WallTime, millis};
-use crate::model::pool::{NO_ENDPOINTS_HOST, POOLS_FORMAT};
-use crate::orchestrator::Orchestrator;
+use crate::Orchestrator;
 
 fn pool(name: &str, net: usize, count: usize) -> Value {
     let target = |n: usize| json!({ "url": format!("http://10.{net}.{}.{}", n / 256, n % 256) });

@@ -9,11 +9,11 @@ use hyper_util::rt::TokioExecutor;
 use tonic::{Code, Request};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
+use tradewind_proto::v1::RecoverRequest;
+use tradewind_proto::v1::control_service_client::ControlServiceClient;
 
 use super::bed::{channel, eventually, put, rules, start};
-use crate::orchestrator::{Orchestrator, OrchestratorError, OrchestratorOptions};
-use crate::wire::proto::RecoverRequest;
-use crate::wire::proto::control_service_client::ControlServiceClient;
+use crate::{Orchestrator, OrchestratorError, OrchestratorOptions};
 
 async fn fetch(at: SocketAddr, path: &str, headers: &[(&str, &str)]) -> (u16, String) {
     let mut request = http::Request::get(format!("http://{at}{path}"));
@@ -268,35 +268,5 @@ async fn the_page_is_served_with_a_strict_policy() {
     let page = String::from_utf8(page.to_vec()).unwrap();
     let tables = page.split_once("<noscript>").unwrap().1;
     assert!(tables.contains("<td><bdi>shop 1</bdi>"), "{tables}");
-    orchestrator.shutdown().await;
-}
-
-#[tokio::test]
-async fn an_orchestrator_explains_which_rule_takes_a_request() {
-    let home = tempfile::tempdir().unwrap();
-    let orchestrator = start(home.path()).await;
-    rules(&orchestrator).await.put_rule(put("shop", 9001)).await.unwrap();
-    let at = orchestrator.http_addr();
-    let explain = async |query: &str| {
-        let (status, text) = fetch(at, &format!("/v1/explain?{query}"), &[]).await;
-        (status, serde_json::from_str::<serde_json::Value>(&text).unwrap())
-    };
-    let (status, found) = explain("url=http://shop.example.com/").await;
-    assert_eq!(
-        (status, &found["rule"], &found["version"]),
-        (200, &"shop".into(), &1.into()),
-        "{found}"
-    );
-    let (_, found) = explain("url=http://shop.example.com/a/%252e%252e/b").await;
-    assert!(
-        found["rule"].is_null() && found["why"].as_str().unwrap().ends_with(": 400"),
-        "{found}"
-    );
-    assert_eq!(found["regions"], serde_json::json!([]));
-    assert_eq!(explain("method=GET").await.0, 400);
-    let (_, found) = explain("url=http://127.0.0.1/&header=Host:shop.example.com:8080").await;
-    assert_eq!(found["rule"], "shop", "the host is the header's: {found}");
-    let (status, refused) = explain("url=http://m%C3%BCnchen.example/").await;
-    assert!(status == 400 && refused["detail"].as_str().unwrap().contains("xn--"), "{refused}");
     orchestrator.shutdown().await;
 }

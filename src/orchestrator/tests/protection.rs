@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tonic::{Code, Request, Status};
+use tradewind_model::ids::RuleId;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
+use tradewind_proto::v1::rule_write;
+use tradewind_rules::wire::document::{rule_data_from_json, rule_to_proto};
+use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::bed::{Node, channel, eventually, rules, start};
-use crate::model::ids::RuleId;
-use crate::orchestrator::problems::problems;
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::wire::proto::rollout_service_client::RolloutServiceClient;
-use crate::wire::proto::{self, rule_write};
-use crate::wire::rules::document::{rule_data_from_json, rule_to_proto};
-use crate::wire::rules::rollout_proto::rollout_of;
+use crate::problems::problems;
+use crate::{Orchestrator, OrchestratorOptions};
 
 fn app(host: &str, body: &str) -> Value {
     json!({ "match": { "hosts": [host] }, "respond": { "body": body } })

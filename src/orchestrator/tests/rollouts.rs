@@ -3,21 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::exchange::FromNode;
+use tradewind_model::follow::RejectedRule;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::latencies::Latencies;
+use tradewind_model::record::Body;
+use tradewind_model::rollout::Rollout;
+use tradewind_model::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
+use tradewind_proto::v1::rule_write;
+use tradewind_rules::wire::rollout_proto::rollout_of;
+
 use super::bed::{Node, PATIENCE, channel, eventually, put, rule, rules, start};
-use crate::model::commit_note::CommitNote;
-use crate::model::exchange::FromNode;
-use crate::model::follow::RejectedRule;
-use crate::model::ids::{RuleId, Version};
-use crate::model::latencies::Latencies;
-use crate::model::record::Body;
-use crate::model::rollout::Rollout;
-use crate::model::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
-use crate::orchestrator::indexes::staged_rules::Staged;
-use crate::orchestrator::rollouts::controller::{old_body, write};
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::wire::proto::rollout_service_client::RolloutServiceClient;
-use crate::wire::proto::{self, rule_write};
-use crate::wire::rules::rollout_proto::rollout_of;
+use crate::indexes::staged_rules::Staged;
+use crate::rollouts::controller::{old_body, write};
+use crate::{Orchestrator, OrchestratorOptions};
 
 type Client = RolloutServiceClient<tonic::transport::Channel>;
 

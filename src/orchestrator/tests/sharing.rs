@@ -10,25 +10,25 @@ use bytes::Bytes;
 use tempfile::TempDir;
 use tonic::Code;
 use tonic::transport::Channel;
-
-use super::bed::{Node, channel, eventually, put, rule, rules};
-use crate::model::certificate::NameOrigin;
-use crate::orchestrator::certificates::names::add;
-use crate::orchestrator::certificates::tests::authority::Authority;
-use crate::orchestrator::certificates::tests::{NAME, settings, until};
-use crate::orchestrator::etcd::address::EtcdOptions;
-use crate::orchestrator::etcd::log::{Newer, Place, SharedLog};
-use crate::orchestrator::keeping::{move_from_etcd, move_to_etcd};
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
-use crate::wire::log_proto::join_entries;
-use crate::wire::proto::control_service_client::ControlServiceClient;
-use crate::wire::proto::rule_service_client::RuleServiceClient;
-use crate::wire::proto::rule_write::Kind;
-use crate::wire::proto::{
+use tradewind_control::wire::log_proto::join_entries;
+use tradewind_control::wire::purges::request::PurgeRequest;
+use tradewind_model::certificate::NameOrigin;
+use tradewind_proto::v1::control_service_client::ControlServiceClient;
+use tradewind_proto::v1::rule_service_client::RuleServiceClient;
+use tradewind_proto::v1::rule_write::Kind;
+use tradewind_proto::v1::{
     ApplyRulesRequest, GetRuleHistoryRequest, GetRuleRequest, PutRuleRequest, RecoverRequest,
     RuleWrite,
 };
-use crate::wire::purges::request::PurgeRequest;
+
+use super::bed::{Node, channel, eventually, put, rule, rules};
+use crate::certificates::names::add;
+use crate::certificates::tests::authority::Authority;
+use crate::certificates::tests::{NAME, settings, until};
+use crate::etcd::address::EtcdOptions;
+use crate::etcd::log::{Newer, Place, SharedLog};
+use crate::keeping::{move_from_etcd, move_to_etcd};
+use crate::{Orchestrator, OrchestratorOptions};
 
 /// A single member of etcd, at free ports.
 struct Etcd {

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use tradewind_engine::commits::{Answer, Intent, Write};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::Body;
 
 use super::*;
-use crate::engine::commits::{Answer, Intent, Write};
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::record::Body;
 
 fn write(rule: &str, text: &str, write_id: &str) -> Write {
     let body = Body::Live(Bytes::copy_from_slice(text.as_bytes()));
@@ -230,6 +230,6 @@ fn only_the_owner_can_read_the_store_and_its_copies() {
     Store::open(home.path(), home.path()).unwrap().store.close();
     assert_eq!(mode(&path), 0o600);
     let copy = home.path().join("backup");
-    crate::orchestrator::keeping::back_up(home.path(), &copy).unwrap();
+    crate::keeping::back_up(home.path(), &copy).unwrap();
     assert_eq!(mode(&copy), 0o600);
 }

@@ -1,11 +1,12 @@
 //! Claims about what followers are sent.
 
+use tradewind_engine::commits::{Intent, Write};
+use tradewind_model::ids::RuleId;
+use tradewind_model::key::PrivateKey;
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::Body;
+
 use super::*;
-use crate::engine::commits::{Intent, Write};
-use crate::model::ids::RuleId;
-use crate::model::key::PrivateKey;
-use crate::model::moment::WallTime;
-use crate::model::record::Body;
 
 fn key() -> PrivateKey {
     PrivateKey::from_seed([1; 32])

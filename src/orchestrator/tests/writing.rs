@@ -3,13 +3,13 @@
 use prost::Message;
 use tonic::Code;
 use tonic_types::StatusExt;
-
-use super::bed::{put, rule, rules, start};
-use crate::wire::proto::rule_write::Kind;
-use crate::wire::proto::{
+use tradewind_proto::v1::rule_write::Kind;
+use tradewind_proto::v1::{
     ApplyRulesRequest, DeleteRuleRequest, GetRuleHistoryRequest, GetRuleRequest, ListRulesRequest,
     PutRuleRequest, PutRuleResponse, Rule, RuleWrite, ValidateRulesRequest, WatchRulesRequest,
 };
+
+use super::bed::{put, rule, rules, start};
 
 fn write(kind: Kind) -> RuleWrite {
     RuleWrite { kind: Some(kind), ..RuleWrite::default() }

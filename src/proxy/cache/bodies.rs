@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use tradewind_platform::telemetry::request_record::Outcome;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::{CacheSource, ProxyBody, ResponseBody};
-use crate::proxy::transport::body::{BodyError, BodyTimeouts, Progress};
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::telemetry::request_record::Outcome;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::{CacheSource, ProxyBody, ResponseBody};
+use crate::transport::body::{BodyError, BodyTimeouts, Progress};
+use crate::transport::exchange_error::ExchangeError;
 
 /// The most that a connection gets at once. A longer body is sent in slices, so that its request lasts
 /// until the client has read it, and no connection copies all of it.

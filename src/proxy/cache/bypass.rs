@@ -2,11 +2,11 @@
 
 use http::{HeaderName, Method, request};
 use http_body::Body;
+use tradewind_routing::cache::conditions;
+use tradewind_rules::filters::header_spelling::is_read_as;
 
 use super::store::CacheStore;
-use crate::filters::header_spelling::is_read_as;
-use crate::proxy::exchange::Exchange;
-use crate::routing::cache::conditions;
+use crate::exchange::Exchange;
 
 /// Fields with which frameworks serve another URL or method than the one in the key.
 const OVERRIDES: [&str; 5] = [

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tradewind_rules::filters::{AcceptEncoding, Coding};
 
 use super::state::Cache;
 use super::store::Entry;
-use crate::filters::{AcceptEncoding, Coding};
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::encoder::Encoder;
+use crate::exchange::Exchange;
+use crate::exchange::body::encoder::Encoder;
 
 /// The coding that the rule will probably apply to this entry. `phases::compress` decides that later,
 /// once the filters have edited the head.

@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{AGE, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderValue, SET_COOKIE};
 use http::{Method, Response, StatusCode};
+use tradewind_routing::cache::conditions;
 
 use super::bodies;
 use super::range::{self, Requested};
 use super::shared_body::Reader;
 use super::store::Entry;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::routing::cache::conditions;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
 
 /// Where the body of a response comes from.
 pub(super) enum Content {

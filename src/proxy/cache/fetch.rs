@@ -12,6 +12,11 @@ use http::header::{HeaderMap, IF_RANGE, RANGE};
 use http::{Method, StatusCode};
 use http_body::Body;
 use tokio::sync::OwnedSemaphorePermit;
+use tradewind_model::rule::TargetAddress;
+use tradewind_routing::cache::freshness::Timing;
+use tradewind_routing::cache::terms::Terms;
+use tradewind_routing::cache::unstored::Unstored;
+use tradewind_routing::cache::{conditions, freshness, stored_head, vary};
 
 use super::deliver::Content;
 use super::fetches::{Announcement, Announcer, SharedHead};
@@ -23,15 +28,10 @@ use super::state::Cache;
 use super::status::CACHE_STATUS;
 use super::store::{Entry, FetchTicket, Found};
 use super::upstream::{self, Fetched, FromParent};
-use crate::model::rule::TargetAddress;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::recorder::RequestRecorder;
-use crate::proxy::transport::failure::Failure;
-use crate::routing::cache::freshness::{self, Timing};
-use crate::routing::cache::terms::Terms;
-use crate::routing::cache::unstored::Unstored;
-use crate::routing::cache::{conditions, stored_head, vary};
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::recorder::RequestRecorder;
+use crate::transport::failure::Failure;
 
 /// A request of the cache to a target.
 pub(super) struct Fetch {

@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use http::{HeaderMap, StatusCode};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tradewind_model::ids::NodeId;
+use tradewind_model::rule::TargetAddress;
+use tradewind_routing::cache::credentials::Credentials;
+use tradewind_routing::cache::terms::Terms;
 
 use super::shared_body::SharedBody;
 use super::store::{CacheKey, FetchTicket};
-use crate::model::ids::NodeId;
-use crate::model::rule::TargetAddress;
-use crate::proxy::transport::failure::Failure;
-use crate::routing::cache::credentials::Credentials;
-use crate::routing::cache::terms::Terms;
+use crate::transport::failure::Failure;
 
 /// The running fetches of all traffic threads. Only misses take its lock.
 #[derive(Default)]

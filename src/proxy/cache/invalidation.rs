@@ -5,9 +5,8 @@ use http::{Response, Uri};
 
 use super::key;
 use super::store::CacheStore;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::url;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::{Exchange, url};
 
 /// Drops the URL of the request, and those of the same host in `Location` and `Content-Location`.
 pub(super) fn apply(store: &CacheStore, exchange: &Exchange, response: &Response<ProxyBody>) {

@@ -9,15 +9,15 @@ use std::cell::RefCell;
 
 use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use http::uri::{PathAndQuery, Uri};
+use tradewind_model::rule::{Balance, HashKey};
+use tradewind_routing::cache::settings::CacheSettings;
+use tradewind_routing::sticky::Visit;
+use tradewind_rules::filters::{ReceivedRequest, cookie_pairs};
 
 use super::store::CacheKey;
-use crate::filters::{ReceivedRequest, cookie_pairs};
-use crate::model::rule::{Balance, HashKey};
-use crate::proxy::exchange::{Exchange, OutgoingUrl};
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
-use crate::routing::cache::settings::CacheSettings;
-use crate::routing::sticky::Visit;
+use crate::exchange::{Exchange, OutgoingUrl};
+use crate::routes::active::ActiveRoute;
+use crate::transport::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
 
 /// What a key is made from: a client's request, or one that is explained.
 pub(crate) struct KeySource<'r> {

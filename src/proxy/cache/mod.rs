@@ -29,6 +29,6 @@ pub(super) mod status;
 mod fetches;
 mod shared_body;
 
-pub(crate) mod store;
+pub mod store;
 
 pub(crate) use state::Cache;

@@ -7,11 +7,11 @@ use std::fmt;
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::millis;
+use tradewind_routing::cache::resource::Resource;
 
 use super::store::CacheKey;
-use crate::model::ids::RuleId;
-use crate::model::moment::millis;
-use crate::routing::cache::resource::Resource;
 
 /// Spaces separate the words of the value.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');

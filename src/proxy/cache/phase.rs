@@ -7,6 +7,13 @@ use std::sync::Arc;
 
 use http::header::COOKIE;
 use http::{HeaderMap, Response};
+use tradewind_model::cache_traffic::CacheResult;
+use tradewind_routing::cache::credentials::Credentials;
+use tradewind_routing::cache::resource::Resource;
+use tradewind_routing::cache::settings::CacheSettings;
+use tradewind_routing::cache::unstored::Unstored;
+use tradewind_routing::cache::{tags, terms};
+use tradewind_routing::sets::SetNumber;
 
 use super::bypass::Bypass;
 use super::key::{self, KeySource};
@@ -16,19 +23,12 @@ use super::state::Cache;
 use super::status::{CacheStatus, Forward};
 use super::store::{CacheKey, Found, Lookup};
 use super::{compression, deliver, invalidation};
-use crate::model::cache_traffic::CacheResult;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::forward::{attempts, response, selection};
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers;
-use crate::routing::cache::credentials::Credentials;
-use crate::routing::cache::resource::Resource;
-use crate::routing::cache::settings::CacheSettings;
-use crate::routing::cache::unstored::Unstored;
-use crate::routing::cache::{tags, terms};
-use crate::routing::sets::SetNumber;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::forward::{attempts, response, selection};
+use crate::routes::active::ActiveRoute;
+use crate::transport::failure::Failure;
+use crate::transport::headers;
 
 /// A client's request with its key.
 struct Keyed<'r> {

@@ -16,16 +16,16 @@ use http::HeaderMap;
 use http_body::Body;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
+use tradewind_model::rule::TargetAddress;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::cache::unstored::Unstored;
 
 use super::fetches::{Announcer, SharedHead};
 use super::request::{self, CacheRequest};
 use super::shared_body::{Buffer, End, PART_BYTES, SharedBody};
 use super::store::{CacheStore, Entry, FetchTicket, NewEntry};
-use crate::model::rule::TargetAddress;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::routing::cache::unstored::Unstored;
-use crate::telemetry::clock::Clock;
+use crate::exchange::body::response::ProxyBody;
+use crate::routes::active::ActiveRoute;
 
 /// The capacity that an unstored body may have without a charge, like the buffers of a connection.
 const MIN_WINDOW_BYTES: usize = 4 * PART_BYTES;

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use http::HeaderMap;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::TargetAddress;
+use tradewind_routing::cache::credentials::Credentials;
+use tradewind_routing::cache::resource::Resource;
+use tradewind_routing::cache::settings::CacheSettings;
+use tradewind_routing::cache::terms;
+use tradewind_routing::sets::SetNumber;
 
 use super::store::CacheKey;
-use crate::model::moment::Moment;
-use crate::model::rule::TargetAddress;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::forward::{outgoing_head, selection};
-use crate::proxy::routes::active::{ActiveRoute, Upstream};
-use crate::routing::cache::credentials::Credentials;
-use crate::routing::cache::resource::Resource;
-use crate::routing::cache::settings::CacheSettings;
-use crate::routing::cache::terms;
-use crate::routing::sets::SetNumber;
+use crate::exchange::Exchange;
+use crate::forward::{outgoing_head, selection};
+use crate::routes::active::{ActiveRoute, Upstream};
 
 /// What the cache needs to know of a request besides its `Exchange`.
 #[derive(Clone)]

@@ -9,6 +9,13 @@ use std::time::Duration;
 use http::header::{HeaderMap, RANGE};
 use http::{Method, Response, StatusCode};
 use tokio::time::{Instant, timeout_at};
+use tradewind_model::cache_traffic::CacheResult;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::TargetAddress;
+use tradewind_routing::cache::credentials::Audience;
+use tradewind_routing::cache::freshness;
+use tradewind_routing::cache::tags::Tags;
+use tradewind_routing::cache::vary::Variant;
 
 use super::deliver::{self, Content, Delivery};
 use super::fetch::{Fetch, FetchResult};
@@ -18,17 +25,10 @@ use super::shared_body::SharedBody;
 use super::state::Cache;
 use super::status::{CacheStatus, Forward};
 use super::store::{Entry, Found, Lookup};
-use crate::model::cache_traffic::CacheResult;
-use crate::model::moment::Moment;
-use crate::model::rule::TargetAddress;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::failure::Failure;
-use crate::routing::cache::credentials::Audience;
-use crate::routing::cache::freshness;
-use crate::routing::cache::tags::Tags;
-use crate::routing::cache::vary::Variant;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::routes::active::ActiveRoute;
+use crate::transport::failure::Failure;
 
 /// How many fetches of others a request waits for. The first may turn out to be for another variant,
 /// and the second may be purged.

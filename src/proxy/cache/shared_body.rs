@@ -13,7 +13,7 @@ use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 
 use super::store::{Charge, Entry};
-use crate::proxy::transport::exchange_error::ExchangeError;
+use crate::transport::exchange_error::ExchangeError;
 
 /// The most that is written or read at a time, under the lock.
 pub(super) const PART_BYTES: usize = 64 << 10;

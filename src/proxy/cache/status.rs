@@ -3,11 +3,11 @@
 use std::io::Write;
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use tradewind_model::cache_traffic::CacheResult;
+use tradewind_platform::telemetry::json_text;
+use tradewind_routing::cache::unstored::Unstored;
 
 use super::bypass::Bypass;
-use crate::model::cache_traffic::CacheResult;
-use crate::routing::cache::unstored::Unstored;
-use crate::telemetry::json_text;
 
 /// See RFC 9211.
 pub(crate) const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");

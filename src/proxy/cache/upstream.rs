@@ -1,24 +1,24 @@
 //! The one place where a fetch leaves the cache: to a parent, or to a target.
 
 use http::{HeaderValue, Response};
+use tradewind_model::ids::NodeId;
+use tradewind_model::required_purges::RequiredPurges;
+use tradewind_routing::cache::credentials::Credentials;
+use tradewind_routing::cache::settings::ParentChoice;
+use tradewind_routing::hash;
 
 use super::parent_query::ParentQuery;
 use super::request::CacheRequest;
 use super::store::FetchTicket;
-use crate::engine::relays::purged::RequiredPurges;
-use crate::model::ids::NodeId;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::parent::{ParentAnswer, ParentRequest};
-use crate::proxy::forward::{attempts, for_node};
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::parent_headers::ParentResult;
-use crate::proxy::transport::relay_headers::RelayFailure;
-use crate::proxy::upstream::connection_auth;
-use crate::routing::cache::credentials::Credentials;
-use crate::routing::cache::settings::ParentChoice;
-use crate::routing::hash;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::parent::{ParentAnswer, ParentRequest};
+use crate::forward::{attempts, for_node};
+use crate::transport::client_body::ClientBody;
+use crate::transport::failure::Failure;
+use crate::transport::parent_headers::ParentResult;
+use crate::transport::relay_headers::RelayFailure;
+use crate::upstream::connection_auth;
 
 /// The response to a fetch, as its target has sent it.
 pub(super) struct Fetched {

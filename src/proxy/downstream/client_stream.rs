@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
-use crate::proxy::transport::activity::Activity;
+use crate::transport::activity::Activity;
 
 /// A connection to which bytes can be returned after they were read.
 pub(crate) struct ClientStream<T> {

@@ -19,7 +19,7 @@ pub(crate) enum Phase {
 
 /// Why the traffic threads drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DrainCause {
+pub enum DrainCause {
     Shutdown,
     /// Another process serves the sockets, and only that one receives new rules and purges.
     HandOver,

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
+use tradewind_platform::delegate_writes;
 
-use crate::proxy::transport::delegate::delegate_writes;
-use crate::proxy::transport::http2_frames::{CONTINUATION, END_HEADERS, FrameScanner, HEADERS};
+use crate::transport::http2_frames::{CONTINUATION, END_HEADERS, FrameScanner, HEADERS};
 
 /// A client's connection; reading fails once a field block takes too long.
 pub(crate) struct FrameGuard<T> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::telemetry::request_metrics::RequestMetrics;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 
 /// Counts a connection in a gauge until it is dropped.
 pub(crate) struct GaugeGuard(Arc<RequestMetrics>, fn(&RequestMetrics) -> &AtomicI64);

@@ -13,9 +13,9 @@ use percent_encoding::{AsciiSet, percent_encode};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
 
-use crate::proxy::downstream::client_stream::ClientStream;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
+use crate::downstream::client_stream::ClientStream;
+use crate::transport::failure::Failure;
+use crate::transport::headers::REQUEST_HEAD_BYTES;
 
 /// Why there is no complete head.
 pub(crate) enum ReadError {

@@ -17,11 +17,11 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use memchr::{memchr, memchr_iter};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tradewind_platform::delegate_writes;
 
-use crate::proxy::downstream::client_stream::ClientStream;
-use crate::proxy::transport::activity::Activity;
-use crate::proxy::transport::delegate::delegate_writes;
-use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
+use crate::downstream::client_stream::ClientStream;
+use crate::transport::activity::Activity;
+use crate::transport::headers::REQUEST_HEAD_BYTES;
 
 /// A connection whose request heads are inspected while hyper reads them.
 pub(crate) struct HeadInspector<'a, T> {

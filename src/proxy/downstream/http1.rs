@@ -21,19 +21,19 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use crate::proxy::downstream::client_stream::ClientStream;
-use crate::proxy::downstream::drain::{DrainSignal, Phase};
-use crate::proxy::downstream::gauge::GaugeGuard;
-use crate::proxy::downstream::head_buffer::{self, ReadError};
-use crate::proxy::downstream::head_inspector::{self, HeadInspector, USUAL_FIELDS};
-use crate::proxy::downstream::http2;
-use crate::proxy::downstream::lingering::linger;
-use crate::proxy::downstream::service::{ConnectionService, Liveness};
-use crate::proxy::transport::activity::Activity;
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers::{MOST_FIELDS, REQUEST_HEAD_BYTES};
-use crate::proxy::transport::reused_timer::Timer;
+use crate::downstream::client_stream::ClientStream;
+use crate::downstream::drain::{DrainSignal, Phase};
+use crate::downstream::gauge::GaugeGuard;
+use crate::downstream::head_buffer::ReadError;
+use crate::downstream::head_inspector::{HeadInspector, USUAL_FIELDS};
+use crate::downstream::lingering::linger;
+use crate::downstream::service::{ConnectionService, Liveness};
+use crate::downstream::{head_buffer, head_inspector, http2};
+use crate::transport::activity::Activity;
+use crate::transport::client_body::ClientBody;
+use crate::transport::failure::Failure;
+use crate::transport::headers::{MOST_FIELDS, REQUEST_HEAD_BYTES};
+use crate::transport::reused_timer::Timer;
 
 /// Serves requests until the connection ends; a connection that speaks HTTP/2 is served as such.
 pub(crate) async fn serve<T>(stream: T, service: ConnectionService, phase: watch::Receiver<Phase>)

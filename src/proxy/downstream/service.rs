@@ -12,13 +12,12 @@ use http::{Response, request};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::client::Client;
-use crate::proxy::exchange::recorder;
-use crate::proxy::exchange::reply;
-use crate::proxy::pipeline::Pipeline;
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::failure::Failure;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::client::Client;
+use crate::exchange::{recorder, reply};
+use crate::pipeline::Pipeline;
+use crate::transport::client_body::ClientBody;
+use crate::transport::failure::Failure;
 
 /// The client of a connection, and the traffic thread that serves it.
 pub(crate) struct ConnectionService {

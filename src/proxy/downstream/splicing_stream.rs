@@ -9,8 +9,8 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::proxy::exchange::client::Client;
-use crate::proxy::transport::splice::download::Downloads;
+use crate::exchange::client::Client;
+use crate::transport::splice::download::Downloads;
 
 /// A client's socket over which bodies can be spliced.
 pub(crate) struct SplicingStream {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::proxy::transport::activity::Activity;
+use crate::transport::activity::Activity;
 
 /// The streams of one connection.
 pub(crate) struct Streams {

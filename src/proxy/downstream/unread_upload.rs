@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::proxy::downstream::lingering::SILENCE;
-use crate::proxy::transport::flow_control::receiver::StreamReceiver;
-use crate::proxy::transport::http3::request_stream::RequestStream;
-use crate::proxy::transport::lent::Returned;
+use crate::downstream::lingering::SILENCE;
+use crate::transport::flow_control::receiver::StreamReceiver;
+use crate::transport::http3::request_stream::RequestStream;
+use crate::transport::lent::Returned;
 
 /// The most bytes that are discarded of one upload.
 const MAX_BYTES: u64 = 256 << 20;
@@ -96,7 +96,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::proxy::transport::lent::Lent;
+    use crate::transport::lent::Lent;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -3,54 +3,54 @@
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use crate::proxy::upstream::idle_budget::MaxIdle;
+use crate::upstream::idle_budget::MaxIdle;
 
 /// Limits for the clients of one traffic thread.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
+pub struct Bounds {
     /// Connections at once; further ones are closed immediately.
-    pub(crate) connections: usize,
+    pub connections: usize,
     /// File descriptors of the process for clients and targets.
-    pub(crate) descriptors: RawFd,
+    pub descriptors: RawFd,
     /// Idle connections to targets.
-    pub(crate) idle_connections: MaxIdle,
+    pub idle_connections: MaxIdle,
     /// Pipes for splicing large bodies; further bodies are copied.
-    pub(crate) pipes: usize,
+    pub pipes: usize,
     /// Bytes of a request body, where its rule does not allow less.
-    pub(crate) body: u64,
+    pub body: u64,
     /// Bytes by which the flow control windows of HTTP/2 streams may grow together.
-    pub(crate) windows: u32,
+    pub windows: u32,
     /// From the first moment of a connection, or the end of a request, to the next head's first
     /// byte.
-    pub(crate) head: Duration,
+    pub head: Duration,
     /// From a head's first byte to its last.
-    pub(crate) head_transfer: Duration,
+    pub head_transfer: Duration,
     /// How long a connection is idle before its buffers are freed.
-    pub(crate) rest: Duration,
+    pub rest: Duration,
     /// How long a client may read nothing of what is sent to it.
-    pub(crate) stalled: Duration,
+    pub stalled: Duration,
     /// From the first moment of a connection to the end of its TLS handshake.
-    pub(crate) handshake: Duration,
+    pub handshake: Duration,
     /// How long a client may go on sending after its response, so that it reads that before the
     /// connection is reset.
-    pub(crate) lingering: Duration,
+    pub lingering: Duration,
     /// Interval and timeout of the pings to a silent client of HTTP/2.
-    pub(crate) asked: (Duration, Duration),
+    pub asked: (Duration, Duration),
     /// While a `ready` rule reports a drain, each connection ends at a random moment within this time,
     /// so that its clients do not all arrive at the next region together.
-    pub(crate) drain_spread: Duration,
+    pub drain_spread: Duration,
     /// How long an idle HTTP/1.1 connection stays open for one more request after a hand-over. Only a
     /// response can announce the close, and a request that crosses an unannounced one is lost. It is
     /// short because the old process no longer receives rule changes.
-    pub(crate) hand_over_grace: Duration,
+    pub hand_over_grace: Duration,
 }
 
 /// Longer than the minute for which many load balancers keep a connection: the side that sends
 /// requests has to close first, or a request may arrive at a closed connection.
-pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(75);
+pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
 
 /// The default for the idle connections of a node to targets, unless it has very many threads.
-pub(crate) const IDLE_CONNECTIONS: usize = 4_096;
+pub const IDLE_CONNECTIONS: usize = 4_096;
 
 impl Default for Bounds {
     fn default() -> Self {

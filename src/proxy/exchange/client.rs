@@ -7,15 +7,15 @@ use std::rc::Rc;
 
 use http::header::HeaderValue;
 use http::{Uri, uri};
+use tradewind_model::network;
+use tradewind_platform::tls::store::Identity;
 
-use crate::model::network;
-use crate::proxy::exchange::body::tunnel::Tunnel;
-use crate::proxy::transport::activity::Activity;
-use crate::proxy::transport::node_identity::NodePeer;
-use crate::proxy::transport::reused_timer::TimerSlot;
-use crate::proxy::transport::splice::connection::Splicing;
-use crate::proxy::upstream::connection_auth::BoundConnections;
-use crate::tls::store::Identity;
+use crate::exchange::body::tunnel::Tunnel;
+use crate::transport::activity::Activity;
+use crate::transport::node_identity::NodePeer;
+use crate::transport::reused_timer::TimerSlot;
+use crate::transport::splice::connection::Splicing;
+use crate::upstream::connection_auth::BoundConnections;
 
 /// What is known of a load balancer or proxy between the client and this node.
 #[derive(Clone, Copy, Debug, Default)]

@@ -7,14 +7,12 @@ use http::header::{
     ACCEPT, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_LENGTH,
     CONTENT_LOCATION, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED,
 };
+use tradewind_rules::filters::{ErrorResponse, vary_by};
 
-use crate::filters::{ErrorResponse, vary_by};
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::grpc;
-use crate::proxy::exchange::reply;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers::lists;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::{Exchange, grpc, reply};
+use crate::transport::failure::Failure;
+use crate::transport::headers::lists;
 
 /// Replaces the body of an error of this node with the rule's page for it, and sets the headers.
 pub(crate) fn replace_own(

@@ -8,11 +8,12 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue};
 use http::request;
+use tradewind_model::network::Network;
 
-use crate::model::network::Network;
-use crate::proxy::exchange::client::Client;
-use crate::proxy::transport::headers::{
-    self, TrustedForwarding, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO,
+use crate::exchange::client::Client;
+use crate::transport::headers;
+use crate::transport::headers::{
+    TrustedForwarding, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO,
 };
 
 /// One hop, as the headers name it.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode, Version, request};
 
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::transport::failure::Failure;
+use crate::exchange::body::response::ProxyBody;
+use crate::transport::failure::Failure;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");

@@ -1,7 +1,7 @@
 //! One request with its response, and what belongs to it: the client, the URL, bodies, the record.
 
 pub(super) mod body;
-pub(crate) mod bounds;
+pub mod bounds;
 pub(super) mod client;
 pub(super) mod error_page;
 pub(super) mod forwarded;
@@ -10,8 +10,8 @@ pub(super) mod parent;
 pub(super) mod recorder;
 pub(super) mod reply;
 mod request;
-pub(crate) mod shedding;
-pub(in crate::proxy) mod spliced;
+pub mod shedding;
+pub(crate) mod spliced;
 pub(super) mod template_headers;
 pub(super) mod trace;
 pub(super) mod upgrade;

@@ -1,10 +1,10 @@
 //! What a fetch of the cache sends to a parent, and what it learns from the response.
 
 use http::header::HeaderValue;
+use tradewind_model::ids::NodeId;
+use tradewind_routing::cache::settings::ParentChoice;
 
-use crate::model::ids::NodeId;
-use crate::proxy::transport::parent_headers::ParentResult;
-use crate::routing::cache::settings::ParentChoice;
+use crate::transport::parent_headers::ParentResult;
 
 /// Makes the attempts of a fetch go to a parent first.
 pub(crate) struct ParentRequest {

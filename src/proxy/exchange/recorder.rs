@@ -13,26 +13,26 @@ use std::time::Duration;
 use http::header::{HOST, HeaderValue, REFERER, USER_AGENT};
 use http::{Method, StatusCode, Version, request};
 use tokio::time::Instant;
+use tradewind_model::cache_traffic::CacheResult;
+use tradewind_model::clients::ClientSet;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::refusal::{RefusalCause, RefusalReason};
+use tradewind_platform::telemetry::access_line::{LineTexts, Texts};
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::telemetry::cache_counters::CacheUse;
+use tradewind_platform::telemetry::refusals::Refusal;
+use tradewind_platform::telemetry::request_metrics::{CountedAt, RuleCounters};
+use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord, StickyResult};
 
-use crate::model::cache_traffic::CacheResult;
-use crate::model::clients::ClientSet;
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
-use crate::model::refusal::{RefusalCause, RefusalReason};
-use crate::proxy::exchange::trace::RequestTrace;
-use crate::proxy::exchange::worker::Worker;
-use crate::proxy::routes::active::{ActiveRoute, TargetState};
-use crate::proxy::transport::activity::Activity;
-use crate::proxy::transport::body::Progress;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers::REQUEST_ID;
-use crate::proxy::upstream::relays::Relay;
-use crate::telemetry::access_line::{LineTexts, Texts};
-use crate::telemetry::auth_failure::AuthFailure;
-use crate::telemetry::cache_counters::CacheUse;
-use crate::telemetry::refusals::Refusal;
-use crate::telemetry::request_metrics::{CountedAt, RuleCounters};
-use crate::telemetry::request_record::{Outcome, RequestRecord, StickyResult};
+use crate::exchange::trace::RequestTrace;
+use crate::exchange::worker::Worker;
+use crate::routes::active::{ActiveRoute, RouteTraffic, TargetState};
+use crate::transport::activity::Activity;
+use crate::transport::body::Progress;
+use crate::transport::failure::Failure;
+use crate::transport::headers::REQUEST_ID;
+use crate::upstream::relays::Relay;
 
 /// The record of a running request.
 pub(crate) struct RequestRecorder {
@@ -403,7 +403,7 @@ impl RequestRecorder {
             "request finished"
         );
         #[cfg(test)]
-        self.worker.metrics.finished(record);
+        let _ = self.worker.records.send(*record);
     }
 }
 
@@ -444,7 +444,7 @@ pub(crate) fn unreadable(worker: &Worker, client: &HeaderValue, status: u16) {
         access_log.send(&record, access_log.copy(&texts));
     }
     #[cfg(test)]
-    worker.metrics.finished(&record);
+    let _ = worker.records.send(record);
 }
 
 /// The target of the last attempt, if there was any.

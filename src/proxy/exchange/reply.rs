@@ -12,11 +12,11 @@ use http::header::{
     HeaderValue, RETRY_AFTER,
 };
 use http::{Method, Response, StatusCode};
+use tradewind_model::rule::Respond;
 
-use crate::model::rule::Respond;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::transport::failure::{Failure, Quota};
-use crate::proxy::transport::headers::{Fields, PROXY_STATUS};
+use crate::exchange::body::response::ProxyBody;
+use crate::transport::failure::{Failure, Quota};
+use crate::transport::headers::{Fields, PROXY_STATUS};
 
 /// How a phase ends a request that no target will receive.
 pub(crate) enum Reply {

@@ -12,6 +12,13 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Uri, request};
 use http_body::Body;
 use tokio::time::Instant;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::pick::ChosenSet;
+use tradewind_routing::sticky::Visit;
+use tradewind_rules::filters::entity_tag::CompressedTag;
+use tradewind_rules::filters::{
+    ActiveFilters, Coding, EditHead, FilterInput, ReceivedRequest, Stage, TemplateHeaders,
+};
 
 use super::client::Client;
 use super::forwarded;
@@ -23,20 +30,13 @@ use super::trace::RequestTrace;
 use super::upgrade::UpgradeRequest;
 use super::url::{RequestUrl, StoredUrl};
 use super::worker::Worker;
-use crate::filters::entity_tag::CompressedTag;
-use crate::filters::{
-    ActiveFilters, Coding, EditHead, FilterInput, ReceivedRequest, Stage, TemplateHeaders,
-};
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::activity::Activity;
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::headers::{REQUEST_ID, TrustedForwarding};
-use crate::proxy::transport::received_stream::Interim;
-use crate::routing::matcher::MatchInput;
-use crate::routing::pick::ChosenSet;
-use crate::routing::sticky::Visit;
+use crate::routes::active::ActiveRoute;
+use crate::transport::activity::Activity;
+use crate::transport::client_body::ClientBody;
+use crate::transport::failure::Failure;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers::{REQUEST_ID, TrustedForwarding};
+use crate::transport::received_stream::Interim;
 
 /// One request. The first group of fields is known from the start; phases fill in the others.
 pub(crate) struct Exchange {

@@ -4,15 +4,16 @@
 //! memory costs all connections. Read by each request, written by the node's watch over its memory.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use tokio::sync::Notify;
 
-use crate::proxy::transport::buffers::Buffers;
+use crate::transport::buffers::Buffers;
 
 /// Why a node refuses requests, and what its traffic threads share besides.
 #[derive(Debug)]
-pub(crate) struct Shedding {
+pub struct Shedding {
     most_requests: i64,
     memory_is_short: AtomicBool,
     /// Notified when file descriptors run short: idle connections to targets are closed.
@@ -23,7 +24,7 @@ pub(crate) struct Shedding {
 
 impl Shedding {
     /// Allows so many requests in flight at the whole node, and so much memory for buffered bodies.
-    pub(crate) fn beyond(requests: u32, buffers: Buffers) -> Shedding {
+    pub fn beyond(requests: u32, buffers: Buffers) -> Shedding {
         Shedding {
             most_requests: i64::from(requests),
             memory_is_short: AtomicBool::new(false),
@@ -33,7 +34,7 @@ impl Shedding {
     }
 
     /// Sets whether memory is short; returns whether that changed.
-    pub(crate) fn memory_is_short(&self, short: bool) -> bool {
+    pub fn memory_is_short(&self, short: bool) -> bool {
         self.memory_is_short.swap(short, Relaxed) != short
     }
 
@@ -50,4 +51,4 @@ impl Default for Shedding {
 }
 
 /// The default for requests in flight: at some 10 KiB each, a gigabyte.
-pub(crate) const REQUESTS: u32 = 100_000;
+pub const REQUESTS: u32 = 100_000;

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use http::{Response, Version};
 use http_body::Body;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::transport::body::RequestBody;
-use crate::proxy::transport::splice::connection::Splicing;
-use crate::proxy::transport::splice::pipe::MIN_SPLICED_BYTES;
-use crate::proxy::transport::splice::upload::SplicedUpload;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::transport::body::RequestBody;
+use crate::transport::splice::connection::Splicing;
+use crate::transport::splice::pipe::MIN_SPLICED_BYTES;
+use crate::transport::splice::upload::SplicedUpload;
 
 /// Begins to splice the body of the request, if it may be.
 #[inline]

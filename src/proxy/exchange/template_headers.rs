@@ -4,10 +4,11 @@
 //! the client could have forged it. That holds in every phase, also before authentication has run.
 
 use http::header::{CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue};
+use tradewind_rules::filters::header_spelling::is_read_as;
+use tradewind_rules::filters::{AuthMethod, Stage};
 
-use crate::filters::header_spelling::is_read_as;
-use crate::filters::{AuthMethod, Stage};
-use crate::proxy::transport::headers::{self, REQUEST_ID};
+use crate::transport::headers;
+use crate::transport::headers::REQUEST_ID;
 
 /// Where the headers of a request come from.
 pub(crate) struct HeaderSources<'e> {

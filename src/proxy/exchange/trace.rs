@@ -8,14 +8,14 @@ use std::sync::Arc;
 use http::header::HeaderValue;
 use http::request;
 use rand::{Rng, RngExt};
+use tradewind_model::moment::Moment;
+use tradewind_model::span::{Span, SpanKind, SpanValue, TraceContext};
+use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
+use tradewind_platform::telemetry::tracer::Tracer;
 
-use crate::model::moment::Moment;
-use crate::model::span::{Span, SpanKind, SpanValue, TraceContext};
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers::TRACEPARENT;
-use crate::telemetry::request_record::{Outcome, RequestRecord};
-use crate::telemetry::tracer::Tracer;
+use crate::routes::active::ActiveRoute;
+use crate::transport::failure::Failure;
+use crate::transport::headers::TRACEPARENT;
 
 /// The trace that a request belongs to, and what was measured of it.
 pub(crate) struct RequestTrace {

@@ -15,9 +15,9 @@ use http::header::{
 use http::{Method, Version, request, response};
 use http_body::Body;
 
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::headers;
+use crate::transport::client_body::ClientBody;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers;
 
 /// The tunnel that a request asks for.
 pub(crate) enum UpgradeRequest {

@@ -7,10 +7,11 @@ use std::net::Ipv6Addr;
 
 use http::header::{HOST, HeaderMap, HeaderValue};
 use http::{Method, Uri, Version, request};
+use tradewind_routing::matcher;
+use tradewind_routing::matcher::MatchInput;
 
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::headers;
-use crate::routing::matcher::{self, MatchInput};
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers;
 
 /// Why a request is refused before it is routed; `as_str` describes each reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,20 +9,20 @@ use http::Version;
 use http::header::HeaderValue;
 use rand::rngs::SmallRng;
 use tokio::sync::Semaphore;
+use tradewind_model::network::Network;
+use tradewind_platform::telemetry::access_log::LogSender;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::request_metrics::{RequestMetrics, Tally};
+use tradewind_platform::telemetry::tracer::Tracer;
 
-use crate::model::network::Network;
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::exchange::shedding::Shedding;
-use crate::proxy::routes::readiness_state::Readiness;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::transport::splice::pipe::Pipes;
-use crate::proxy::transport::write_batch::WriteBatch;
-use crate::proxy::upstream::pool::Pool;
-use crate::proxy::upstream::relays::Relaying;
-use crate::telemetry::access_log::LogSender;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::request_metrics::{RequestMetrics, Tally};
-use crate::telemetry::tracer::Tracer;
+use crate::exchange::bounds::Bounds;
+use crate::exchange::shedding::Shedding;
+use crate::routes::readiness_state::Readiness;
+use crate::routes::sites::Routes;
+use crate::transport::splice::pipe::Pipes;
+use crate::transport::write_batch::WriteBatch;
+use crate::upstream::pool::Pool;
+use crate::upstream::relays::Relaying;
 
 /// The state of one traffic thread.
 pub(crate) struct Worker {
@@ -44,6 +44,10 @@ pub(crate) struct Worker {
     pub(crate) tally: Arc<Tally>,
     pub(crate) access_log: Option<Rc<LogSender>>,
     pub(crate) tracer: Option<Arc<Tracer>>,
+    /// Receives the record of every request that has ended.
+    #[cfg(test)]
+    pub(crate) records:
+        std::sync::mpsc::Sender<tradewind_platform::telemetry::request_record::RequestRecord>,
     pub(crate) bounds: Bounds,
     pub(crate) shedding: Arc<Shedding>,
     /// Places for client connections at this thread.

@@ -9,22 +9,22 @@ use std::task::Context;
 use std::time::Duration;
 
 use rand::RngExt;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Scheme;
+use tradewind_platform::telemetry::request_metrics::AttemptEnd;
+use tradewind_routing::cell::{Attempt, Witness};
+use tradewind_routing::outcome::Outcome;
 
-use crate::model::moment::Moment;
-use crate::model::rule::Scheme;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::worker::Worker;
-use crate::proxy::forward::way::Way;
-use crate::proxy::routes::active::{ActiveRoute, RuleStats, TargetState, Upstream};
-use crate::proxy::transport::body::{Progress, RequestBody};
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::parent_headers::ParentResult;
-use crate::proxy::upstream::known_addresses::KnownAddress;
-use crate::proxy::upstream::pool::Lease;
-use crate::routing::cell::{Attempt, Witness};
-use crate::routing::outcome::Outcome;
-use crate::telemetry::request_metrics::AttemptEnd;
+use crate::exchange::Exchange;
+use crate::exchange::worker::Worker;
+use crate::forward::way::Way;
+use crate::routes::active::{ActiveRoute, RuleStats, TargetState, Upstream};
+use crate::transport::body::{Progress, RequestBody};
+use crate::transport::failure::Failure;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::parent_headers::ParentResult;
+use crate::upstream::known_addresses::KnownAddress;
+use crate::upstream::pool::Lease;
 
 /// An attempt at a target; it counts as cancelled unless it is finished.
 pub(crate) struct TargetAttempt<'r> {

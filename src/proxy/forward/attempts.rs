@@ -8,19 +8,18 @@ use http::{Response, Version};
 use http_body::Body;
 use tokio::time::Instant;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
-use crate::proxy::forward::response;
-use crate::proxy::forward::retry::{self, Retries};
-use crate::proxy::forward::selection::{first_target, no_target, pick_target};
-use crate::proxy::forward::take_in::take_in;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::body::{BodyTimeouts, Progress, RequestBody};
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers;
-use crate::proxy::transport::unused_body;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
+use crate::forward::retry::Retries;
+use crate::forward::selection::{first_target, no_target, pick_target};
+use crate::forward::take_in::take_in;
+use crate::forward::{response, retry};
+use crate::routes::active::ActiveRoute;
+use crate::transport::body::{BodyTimeouts, Progress, RequestBody};
+use crate::transport::client_body::ClientBody;
+use crate::transport::failure::Failure;
+use crate::transport::{headers, unused_body};
 
 /// Sends the request to the targets of its rule, and returns the response with its body still on
 /// the way.

@@ -8,21 +8,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use tradewind_model::moment::Moment;
+use tradewind_routing::outcome::Outcome;
 
-use crate::model::moment::Moment;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::parent::{ParentAnswer, ParentRequest};
-use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
-use crate::proxy::forward::parent_choice::{TargetParents, subject};
-use crate::proxy::forward::parent_distances;
-use crate::proxy::forward::retry::{self, Retries};
-use crate::proxy::forward::way::Way;
-use crate::proxy::transport::body::RequestBody;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::parent_headers::{self, ParentResult};
-use crate::proxy::transport::relay_headers::{self, RelayFailure};
-use crate::proxy::upstream::parents::Parent;
-use crate::routing::outcome::Outcome;
+use crate::exchange::Exchange;
+use crate::exchange::parent::{ParentAnswer, ParentRequest};
+use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
+use crate::forward::parent_choice::{TargetParents, subject};
+use crate::forward::retry::Retries;
+use crate::forward::way::Way;
+use crate::forward::{parent_distances, retry};
+use crate::transport::body::RequestBody;
+use crate::transport::failure::Failure;
+use crate::transport::parent_headers::ParentResult;
+use crate::transport::relay_headers::RelayFailure;
+use crate::transport::{parent_headers, relay_headers};
+use crate::upstream::parents::Parent;
 
 /// How the request to one parent has ended.
 #[allow(clippy::large_enum_variant, reason = "made once per request to a parent, and moved once")]

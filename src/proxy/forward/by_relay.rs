@@ -13,17 +13,18 @@ use std::time::Duration;
 use http::header::HeaderValue;
 use tokio::time::Instant;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::worker::Worker;
-use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
-use crate::proxy::forward::retry::Retries;
-use crate::proxy::forward::way::Way;
-use crate::proxy::routes::relay_routes::settings_digest;
-use crate::proxy::transport::body::RequestBody;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::relay_headers::{self, PROPAGATION_TIME, RelayFailure, is_of_relay};
-use crate::proxy::upstream::http2::connection::Exchange as Stream;
-use crate::proxy::upstream::relays::Relay;
+use crate::exchange::Exchange;
+use crate::exchange::worker::Worker;
+use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
+use crate::forward::retry::Retries;
+use crate::forward::way::Way;
+use crate::routes::relay_routes::settings_digest;
+use crate::transport::body::RequestBody;
+use crate::transport::failure::Failure;
+use crate::transport::relay_headers;
+use crate::transport::relay_headers::{PROPAGATION_TIME, RelayFailure, is_of_relay};
+use crate::upstream::http2::connection::Exchange as Stream;
+use crate::upstream::relays::Relay;
 
 impl TargetAttempt<'_> {
     /// Sends the request to the target, or to a relay where only another region reaches the target.

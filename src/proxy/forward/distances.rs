@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use crate::proxy::exchange::worker::Worker;
-use crate::proxy::routes::active::Upstream;
+use crate::exchange::worker::Worker;
+use crate::routes::active::Upstream;
 
 /// Begins to measure the round trip to a target.
 pub(crate) fn measure_distance(worker: &Worker, upstream: &Upstream) {

@@ -6,19 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderName, Response};
+use tradewind_model::ids::RuleId;
 
-use crate::model::ids::RuleId;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::forward::attempt::TargetAttempt;
-use crate::proxy::forward::retry::Retries;
-use crate::proxy::forward::way::Way;
-use crate::proxy::forward::{attempts, response};
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::body::Progress;
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::relay_headers::{self, RelayFailure};
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::forward::attempt::TargetAttempt;
+use crate::forward::retry::Retries;
+use crate::forward::way::Way;
+use crate::forward::{attempts, response};
+use crate::routes::active::ActiveRoute;
+use crate::transport::body::Progress;
+use crate::transport::client_body::ClientBody;
+use crate::transport::failure::Failure;
+use crate::transport::relay_headers;
+use crate::transport::relay_headers::RelayFailure;
 
 /// The rule that a request names as it is active at this node, and the place of the named target in it.
 pub(crate) fn own_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {

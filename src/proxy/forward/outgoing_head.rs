@@ -4,14 +4,15 @@ use http::header::{CONTENT_LENGTH, HeaderMap, HeaderValue, MAX_FORWARDS, TE, TRA
 use http::{Method, Request};
 use http_body::Body;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::forward::attempt::TargetAttempt;
-use crate::proxy::forward::way::Way;
-use crate::proxy::transport::body::RequestBody;
-use crate::proxy::transport::headers::{self, Fields, Hop};
-use crate::proxy::transport::{parent_headers, relay_headers};
-use crate::proxy::upstream::http1::request::{self, BodyFraming};
-use crate::proxy::upstream::http2;
+use crate::exchange::Exchange;
+use crate::forward::attempt::TargetAttempt;
+use crate::forward::way::Way;
+use crate::transport::body::RequestBody;
+use crate::transport::headers::{Fields, Hop};
+use crate::transport::{headers, parent_headers, relay_headers};
+use crate::upstream::http1::request;
+use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::http2;
 
 impl TargetAttempt<'_> {
     /// Writes the head for a target of HTTP/1.1, without the fields that frame the body.

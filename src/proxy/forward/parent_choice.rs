@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::model::moment::Moment;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::upstream::parents::{Parent, Parents};
-use crate::routing::cache::settings::ParentChoice;
-use crate::routing::hash;
-use crate::routing::parents::{NoParent, Placement, RegionChoice};
+use tradewind_model::moment::Moment;
+use tradewind_routing::cache::settings::ParentChoice;
+use tradewind_routing::hash;
+use tradewind_routing::parents::{NoParent, Placement, RegionChoice};
+
+use crate::routes::active::ActiveRoute;
+use crate::upstream::parents::{Parent, Parents};
 
 /// The parents that may serve one target of a rule.
 pub(crate) struct TargetParents<'a> {

@@ -13,17 +13,17 @@ use http::header::HOST;
 use http::{HeaderMap, Request};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout;
+use tradewind_model::ids::RuleId;
+use tradewind_routing::parents::Legs;
 
-use crate::model::ids::RuleId;
-use crate::proxy::exchange::worker::Worker;
-use crate::proxy::forward::parent_choice::subject;
-use crate::proxy::routes::active::{ActiveRoute, TargetState};
-use crate::proxy::transport::body::{Progress, RequestBody};
-use crate::proxy::transport::{parent_headers, relay_headers};
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::proxy::upstream::http2;
-use crate::proxy::upstream::parents::Parent;
-use crate::routing::parents::Legs;
+use crate::exchange::worker::Worker;
+use crate::forward::parent_choice::subject;
+use crate::routes::active::{ActiveRoute, TargetState};
+use crate::transport::body::{Progress, RequestBody};
+use crate::transport::{parent_headers, relay_headers};
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::http2;
+use crate::upstream::parents::Parent;
 
 /// Measures the ways to a target over these regions and the direct way, in the background.
 pub(super) fn measure(

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
-use crate::proxy::forward::retry::Retries;
-use crate::proxy::forward::way::Way;
-use crate::proxy::transport::body::RequestBody;
-use crate::proxy::upstream::relays::Relay;
+use crate::exchange::Exchange;
+use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
+use crate::forward::retry::Retries;
+use crate::forward::way::Way;
+use crate::transport::body::RequestBody;
+use crate::upstream::relays::Relay;
 
 /// After so many refusals of one request, the target counts as down without asking further relays.
 const MAX_REFUSALS: usize = 4;

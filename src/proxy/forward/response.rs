@@ -3,26 +3,24 @@
 
 use http::header::{CONTENT_LOCATION, HeaderName, LOCATION, SEC_WEBSOCKET_ACCEPT, SET_COOKIE};
 use http::{Response, StatusCode, Version, response};
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::TargetAddress;
+use tradewind_platform::telemetry::request_record;
+use tradewind_routing::outcome::Outcome;
 
-use crate::model::moment::Moment;
-use crate::model::rule::TargetAddress;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::{Ahead, OpenBody, ProxyBody, ResponseBody};
-use crate::proxy::exchange::body::tunnel::Tunnel;
-use crate::proxy::exchange::error_page;
-use crate::proxy::exchange::grpc;
-use crate::proxy::exchange::upgrade::UpgradeRequest;
-use crate::proxy::forward::attempt::{TargetAttempt, TargetResponse};
-use crate::proxy::forward::retry;
-use crate::proxy::forward::returned_urls;
-use crate::proxy::forward::way::Way;
-use crate::proxy::transport::body::BodyTimeouts;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::headers::{self, Framing};
-use crate::proxy::upstream::pool::Lease;
-use crate::routing::outcome::Outcome;
-use crate::telemetry::request_record;
+use crate::exchange::body::response::{Ahead, OpenBody, ProxyBody, ResponseBody};
+use crate::exchange::body::tunnel::Tunnel;
+use crate::exchange::upgrade::UpgradeRequest;
+use crate::exchange::{Exchange, error_page, grpc};
+use crate::forward::attempt::{TargetAttempt, TargetResponse};
+use crate::forward::way::Way;
+use crate::forward::{retry, returned_urls};
+use crate::transport::body::BodyTimeouts;
+use crate::transport::failure::Failure;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers;
+use crate::transport::headers::Framing;
+use crate::upstream::pool::Lease;
 
 /// Turns the response of a target into the one for the client. The recorder goes with its body.
 pub(crate) fn for_client(

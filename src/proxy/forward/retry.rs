@@ -13,15 +13,15 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use http_body::Body;
 use rand::{Rng, RngExt};
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::RetryOn;
 
-use crate::model::moment::Moment;
-use crate::model::rule::RetryOn;
-use crate::proxy::forward::attempt::FailedAttempt;
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
-use crate::proxy::transport::body::{Progress, RequestBody};
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::replay::Replay;
-use crate::proxy::upstream::pool::Lease;
+use crate::forward::attempt::FailedAttempt;
+use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::transport::body::{Progress, RequestBody};
+use crate::transport::failure::Failure;
+use crate::transport::replay::Replay;
+use crate::upstream::pool::Lease;
 
 /// The retries that a request has left.
 pub(crate) struct Retries<'r> {

@@ -6,11 +6,10 @@
 use std::borrow::Cow;
 
 use http::header::{CONTENT_LOCATION, HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE};
+use tradewind_model::rule::{PathRewrite, Rewrite, TargetAddress};
 
-use crate::model::rule::{PathRewrite, Rewrite, TargetAddress};
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::url;
-use crate::proxy::transport::header_presence::HeaderPresence;
+use crate::exchange::{Exchange, url};
+use crate::transport::header_presence::HeaderPresence;
 
 /// What a response may call the target, and what the client calls it.
 struct Mapping<'r> {
@@ -189,8 +188,9 @@ impl<'r> Mapping<'r> {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::rule::Scheme;
+
     use super::*;
-    use crate::model::rule::Scheme;
 
     fn target() -> TargetAddress {
         TargetAddress { scheme: Scheme::Http, host: "10.0.0.1".to_string(), port: 9000, via: None }

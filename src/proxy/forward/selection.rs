@@ -3,17 +3,19 @@
 //! `routing` decides. This file adds what binds a client to a target, and starts the measurements of
 //! distances that a choice asks for.
 
-use crate::model::moment::Moment;
-use crate::model::rule::Balance;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::forward::distances::measure_distance;
-use crate::proxy::forward::witness;
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule, Upstream};
-use crate::proxy::routes::steering::RuleSteering;
-use crate::proxy::transport::failure::Failure;
-use crate::routing::cell::Standing;
-use crate::routing::pick::{self, Candidate, Criteria, Picked, Steering};
-use crate::routing::sets::SetNumber;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Balance;
+use tradewind_routing::cell::Standing;
+use tradewind_routing::pick;
+use tradewind_routing::pick::{Candidate, Criteria, Picked, Steering};
+use tradewind_routing::sets::SetNumber;
+
+use crate::exchange::Exchange;
+use crate::forward::distances::measure_distance;
+use crate::forward::witness;
+use crate::routes::active::{ActiveRoute, ActiveRule, Upstream};
+use crate::routes::steering::RuleSteering;
+use crate::transport::failure::Failure;
 
 /// Up to so many candidates are laid out on the stack.
 const ON_STACK: usize = 32;

@@ -11,25 +11,23 @@ use std::time::Duration;
 
 use http::{HeaderMap, Method, Response, StatusCode, Version};
 use tokio::time::{Instant, timeout_at};
+use tradewind_model::rule::Timeouts;
 
-use crate::model::rule::Timeouts;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::grpc;
-use crate::proxy::exchange::spliced;
-use crate::proxy::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
-use crate::proxy::forward::retry::Retries;
-use crate::proxy::forward::way::Way;
-use crate::proxy::transport::body::{Progress, RequestBody};
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::headers::{self, Framing};
-use crate::proxy::transport::read_ahead;
-use crate::proxy::transport::reused_timer::ReusedTimer;
-use crate::proxy::upstream::connection_auth;
-use crate::proxy::upstream::http1::request::BodyFraming;
-use crate::proxy::upstream::http2::connection::Exchange as Stream;
-use crate::proxy::upstream::pool::Lease;
+use crate::exchange::{Exchange, grpc, spliced};
+use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
+use crate::forward::retry::Retries;
+use crate::forward::way::Way;
+use crate::transport::body::{Progress, RequestBody};
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::failure::Failure;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers::Framing;
+use crate::transport::reused_timer::ReusedTimer;
+use crate::transport::{headers, read_ahead};
+use crate::upstream::connection_auth;
+use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::http2::connection::Exchange as Stream;
+use crate::upstream::pool::Lease;
 
 /// How the request was sent to the same target again so far.
 #[derive(Default)]

@@ -11,11 +11,10 @@ use http::header::EXPECT;
 use http_body::Body;
 use tokio::time::timeout;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::grpc;
-use crate::proxy::transport::body::{BodyError, RequestBody};
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::replay::Replay;
+use crate::exchange::{Exchange, grpc};
+use crate::transport::body::{BodyError, RequestBody};
+use crate::transport::failure::Failure;
+use crate::transport::replay::Replay;
 
 /// For how long more of a body is awaited.
 enum WaitFor {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::proxy::upstream::relays::Relay;
+use crate::upstream::relays::Relay;
 
 /// How a request gets from this node to its target.
 pub(crate) enum Way {

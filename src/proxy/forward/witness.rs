@@ -4,17 +4,16 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use http::{Response, StatusCode};
+use tradewind_model::moment::Moment;
+use tradewind_routing::cell::{TargetCell, Witness};
+use tradewind_routing::hash;
+use tradewind_routing::outcome::Outcome;
 
-use crate::model::moment::Moment;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::grpc;
-use crate::proxy::forward::attempt::TargetAttempt;
-use crate::proxy::forward::response;
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::routing::cell::{TargetCell, Witness};
-use crate::routing::hash;
-use crate::routing::outcome::Outcome;
+use crate::exchange::{Exchange, grpc};
+use crate::forward::attempt::TargetAttempt;
+use crate::forward::response;
+use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::transport::header_presence::HeaderPresence;
 
 impl TargetAttempt<'_> {
     /// The attempt ended with this head, which was complete at this moment.

@@ -13,8 +13,8 @@ use rustls::RootCertStore;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::proxy::downstream::http3::control;
-use crate::proxy::transport::http3::{codes, varint};
+use crate::downstream::http3::control;
+use crate::transport::http3::{codes, varint};
 
 /// Less than the flow control window, so that the client can write before the server reads.
 const INPUT_BYTES_MAX: usize = 16 << 10;
@@ -126,6 +126,6 @@ impl Endpoints {
 mod tests {
     #[test]
     fn streams_from_the_seeds_close_the_connection_with_the_specified_code() {
-        crate::proxy::fuzzing::seeds::run("control_stream", super::check);
+        crate::fuzzing::seeds::run("control_stream", super::check);
     }
 }

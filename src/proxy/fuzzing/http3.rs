@@ -3,10 +3,10 @@
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 
-use crate::proxy::downstream::http3::head;
-use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
-use crate::proxy::transport::http3::field_lines::{FieldLines, Name, write_section};
-use crate::proxy::transport::http3::frames::{Frame, FrameDecoder, FrameError};
+use crate::downstream::http3::head;
+use crate::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::http3::field_lines::{FieldLines, Name, write_section};
+use crate::transport::http3::frames::{Frame, FrameDecoder, FrameError};
 
 /// Sections of fields, all of the body, and how reading ended.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -4,12 +4,12 @@
 //! here. Knows RFC 9112 and nothing of how the proxy makes its requests.
 
 use http::{Request, Response, Uri, request};
+use tradewind_model::rule::{Filter, PathRewrite, Rewrite};
 
 use super::wire::Recorded;
-use crate::model::rule::{Filter, PathRewrite, Rewrite};
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::body::RequestBody;
+use crate::exchange::body::response::ProxyBody;
+use crate::routes::active::ActiveRoute;
+use crate::transport::body::RequestBody;
 
 /// What the client asked for, as far as the target may be told.
 pub(super) struct Seen {

@@ -9,10 +9,10 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::{Value, json};
+use tradewind_model::login::KeySource;
+use tradewind_rules::filters::{TokenAuth, TokenSource};
 
-use crate::filters::{TokenAuth, TokenSource};
-use crate::model::login::KeySource;
-use crate::proxy::jwt::key_set::KeySet;
+use crate::jwt::key_set::KeySet;
 
 const NOW_SECONDS: u64 = 1_000;
 const ISSUER: &str = "https://id.example";
@@ -82,6 +82,6 @@ fn assert_meets_rule(header: &Value, claims: &Value) {
 mod tests {
     #[test]
     fn tokens_from_the_seeds_are_accepted_only_if_they_meet_the_rule() {
-        crate::proxy::fuzzing::seeds::run("jwt", super::check);
+        crate::fuzzing::seeds::run("jwt", super::check);
     }
 }

@@ -10,7 +10,8 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::proxy::listener::proxy_protocol::{self, Announced};
+use crate::listener::proxy_protocol;
+use crate::listener::proxy_protocol::Announced;
 
 /// More than the longest header, and less than the buffer of a socket.
 const INPUT_BYTES_MAX: usize = 4_096;
@@ -69,6 +70,6 @@ fn read(bytes: &[u8]) -> Option<(Announced, Vec<u8>)> {
 mod tests {
     #[test]
     fn headers_from_the_seeds_are_read_to_their_end_and_no_further() {
-        crate::proxy::fuzzing::seeds::run("proxy_header", super::check);
+        crate::fuzzing::seeds::run("proxy_header", super::check);
     }
 }

@@ -11,9 +11,9 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::Empty;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use crate::proxy::upstream::http1::connection::Connection;
-use crate::proxy::upstream::http1::request::BodyFraming;
-use crate::proxy::upstream::stream::Stream;
+use crate::upstream::http1::connection::Connection;
+use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::stream::Stream;
 
 /// Reads bytes as the response to a GET and to a HEAD; returns whether the first is complete.
 ///
@@ -116,6 +116,6 @@ impl Stream for tokio::io::Join<SplitReader, tokio::io::Sink> {}
 mod tests {
     #[test]
     fn responses_from_the_seeds_are_read_however_they_are_split() {
-        crate::proxy::fuzzing::seeds::run("response", super::check);
+        crate::fuzzing::seeds::run("response", super::check);
     }
 }

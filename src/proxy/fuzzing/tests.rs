@@ -1,9 +1,9 @@
 //! The fuzz target `request` over its seeds, and faults that the judge has to see.
 
 use std::cell::{Cell, RefCell};
-use std::path::Path;
 
 use http::{HeaderMap, Request};
+use tradewind_test_support::repository_path;
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn sent(bytes: &[u8]) -> String {
 
 #[test]
 fn requests_from_the_seeds_go_on_as_what_they_are() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds/request");
+    let folder = repository_path("fuzz/seeds/request");
     let mut seeds = 0;
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -31,7 +31,7 @@ fn requests_from_the_seeds_go_on_as_what_they_are() {
 
 #[test]
 fn streams_of_http3_from_the_seeds_are_read_whatever_their_pieces() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds/http3");
+    let folder = repository_path("fuzz/seeds/http3");
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let bytes = std::fs::read(&path).unwrap();
@@ -64,7 +64,8 @@ fn is_faulty(sent: &str, body: &[u8], whole: bool) -> bool {
         (http::header::CONNECTION, "x-named".parse().unwrap()),
     ]);
     let routes = BENCH.with(|bench| bench.pipeline.worker.routes.load_full());
-    let route = routes.route(&crate::model::ids::RuleId::parse("plain").unwrap()).unwrap().clone();
+    let route =
+        routes.route(&tradewind_model::ids::RuleId::parse("plain").unwrap()).unwrap().clone();
     let seen = Seen::new(&parts, &route, false);
     let recorded = Recorded { bytes: RefCell::new(body.to_vec()), whole: Cell::new(whole) };
     let judged = std::panic::AssertUnwindSafe(|| judge(&seen, sent.as_bytes(), &recorded));

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::proxy::upstream::stream::Stream;
+use crate::upstream::stream::Stream;
 
 /// What a client sends; what it is answered is dropped.
 pub(super) struct Received<'b> {

@@ -1,9 +1,8 @@
 //! Compares the claims of a verified token with what a rule requires (RFC 7519, section 4).
 
 use serde_json::Value;
-
-use crate::filters::TokenAuth;
-use crate::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_rules::filters::TokenAuth;
 
 /// By how many seconds the clocks of the issuer and the node may differ.
 const LEEWAY_SECONDS: f64 = 30.0;
@@ -46,7 +45,7 @@ pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), Au
 
 /// The claim with this name, or else the nested claim with this path, such as `realm_access.roles`.
 /// Names may contain dots at every level, as URLs do; the longest name that fits is tried first.
-pub(in crate::proxy) fn find<'c>(claims: &'c Value, path: &str) -> Option<&'c Value> {
+pub(crate) fn find<'c>(claims: &'c Value, path: &str) -> Option<&'c Value> {
     let object = claims.as_object()?;
     object.get(path).or_else(|| {
         let mut dots = path.rmatch_indices('.');
@@ -77,10 +76,10 @@ fn has_scope(claim: &Value, scope: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tradewind_model::login::KeySource;
+    use tradewind_rules::filters::TokenSource;
 
     use super::*;
-    use crate::filters::TokenSource;
-    use crate::model::login::KeySource;
 
     fn rule(claims: &[(&str, &str)]) -> TokenAuth {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());

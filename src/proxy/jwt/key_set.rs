@@ -3,19 +3,19 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::Value;
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_rules::filters::TokenAuth;
 
 use super::claims;
 use super::public_key::PublicKey;
-use crate::filters::TokenAuth;
-use crate::telemetry::auth_failure::AuthFailure;
 
 /// The keys of an issuer.
 #[derive(Debug, Default)]
-pub(crate) struct KeySet(Vec<PublicKey>);
+pub struct KeySet(Vec<PublicKey>);
 
 /// Why a document gives no keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum KeySetError {
+pub enum KeySetError {
     #[error("it is not JSON with a list `keys`")]
     Malformed,
     /// The document is a key set, so its issuer has withdrawn all keys that are not in it.
@@ -34,7 +34,7 @@ struct Token<'t> {
 
 impl KeySet {
     /// Reads a JWKS document. Keys of other kinds are ignored.
-    pub(crate) fn read(text: &[u8]) -> Result<KeySet, KeySetError> {
+    pub fn read(text: &[u8]) -> Result<KeySet, KeySetError> {
         // Some editors and servers on Windows begin with a byte order mark.
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let document: Value = serde_json::from_slice(text).map_err(|_| KeySetError::Malformed)?;
@@ -44,7 +44,7 @@ impl KeySet {
     }
 
     /// Whether a usable key has this `kid`. In a set without any ids, each key may be the one.
-    pub(crate) fn has_key(&self, id: &str) -> bool {
+    pub fn has_key(&self, id: &str) -> bool {
         let mut ids = self.0.iter().filter_map(|key| key.id.as_deref()).peekable();
         ids.peek().is_none() || ids.any(|known| known == id)
     }

@@ -1,6 +1,6 @@
 //! JSON Web Tokens, without IO: `key_set` verifies a token with a `public_key` of its issuer, and
 //! `claims` compares its content with a rule. `phases/auth/` applies this to requests.
 
-pub(in crate::proxy) mod claims;
-pub(crate) mod key_set;
+pub(crate) mod claims;
+pub mod key_set;
 mod public_key;

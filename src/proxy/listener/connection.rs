@@ -13,25 +13,24 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
+use tradewind_platform::net::stall::WriteTimeout;
+use tradewind_platform::tls::store::{Certificates, Identity, refusal};
 
-use crate::proxy::downstream::client_stream::ClientStream;
-use crate::proxy::downstream::drain::{DrainSignal, Phase};
-use crate::proxy::downstream::gauge::GaugeGuard;
-use crate::proxy::downstream::http1;
-use crate::proxy::downstream::http2;
-use crate::proxy::downstream::lingering::linger;
-use crate::proxy::downstream::service::ConnectionService;
-use crate::proxy::downstream::splicing_stream::SplicingStream;
-use crate::proxy::exchange::client::{Client, Gateway};
-use crate::proxy::listener::{proxy_protocol, relay_probes};
-use crate::proxy::pipeline::Pipeline;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::node_identity::{
+use crate::downstream::client_stream::ClientStream;
+use crate::downstream::drain::{DrainSignal, Phase};
+use crate::downstream::gauge::GaugeGuard;
+use crate::downstream::lingering::linger;
+use crate::downstream::service::ConnectionService;
+use crate::downstream::splicing_stream::SplicingStream;
+use crate::downstream::{http1, http2};
+use crate::exchange::client::{Client, Gateway};
+use crate::listener::{proxy_protocol, relay_probes};
+use crate::pipeline::Pipeline;
+use crate::transport::failure::Failure;
+use crate::transport::node_identity::{
     NodeIdentity, NodePeer, OwnCertificate, RELAY_ALPN, RELAY_PROBE_ALPN, RELAY_PROTOCOLS,
     server_config,
 };
-use crate::proxy::transport::stall::WriteTimeout;
-use crate::tls::store::{Certificates, Identity, refusal};
 
 /// What a listening socket serves: clear text, unless it has one of these.
 #[derive(Clone, Default)]

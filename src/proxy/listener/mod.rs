@@ -2,9 +2,8 @@
 //! protocol and TLS.
 
 mod connection;
-pub(in crate::proxy) mod proxy_protocol;
-pub(crate) mod quic;
+pub(crate) mod proxy_protocol;
+pub mod quic;
 mod reactor;
 mod relay_probes;
-pub(crate) mod sockets;
-pub(crate) mod threads;
+pub mod threads;

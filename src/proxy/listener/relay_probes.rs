@@ -3,15 +3,16 @@
 //! Probes are answered by a traffic thread, so a relay whose threads hang fails them. They are no
 //! requests: neither the access log nor the request metrics show them.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::proxy::downstream::drain::Phase;
-use crate::proxy::transport::node_identity::{NodePeer, PROBE_DRAINING, PROBE_SERVING};
+use crate::downstream::drain::Phase;
+use crate::transport::node_identity::{NodePeer, PROBE_DRAINING, PROBE_SERVING};
 
 /// Answers probes until the connection is idle, the other node is revoked, or this process ends.
 pub(super) async fn answer(

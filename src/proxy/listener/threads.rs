@@ -19,79 +19,86 @@ use rand::rngs::SmallRng;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
+use tradewind_model::network::Network;
+pub use tradewind_platform::net::sockets::ListenError;
+use tradewind_platform::net::sockets::Sockets;
+use tradewind_platform::telemetry::access_log::AccessLog;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::request_metrics::{RequestMetrics, Tally};
+use tradewind_platform::telemetry::tracer::Tracer;
+use tradewind_platform::tls::store::Certificates;
 
-use crate::model::network::Network;
-use crate::proxy::cache::Cache;
-use crate::proxy::cache::store::CacheStore;
+use crate::cache::Cache;
+use crate::cache::store::CacheStore;
 #[cfg(test)]
-pub(crate) use crate::proxy::downstream::drain::ACCEPT_GRACE;
-use crate::proxy::downstream::drain::AcceptGrace;
-pub(crate) use crate::proxy::downstream::drain::{DrainCause, Phase};
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::exchange::shedding::Shedding;
-use crate::proxy::exchange::worker::Worker;
-use crate::proxy::listener::connection::{self, Port};
-use crate::proxy::listener::quic::endpoint::{self, EndpointSettings, ThreadSockets};
-use crate::proxy::listener::quic::sockets::{Http3Sockets, RunningSockets};
-use crate::proxy::listener::reactor::{PreparedThread, Reactor};
-pub(crate) use crate::proxy::listener::sockets::ListenError;
-use crate::proxy::listener::sockets::Sockets;
-use crate::proxy::phases::acme::Challenges;
-use crate::proxy::phases::alt_svc::AltSvc;
-use crate::proxy::phases::auth::state::AuthState;
-use crate::proxy::phases::rate_limit::limiter::RateLimiter;
-use crate::proxy::pipeline::Pipeline;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::transport::flow_control::window;
-use crate::proxy::transport::splice::pipe::Pipes;
-use crate::proxy::transport::write_batch::WriteBatch;
-use crate::proxy::upstream::dial::{Dialer, Distance};
-use crate::proxy::upstream::idle_budget::IdleBudget;
-use crate::proxy::upstream::pool::Pool;
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::{AddressPolicy, Resolver};
-use crate::proxy::upstream::tls::TargetTls;
-use crate::telemetry::access_log::AccessLog;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::request_metrics::{RequestMetrics, Tally};
-use crate::telemetry::tracer::Tracer;
-use crate::tls::store::Certificates;
+pub(crate) use crate::downstream::drain::ACCEPT_GRACE;
+use crate::downstream::drain::AcceptGrace;
+pub use crate::downstream::drain::DrainCause;
+pub(crate) use crate::downstream::drain::Phase;
+use crate::exchange::bounds::Bounds;
+use crate::exchange::shedding::Shedding;
+use crate::exchange::worker::Worker;
+use crate::listener::connection;
+use crate::listener::connection::Port;
+use crate::listener::quic::endpoint;
+use crate::listener::quic::endpoint::{EndpointSettings, ThreadSockets};
+use crate::listener::quic::sockets::{Http3Sockets, RunningSockets};
+use crate::listener::reactor::{PreparedThread, Reactor};
+use crate::phases::acme::Challenges;
+use crate::phases::alt_svc::AltSvc;
+use crate::phases::auth::state::AuthState;
+use crate::phases::rate_limit::limiter::RateLimiter;
+use crate::pipeline::Pipeline;
+use crate::routes::sites::Routes;
+use crate::transport::flow_control::window;
+use crate::transport::splice::pipe::Pipes;
+use crate::transport::write_batch::WriteBatch;
+use crate::upstream::dial::{Dialer, Distance};
+use crate::upstream::idle_budget::IdleBudget;
+use crate::upstream::pool::Pool;
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::{AddressPolicy, Resolver};
+use crate::upstream::tls::TargetTls;
 
 /// The configuration of the traffic threads.
-pub(crate) struct ProxyConfig {
-    pub(crate) node: String,
+pub struct ProxyConfig {
+    pub node: String,
     /// The listening sockets, with a row for each thread.
-    pub(crate) sockets: Sockets,
+    pub sockets: Sockets,
     /// Those of HTTP/3, which is served where there are some.
-    pub(crate) http3: Option<Http3Sockets>,
-    pub(crate) policy: Arc<AddressPolicy>,
-    pub(crate) distance: Option<Distance>,
-    pub(crate) routes: Arc<ArcSwap<Routes>>,
-    pub(crate) challenges: Arc<ArcSwap<Challenges>>,
-    pub(crate) limiter: Arc<RateLimiter>,
-    pub(crate) logins: Arc<AuthState>,
-    pub(crate) metrics: Arc<RequestMetrics>,
-    pub(crate) access_log: Option<Arc<AccessLog>>,
-    pub(crate) tracer: Option<Arc<Tracer>>,
-    pub(crate) clock: Clock,
-    pub(crate) bounds: Bounds,
-    pub(crate) shedding: Arc<Shedding>,
-    pub(crate) cache_store: Arc<CacheStore>,
-    pub(crate) tls: Option<Tls>,
-    pub(crate) target_tls: Arc<TargetTls>,
+    pub http3: Option<Http3Sockets>,
+    pub policy: Arc<AddressPolicy>,
+    pub distance: Option<Distance>,
+    pub routes: Arc<ArcSwap<Routes>>,
+    pub challenges: Arc<ArcSwap<Challenges>>,
+    pub limiter: Arc<RateLimiter>,
+    pub logins: Arc<AuthState>,
+    pub metrics: Arc<RequestMetrics>,
+    pub access_log: Option<Arc<AccessLog>>,
+    pub tracer: Option<Arc<Tracer>>,
+    pub clock: Clock,
+    pub bounds: Bounds,
+    pub shedding: Arc<Shedding>,
+    pub cache_store: Arc<CacheStore>,
+    pub tls: Option<Tls>,
+    pub target_tls: Arc<TargetTls>,
     /// Networks whose connections begin with a header of the PROXY protocol.
-    pub(crate) proxy_protocol_peers: Vec<Network>,
+    pub proxy_protocol_peers: Vec<Network>,
     /// Networks of proxies whose forwarding headers are trusted.
-    pub(crate) trusted_proxies: Vec<Network>,
-    pub(crate) relaying: Relaying,
+    pub trusted_proxies: Vec<Network>,
+    pub relaying: Relaying,
+    /// Receives the record of every request that has ended.
+    #[cfg(test)]
+    pub(crate) records:
+        std::sync::mpsc::Sender<tradewind_platform::telemetry::request_record::RequestRecord>,
 }
 
 /// The listening addresses that serve TLS, and their certificates.
-pub(crate) struct Tls {
-    pub(crate) addresses: Vec<SocketAddr>,
-    pub(crate) certificates: Arc<Certificates>,
+pub struct Tls {
+    pub addresses: Vec<SocketAddr>,
+    pub certificates: Arc<Certificates>,
     /// The port to which requests over plain HTTP are redirected; none leaves them to the rules.
-    pub(crate) redirect_port: Option<u16>,
+    pub redirect_port: Option<u16>,
 }
 
 impl ProxyConfig {
@@ -117,7 +124,7 @@ impl ProxyConfig {
 }
 
 /// The running traffic threads; they end at once when it is dropped.
-pub(crate) struct ProxyHandle {
+pub struct ProxyHandle {
     addresses: Vec<SocketAddr>,
     /// For a process that takes over. A socket is closed with its last handle.
     sockets: Vec<std::net::TcpListener>,
@@ -129,7 +136,7 @@ pub(crate) struct ProxyHandle {
 
 impl ProxyHandle {
     /// Starts the threads, which accept connections from now on.
-    pub(crate) fn start(mut config: ProxyConfig) -> Result<ProxyHandle, ListenError> {
+    pub fn start(mut config: ProxyConfig) -> Result<ProxyHandle, ListenError> {
         let addresses = config.sockets.addresses.clone();
         let address = addresses.first().copied();
         let address = address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
@@ -158,28 +165,23 @@ impl ProxyHandle {
     }
 
     /// The listening addresses.
-    pub(crate) fn addresses(&self) -> &[SocketAddr] {
+    pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
     /// The listening sockets, for a process that takes over.
-    pub(crate) fn sockets(&self) -> &[std::net::TcpListener] {
+    pub fn sockets(&self) -> &[std::net::TcpListener] {
         &self.sockets
     }
 
     /// The sockets of HTTP/3, for the same.
-    pub(crate) fn http3(&self) -> Option<&RunningSockets> {
+    pub fn http3(&self) -> Option<&RunningSockets> {
         self.http3.as_ref()
     }
 
     /// Stops accepting and waits until all connections have ended, for `patience` at the most or
     /// until `hurry` is cancelled.
-    pub(crate) async fn drain(
-        mut self,
-        cause: DrainCause,
-        patience: Duration,
-        hurry: CancellationToken,
-    ) {
+    pub async fn drain(mut self, cause: DrainCause, patience: Duration, hurry: CancellationToken) {
         self.sockets.clear();
         if let Some(http3) = self.http3.take() {
             http3.steering.leave();
@@ -277,6 +279,8 @@ pub(crate) fn pipeline(
     };
     let tally = config.metrics.tally();
     let worker = Rc::new(Worker {
+        #[cfg(test)]
+        records: config.records.clone(),
         node: config.node.clone(),
         via: [
             via("1.1", "1.1 tradewind"),

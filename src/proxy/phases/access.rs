@@ -2,14 +2,14 @@
 //! preflights of `cors`.
 
 use http::Method;
+use tradewind_rules::filters::{Answer, AnswerRequest};
 
-use crate::filters::{Answer, AnswerRequest};
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::reply::Reply;
-use crate::proxy::phases::redirect;
-use crate::proxy::phases::url_template::Filler;
-use crate::proxy::transport::failure::Failure;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::reply::Reply;
+use crate::phases::redirect;
+use crate::phases::url_template::Filler;
+use crate::transport::failure::Failure;
 
 /// Ends the request if one of these filters refuses or answers it.
 pub(crate) fn check(exchange: &Exchange) -> Result<(), Reply> {

@@ -10,11 +10,11 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Response};
+use tradewind_model::acme::{PATH, REHEARSAL};
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::reply::Reply;
-use crate::proxy::exchange::url;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::reply::Reply;
+use crate::exchange::{Exchange, url};
 
 /// Answers an ACME challenge for a name whose certificates the fleet orders.
 pub(crate) fn answer_challenge(
@@ -37,11 +37,11 @@ pub(crate) fn answer_challenge(
 
 /// The names whose certificates the fleet orders.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Challenges {
+pub struct Challenges {
     /// Of the account's public key; empty without an account.
-    pub(crate) thumbprint: String,
+    pub thumbprint: String,
     /// In lower case.
-    pub(crate) names: HashSet<String>,
+    pub names: HashSet<String>,
 }
 
 impl Challenges {
@@ -59,11 +59,6 @@ fn is_token(text: &str) -> bool {
     !text.is_empty() && text.len() <= TOKEN_BYTES && text.bytes().all(is_digit)
 }
 
-/// Where challenges are.
-pub(crate) const PATH: &str = "/.well-known/acme-challenge/";
-/// What tokens of orchestrators begin with. They find out whether a name leads to the fleet before they
-/// order a certificate for it, so nodes answer them for every name.
-pub(crate) const REHEARSAL: &str = "tradewind-rehearsal-";
 /// Certificate authorities use 43 characters.
 const TOKEN_BYTES: usize = 512;
 

@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use http::{Method, Version};
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::url::{self, BadRequest, StoredUrl};
-use crate::proxy::phases::ready;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::{headers, loops};
+use crate::exchange::url::{BadRequest, StoredUrl};
+use crate::exchange::{Exchange, url};
+use crate::phases::ready;
+use crate::transport::failure::Failure;
+use crate::transport::{headers, loops};
 
 /// Refuses a request that is malformed or that this node cannot take, and parses the URL of any other.
 pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {

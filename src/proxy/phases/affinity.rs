@@ -1,11 +1,11 @@
 //! The key by which a rule with a hash policy selects its target.
 
 use http::header::HeaderValue;
+use tradewind_model::rule::{Balance, HashKey};
+use tradewind_routing::hash;
+use tradewind_rules::filters::cookie;
 
-use crate::filters::cookie;
-use crate::model::rule::{Balance, HashKey};
-use crate::proxy::exchange::Exchange;
-use crate::routing::hash;
+use crate::exchange::Exchange;
 
 /// Sets the key, unless the rule has another policy or the request lacks the cookie or header.
 pub(crate) fn set_hash_key(exchange: &mut Exchange) {

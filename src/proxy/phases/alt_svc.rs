@@ -6,9 +6,9 @@ use std::cell::RefCell;
 use http::header::{ALT_SVC, HOST, HeaderValue};
 use http::{Response, Version};
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::url::split_port;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::url::split_port;
 
 /// The field, as it was last made.
 #[derive(Debug, Default)]

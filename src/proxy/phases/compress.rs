@@ -8,14 +8,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use http::header::ACCEPT_ENCODING;
 use http::{Method, Response, StatusCode};
 use http_body::Body;
+use tradewind_rules::filters::{
+    AcceptEncoding, Coding, CompressResponse, compressed_head, vary_by,
+};
 
-use crate::filters::{AcceptEncoding, Coding, CompressResponse, compressed_head, vary_by};
-use crate::proxy::cache::bodies;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::compressed::compress;
-use crate::proxy::exchange::body::encoder::{self, Encoder};
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::transport::headers;
+use crate::cache::bodies;
+use crate::exchange::Exchange;
+use crate::exchange::body::compressed::compress;
+use crate::exchange::body::encoder;
+use crate::exchange::body::encoder::Encoder;
+use crate::exchange::body::response::ProxyBody;
+use crate::transport::headers;
 
 /// A response up to this length fits into the buffers of its sockets, so it ends soon.
 const SHORT_RESPONSE_BYTES: u64 = 1 << 20;

@@ -2,11 +2,11 @@
 
 use http::Response;
 use http::header::ORIGIN;
+use tradewind_rules::filters::vary_by;
 
-use crate::filters::vary_by;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::transport::failure::Failure;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::transport::failure::Failure;
 
 /// Edits the headers. `failure` is set where the response is an error of this node.
 pub(crate) fn apply(

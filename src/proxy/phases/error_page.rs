@@ -1,12 +1,11 @@
 //! The response to a failure of this node.
 
 use http::{Response, Version};
+use tradewind_platform::telemetry::request_record::Outcome;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::{error_page, grpc, reply};
-use crate::proxy::transport::failure::Failure;
-use crate::telemetry::request_record::Outcome;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::{Exchange, error_page, grpc, reply};
+use crate::transport::failure::Failure;
 
 /// The response to a failure, with the page that the rule has for it.
 pub(crate) fn render(exchange: &Exchange, failure: Failure) -> Response<ProxyBody> {

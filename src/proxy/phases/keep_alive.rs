@@ -8,12 +8,12 @@ use http_body::Body;
 use rand::RngExt;
 use tokio::time::Instant;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::worker::Worker;
-use crate::proxy::transport::body::Progress;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::unused_body;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::worker::Worker;
+use crate::transport::body::Progress;
+use crate::transport::failure::Failure;
+use crate::transport::unused_body;
 
 /// Reads a body that no target has received, if the connection may be kept after it.
 pub(crate) async fn discard_body(exchange: &mut Exchange, failure: Option<Failure>) {

@@ -2,17 +2,18 @@
 
 use http::header::ALLOW;
 use http::{Method, Response, request};
+use tradewind_model::rule::Action;
+use tradewind_platform::telemetry::request_record::Outcome;
+use tradewind_rules::filters::vary_by_templates;
 
-use crate::filters::vary_by_templates;
-use crate::model::rule::Action;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::reply::{self, Reply};
-use crate::proxy::phases::url_template::Filler;
-use crate::proxy::phases::{ready, redirect};
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers::max_forwards;
-use crate::telemetry::request_record::Outcome;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::reply::Reply;
+use crate::exchange::{Exchange, reply};
+use crate::phases::url_template::Filler;
+use crate::phases::{ready, redirect};
+use crate::routes::active::RouteTraffic;
+use crate::transport::failure::Failure;
+use crate::transport::headers::max_forwards;
 
 /// Answers an OPTIONS request that may not be forwarded any further (RFC 9110, section 7.6.2).
 pub(crate) fn answer_last_hop(exchange: &Exchange) -> Result<(), Reply> {

@@ -1,20 +1,20 @@
 //! The phases of a request, a file or folder for each. `pipeline` has their order.
 
 pub(super) mod access;
-pub(crate) mod acme;
+pub mod acme;
 pub(super) mod admission;
 pub(super) mod affinity;
 pub(super) mod alt_svc;
-pub(crate) mod auth;
+pub mod auth;
 pub(super) mod compress;
 pub(super) mod edit_response;
 pub(super) mod error_page;
-pub(crate) mod explain;
+pub mod explain;
 pub(super) mod keep_alive;
 pub(super) mod local;
 pub(super) mod observe;
 pub(super) mod preconditions;
-pub(crate) mod rate_limit;
+pub mod rate_limit;
 pub(super) mod ready;
 pub(super) mod redirect;
 pub(super) mod refusal;

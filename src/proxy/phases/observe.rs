@@ -4,10 +4,10 @@ use http::Response;
 use http::header::HeaderValue;
 use rand::RngExt;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::trace::RequestTrace;
-use crate::proxy::transport::headers::REQUEST_ID;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::trace::RequestTrace;
+use crate::transport::headers::REQUEST_ID;
 
 /// Gives the request a random id unless it has one, and records its head before a phase changes it.
 pub(crate) fn begin(exchange: &mut Exchange) {

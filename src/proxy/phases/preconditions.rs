@@ -6,10 +6,10 @@
 
 use http::Method;
 use http::header::{Entry, HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use tradewind_rules::filters::entity_tag::CompressedTag;
+use tradewind_rules::filters::{AcceptEncoding, Coding, entity_tag};
 
-use crate::filters::entity_tag::{self, CompressedTag};
-use crate::filters::{AcceptEncoding, Coding};
-use crate::proxy::exchange::Exchange;
+use crate::exchange::Exchange;
 
 /// The preconditions of WebDAV (RFC 4918, section 10.4).
 const IF: HeaderName = HeaderName::from_static("if");

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::reply::Reply;
-use crate::proxy::exchange::url::{self, RequestUrl};
-use crate::proxy::phases::route;
-use crate::proxy::routes::active::ActiveRoute;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::reply::Reply;
+use crate::exchange::url::RequestUrl;
+use crate::exchange::{Exchange, url};
+use crate::phases::route;
+use crate::routes::active::ActiveRoute;
 
 /// Whether a `ready` rule takes the request. Works before admission has parsed its URL.
 pub(crate) fn is_check(exchange: &Exchange) -> bool {

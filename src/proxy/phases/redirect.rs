@@ -10,18 +10,18 @@ use std::fmt::Write;
 use http::header::{HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use tradewind_model::rule::{Action, PathRewrite, Redirect};
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::table::Matched;
+use tradewind_routing::{matcher, path_prefix};
+use tradewind_rules::filters::FilterInput;
 
-use crate::filters::FilterInput;
-use crate::model::rule::{Action, PathRewrite, Redirect};
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::reply::Reply;
-use crate::proxy::exchange::url::{self, RequestUrl};
-use crate::proxy::phases::url_template::Filler;
-use crate::proxy::routes::active::ActiveRule;
-use crate::routing::matcher::{self, MatchInput};
-use crate::routing::path_prefix;
-use crate::routing::table::Matched;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::reply::Reply;
+use crate::exchange::url::RequestUrl;
+use crate::exchange::{Exchange, url};
+use crate::phases::url_template::Filler;
+use crate::routes::active::ActiveRule;
 
 /// Characters that a path or a query must not contain (RFC 3986, section 3.3). Brackets are left,
 /// as in practice; what is not ASCII is always encoded.

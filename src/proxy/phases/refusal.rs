@@ -7,19 +7,19 @@ use std::net::IpAddr;
 
 use http::StatusCode;
 use http::header::AUTHORIZATION;
+use tradewind_model::clients::ClientSet;
+use tradewind_model::ids::RuleId;
+use tradewind_model::network::is_private;
+use tradewind_model::refusal::{RefusalCause, RefusalReason};
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::telemetry::refusals::Refusal;
+use tradewind_rules::filters::{ActiveFilters, AuthMethod};
 
-use crate::filters::{ActiveFilters, AuthMethod};
-use crate::model::clients::ClientSet;
-use crate::model::ids::RuleId;
-use crate::model::network::is_private;
-use crate::model::refusal::{RefusalCause, RefusalReason};
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::reply::Reply;
-use crate::proxy::routes::policy::RulePolicy;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers::X_FORWARDED_FOR;
-use crate::telemetry::auth_failure::AuthFailure;
-use crate::telemetry::refusals::Refusal;
+use crate::exchange::Exchange;
+use crate::exchange::reply::Reply;
+use crate::routes::policy::RulePolicy;
+use crate::transport::failure::Failure;
+use crate::transport::headers::X_FORWARDED_FOR;
 
 /// Records a failure if it is a refusal, unless its phase has recorded it already.
 #[cold]

@@ -12,24 +12,22 @@ use http::header::{HeaderMap, HeaderValue};
 use http::uri::PathAndQuery;
 use http::{Response, StatusCode, Uri, request};
 use tokio::time::Instant;
+use tradewind_model::cache_traffic::CacheResult;
+use tradewind_model::ids::RuleId;
+use tradewind_platform::telemetry::request_record::Outcome;
 
-use crate::model::cache_traffic::CacheResult;
-use crate::model::ids::RuleId;
-use crate::proxy::cache::Cache;
-use crate::proxy::cache::bypass::Bypass;
-use crate::proxy::cache::parent::ChildRequest;
-use crate::proxy::cache::status::{CacheStatus, Forward};
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::OutgoingUrl;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::url;
-use crate::proxy::forward::{for_node, parent_distances};
-use crate::proxy::phases::{keep_alive, observe};
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::parent_headers;
-use crate::proxy::transport::relay_headers::{self, RelayFailure};
-use crate::telemetry::request_record::Outcome;
+use crate::cache::Cache;
+use crate::cache::bypass::Bypass;
+use crate::cache::parent::ChildRequest;
+use crate::cache::status::{CacheStatus, Forward};
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::{Exchange, OutgoingUrl, url};
+use crate::forward::{for_node, parent_distances};
+use crate::phases::{keep_alive, observe};
+use crate::routes::active::ActiveRoute;
+use crate::transport::client_body::ClientBody;
+use crate::transport::relay_headers::RelayFailure;
+use crate::transport::{parent_headers, relay_headers};
 
 /// Responds to a request of another node. A failure says whether it is the relay's or the target's.
 pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Response<ProxyBody> {

@@ -4,15 +4,18 @@
 use http::header::HeaderValue;
 use http::uri::PathAndQuery;
 use http::{Method, StatusCode, Uri, Version, request, uri};
+use tradewind_model::rule::Rewrite;
+use tradewind_routing::protection::readings;
+use tradewind_rules::filters::kinds::rewrite::{path_for, removes_prefix};
 
-use crate::model::rule::Rewrite;
-use crate::proxy::exchange::url::BadRequest;
-use crate::proxy::exchange::{Exchange, OutgoingUrl};
-use crate::proxy::phases::rewrite_protection;
-use crate::proxy::phases::url_template::Filler;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers::{self, X_FORWARDED_PREFIX};
-use crate::routing::protection::readings;
+use crate::exchange::url::BadRequest;
+use crate::exchange::{Exchange, OutgoingUrl};
+use crate::phases::rewrite_protection;
+use crate::phases::url_template::Filler;
+use crate::routes::active::RouteTraffic;
+use crate::transport::failure::Failure;
+use crate::transport::headers;
+use crate::transport::headers::X_FORWARDED_PREFIX;
 
 /// What a rewrite reads of a request.
 pub(super) struct Rewriting<'r> {
@@ -78,20 +81,20 @@ fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, 
     let rewrite = request.filler.rewrite(rewrite)?;
     // The part of the normal path that the prefix of the rule matched; `/` matches nothing.
     let taken = &url.path[..request.prefix.unwrap_or(0)];
-    let uri = match rewrite.path_for(url.uri, taken) {
+    let uri = match path_for(&rewrite, url.uri, taken) {
         Some(text) => path_and_query(text)?,
         None => unchanged_path(request.parts)?,
     };
     // `/public/..;/admin` must not leave the part of the target that the rule maps requests to.
-    if rewrite.removes_prefix() && readings::climbs(&url.path) {
+    if removes_prefix(&rewrite) && readings::climbs(&url.path) {
         return Err(Failure::BadRequest(BadRequest::BadPath.as_str()));
     }
     let host = match &rewrite.host {
         Some(host) => Some(HeaderValue::from_str(host).map_err(|_| Failure::Internal)?),
         None => url.authority.field(),
     };
-    let removes_prefix = !taken.is_empty() && rewrite.removes_prefix();
-    let removed_prefix = if removes_prefix { forwarded_prefix(request, taken) } else { None };
+    let is_removed = !taken.is_empty() && removes_prefix(&rewrite);
+    let removed_prefix = if is_removed { forwarded_prefix(request, taken) } else { None };
     Ok(OutgoingUrl { uri: uri.into(), host, removed_prefix })
 }
 

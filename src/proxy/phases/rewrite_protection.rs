@@ -5,14 +5,15 @@
 //! template meets as well is ignored: a rule may lead to `/internal/…` on purpose while `access` denies it.
 
 use http::{Method, Uri};
+use tradewind_model::rule::{Rewrite, TemplatePart, UrlTemplates};
+use tradewind_routing::matcher::MatchInput;
+use tradewind_rules::filters::{ActiveFilters, FilterInput};
 
-use crate::filters::{ActiveFilters, FilterInput};
-use crate::model::rule::{Rewrite, TemplatePart, UrlTemplates};
-use crate::proxy::exchange::url::{self, RequestUrl};
-use crate::proxy::phases::route;
-use crate::proxy::phases::url_template::Filler;
-use crate::proxy::routes::sites::Routes;
-use crate::routing::matcher::MatchInput;
+use crate::exchange::url;
+use crate::exchange::url::RequestUrl;
+use crate::phases::route;
+use crate::phases::url_template::Filler;
+use crate::routes::sites::Routes;
 
 /// A value that no condition is likely to name.
 const NEUTRAL_VALUE: &str = "tw0";

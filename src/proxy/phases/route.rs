@@ -2,17 +2,17 @@
 //! protection that applies to it.
 
 use http::Method;
+use tradewind_model::rule::Action;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::preflight::Preflight;
+use tradewind_routing::table::Matched;
 
-use crate::model::rule::Action;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::url::RequestUrl;
-use crate::proxy::phases::redirect;
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::transport::failure::Failure;
-use crate::routing::matcher::MatchInput;
-use crate::routing::preflight::Preflight;
-use crate::routing::table::Matched;
+use crate::exchange::Exchange;
+use crate::exchange::url::RequestUrl;
+use crate::phases::redirect;
+use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::routes::sites::Routes;
+use crate::transport::failure::Failure;
 
 /// Finds the rule, and which of its conditional filters apply. A request that only a site matches
 /// goes on until `require_rule`, so that the site's filters can answer or count it. Fails for a

@@ -4,11 +4,11 @@
 
 use http::Response;
 use http::header::{HeaderValue, SET_COOKIE};
+use tradewind_platform::telemetry::request_record::StickyResult;
 
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::phases::auth::make_private;
-use crate::telemetry::request_record::StickyResult;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::phases::auth::make_private;
 
 /// Finds the target that the request's cookie names, if the rule has a sticky cookie.
 pub(crate) fn read_cookie(exchange: &mut Exchange) {

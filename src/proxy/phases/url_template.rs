@@ -7,16 +7,17 @@
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
-
-use crate::filters::{FilterInput, TemplateHeaders};
-use crate::model::rule::{
+use tradewind_model::rule::{
     PathRewrite, Redirect, RequestValue, Rewrite, TemplatePart, UrlTemplates,
 };
-use crate::proxy::exchange::url::{self, RequestUrl};
-use crate::proxy::transport::failure::Failure;
-use crate::routing::condition::first_parameter;
-use crate::routing::matcher::MatchInput;
-use crate::routing::protection::readings;
+use tradewind_routing::condition::first_parameter;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::protection::readings;
+use tradewind_rules::filters::{FilterInput, TemplateHeaders};
+
+use crate::exchange::url;
+use crate::exchange::url::RequestUrl;
+use crate::transport::failure::Failure;
 
 /// What templates are filled in with.
 #[derive(Clone, Copy)]

@@ -11,43 +11,43 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use http::HeaderMap;
+use tradewind_model::ids::Version;
+use tradewind_model::moment::Moment;
+use tradewind_model::traffic::Figures;
+use tradewind_platform::telemetry::prefetch::prefetch;
+use tradewind_platform::telemetry::request_metrics::{Counted, CountedAt, RuleCounters};
+use tradewind_routing::budget::Budget;
+use tradewind_routing::cell::TargetCell;
+use tradewind_routing::levels::keeps_client;
+use tradewind_routing::pick::Candidate;
+use tradewind_routing::selector::Selector;
+use tradewind_routing::sets::SetNumber;
+use tradewind_routing::sticky::Visit;
+use tradewind_routing::table::Route;
+use tradewind_rules::filters::cookies;
 
-use crate::filters::cookies;
-use crate::model::ids::Version;
-use crate::model::moment::Moment;
-use crate::model::traffic::Figures;
-use crate::proxy::routes::checks::Check;
-use crate::proxy::routes::policy::RulePolicy;
-use crate::proxy::routes::steering::{RuleSteering, StickyCookie};
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::routing::budget::Budget;
-use crate::routing::cell::TargetCell;
-use crate::routing::levels::keeps_client;
-use crate::routing::pick::Candidate;
-use crate::routing::selector::Selector;
-use crate::routing::sets::SetNumber;
-use crate::routing::sticky::Visit;
-use crate::routing::table::Route;
-use crate::telemetry::prefetch::prefetch;
-use crate::telemetry::request_metrics::{Counted, CountedAt, RuleCounters};
+use crate::routes::checks::Check;
+use crate::routes::policy::RulePolicy;
+use crate::routes::steering::{RuleSteering, StickyCookie};
+use crate::upstream::endpoint::Endpoint;
 
 /// An active rule with its match conditions.
-pub(crate) type ActiveRoute = Route<ActiveRule>;
+pub type ActiveRoute = Route<ActiveRule>;
 
 /// The run-time state of a rule. The order of the fields puts all but the last in one cache line.
 #[repr(C)]
-pub(crate) struct ActiveRule {
+pub struct ActiveRule {
     /// Empty where the rule responds or redirects, or its pools are empty.
-    pub(crate) upstreams: Upstreams,
-    pub(crate) stats: Arc<RuleStats>,
-    pub(crate) policy: Arc<RulePolicy>,
+    pub upstreams: Upstreams,
+    pub stats: Arc<RuleStats>,
+    pub policy: Arc<RulePolicy>,
     /// The active version; `None` for an overlay without an underlying rule.
-    pub(crate) version: Option<Version>,
+    pub version: Option<Version>,
 }
 
 /// The targets of a rule, in the rule's order.
 #[derive(Clone)]
-pub(crate) enum Upstreams {
+pub enum Upstreams {
     /// By far the most frequent case.
     One(Upstream),
     /// Any number of targets, with the levels and the sticky cookie if the rule has such.
@@ -56,33 +56,33 @@ pub(crate) enum Upstreams {
 
 /// One target of one rule.
 #[derive(Clone)]
-pub(crate) struct Upstream {
-    pub(crate) known: Arc<TargetState>,
-    pub(crate) counted_at: CountedAt,
+pub struct Upstream {
+    pub known: Arc<TargetState>,
+    pub counted_at: CountedAt,
     /// The active health check, if the rule has one.
     pub(crate) check: Option<Arc<Check>>,
     /// 0 also for a target that `balance.regions` leaves out at this node.
-    pub(crate) weight: u32,
+    pub weight: u32,
     pub(crate) set: Option<SetNumber>,
 }
 
 /// The state of a target, which all rules with this target share.
 #[derive(Debug)]
-pub(crate) struct TargetState {
+pub struct TargetState {
     /// The address, and what else distinguishes connections to it.
-    pub(crate) endpoint: Endpoint,
+    pub endpoint: Endpoint,
     /// The address as the access log shows it.
-    pub(crate) text: Box<str>,
+    pub text: Box<str>,
     pub(crate) identity: u64,
-    pub(crate) cell: TargetCell,
+    pub cell: TargetCell,
 }
 
 /// Counters and learned state of a rule, kept when the rule changes. The order of the fields puts
 /// all that a request writes of the first three in two adjacent cache lines.
 #[derive(Debug, Default)]
 #[repr(C)]
-pub(crate) struct RuleStats {
-    pub(crate) counters: RuleCounters,
+pub struct RuleStats {
+    pub counters: RuleCounters,
     pub(crate) selector: Selector,
     pub(crate) budget: Budget,
     /// Requests in progress, if the rule limits them.
@@ -133,14 +133,24 @@ impl Upstreams {
     }
 }
 
-impl ActiveRoute {
+/// What an [`ActiveRoute`] knows about its requests.
+pub trait RouteTraffic {
     /// Whether its requests are for targets, even if its pools have none at present.
-    pub(crate) fn forwards(&self) -> bool {
+    fn forwards(&self) -> bool;
+
+    /// What its requests were like so far. Targets that an edit of the rule has removed are left out.
+    fn figures(&self) -> Figures;
+
+    /// The latencies and responses of the `wanted` targets, and of those that have left its pools.
+    fn figures_of_targets(&self, wanted: impl Fn(&Upstream) -> bool) -> Figures;
+}
+
+impl RouteTraffic for ActiveRoute {
+    fn forwards(&self) -> bool {
         !self.payload.upstreams.is_empty() || self.rule.pools.is_some()
     }
 
-    /// What its requests were like so far. Targets that an edit of the rule has removed are left out.
-    pub(crate) fn figures(&self) -> Figures {
+    fn figures(&self) -> Figures {
         let counters = &self.payload.stats.counters;
         let mut figures =
             Figures { requests: counters.answered(), ..self.figures_of_targets(|_| true) };
@@ -154,8 +164,7 @@ impl ActiveRoute {
         figures
     }
 
-    /// The latencies and responses of the `wanted` targets, and of those that have left its pools.
-    pub(super) fn figures_of_targets(&self, wanted: impl Fn(&Upstream) -> bool) -> Figures {
+    fn figures_of_targets(&self, wanted: impl Fn(&Upstream) -> bool) -> Figures {
         let counters = &self.payload.stats.counters;
         let departed = self.rule.pools.as_ref().and_then(|pools| pools.departed.as_deref());
         let mut figures = departed.copied().unwrap_or_default();
@@ -208,7 +217,7 @@ impl Upstream {
     }
 
     /// Whether its health check fails.
-    pub(crate) fn is_down(&self) -> bool {
+    pub fn is_down(&self) -> bool {
         self.check.as_ref().is_some_and(|check| check.is_down())
     }
 }

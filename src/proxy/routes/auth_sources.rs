@@ -8,28 +8,28 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tokio::sync::mpsc;
+use tradewind_model::ids::RuleId;
+use tradewind_model::login::{AuthFault, AuthProblem, KeySource, User};
+use tradewind_model::moment::Moment;
+use tradewind_routing::cell::Standing;
+use tradewind_rules::filters::{ActiveFilters, AuthMethod};
 
 use super::active::Upstream;
 use super::service_watch::ServiceWatch;
 use super::sites::Routes;
 use super::source::{Fault, Publisher, Source};
-use crate::filters::{ActiveFilters, AuthMethod};
-use crate::model::ids::RuleId;
-use crate::model::login::{AuthFault, AuthProblem, KeySource, User};
-use crate::model::moment::Moment;
-use crate::proxy::jwt::key_set::KeySet;
-use crate::routing::cell::Standing;
+use crate::jwt::key_set::KeySet;
 
 /// The sources of all rules of a node.
 #[derive(Debug, Default)]
-pub(crate) struct AuthSources(Mutex<Registry>);
+pub struct AuthSources(Mutex<Registry>);
 
 /// The sources of one rule and of its sites.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleSources(Vec<Arc<Dependency>>);
 
 /// A source that no rule had before, and that has to be loaded.
-pub(crate) enum NewSource {
+pub enum NewSource {
     Users(String, Publisher<Vec<User>>),
     Keys(KeySource, Publisher<KeySet>),
 }
@@ -59,7 +59,7 @@ enum Dependency {
 
 impl AuthSources {
     /// Receives the sources of all rules that are activated from now on. The rules bound their number.
-    pub(crate) fn subscribe(&self) -> mpsc::UnboundedReceiver<NewSource> {
+    pub fn subscribe(&self) -> mpsc::UnboundedReceiver<NewSource> {
         let (loader, new_sources) = mpsc::unbounded_channel();
         self.lock().loader = Some(loader);
         new_sources
@@ -76,7 +76,7 @@ impl AuthSources {
     }
 
     /// Waits until the first load of each source has ended or has taken too long.
-    pub(crate) async fn first_loads(&self) {
+    pub async fn first_loads(&self) {
         for dependency in self.in_use() {
             match &*dependency {
                 Dependency::Users(_, source) => _ = source.content().await,
@@ -88,7 +88,7 @@ impl AuthSources {
 
     /// Whether the sources of a node's first rules are loaded. Once true it stays true, because the
     /// slow issuer of a later rule must not take all nodes out of service.
-    pub(crate) fn has_started(&self) -> bool {
+    pub fn has_started(&self) -> bool {
         if self.lock().has_started {
             return true;
         }
@@ -103,7 +103,7 @@ impl AuthSources {
 
     /// What is wrong with the sources of these rules, the worst first. The rules are searched only
     /// if something is wrong.
-    pub(crate) fn problems(&self, routes: &Routes, now: Moment) -> Vec<AuthProblem> {
+    pub fn problems(&self, routes: &Routes, now: Moment) -> Vec<AuthProblem> {
         let in_use = self.in_use();
         let faults = in_use.iter().filter_map(|it| Some((Arc::as_ptr(it), it.fault(routes, now)?)));
         let faults: BTreeMap<*const Dependency, Fault> = faults.collect();
@@ -135,7 +135,7 @@ impl AuthSources {
     }
 
     /// The URLs from which active rules take keys.
-    pub(crate) fn key_urls(&self) -> Vec<String> {
+    pub fn key_urls(&self) -> Vec<String> {
         let url = |dependency: Arc<Dependency>| match &*dependency {
             Dependency::Keys(KeySource::Url(url), _) => Some(url.clone()),
             _ => None,
@@ -175,7 +175,7 @@ impl RuleSources {
     }
 
     /// What observes the calls to the auth service with this rule.
-    pub(in crate::proxy) fn service_watch(&self, service: &RuleId) -> Option<&ServiceWatch> {
+    pub(crate) fn service_watch(&self, service: &RuleId) -> Option<&ServiceWatch> {
         self.0.iter().find_map(|dependency| match &**dependency {
             Dependency::Service(rule, watch) if rule == service => Some(watch),
             _ => None,

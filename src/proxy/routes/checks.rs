@@ -15,16 +15,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-
-use crate::model::moment::{Moment, millis};
-use crate::model::rule::{
+use tradewind_model::moment::{Moment, millis};
+use tradewind_model::rule::{
     ActiveHealth, Filter, HostPattern, Probe, Rule, Scheme, Target, TargetAddress,
 };
-use crate::proxy::routes::relay_verdicts::RelayVerdicts;
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::proxy::upstream::known_addresses::FailingCheck;
-use crate::routing::hash;
-use crate::routing::readiness::Usability;
+use tradewind_routing::hash;
+use tradewind_routing::readiness::Usability;
+
+use crate::routes::relay_verdicts::RelayVerdicts;
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::known_addresses::FailingCheck;
 
 /// A health check of one target, and its results.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ pub(crate) struct Checks {
 }
 
 /// Checks without a result.
-pub(crate) struct Pending(Vec<Arc<Check>>);
+pub struct Pending(Vec<Arc<Check>>);
 
 /// Checks with the same key are shared: the address, the settings, the TLS server name, and whether
 /// the target is limited to HTTP/1.1.
@@ -292,7 +292,7 @@ impl Checks {
 impl Pending {
     /// Waits for the first result of each check, for as long as a probe may take and `limit` at the
     /// most.
-    pub(crate) async fn looked_at(self, limit: Duration) {
+    pub async fn looked_at(self, limit: Duration) {
         let Some(longest) = self.0.iter().map(|check| check.health.timeout).max() else { return };
         let all = async {
             for check in &self.0 {
@@ -432,7 +432,7 @@ mod tests {
     fn a_check_uses_the_host_of_requests() {
         let host = |data: &str| {
             let text = format!("{{ id: a, data: {{ {data} }} }}");
-            let rules = crate::wire::rules::document::rules_from_yaml_or_json(&text).unwrap();
+            let rules = tradewind_rules::wire::document::rules_from_yaml_or_json(&text).unwrap();
             let rule = &rules[0].rule;
             let target = &rule.targets()[0];
             let endpoint = Endpoint::new(Arc::new(target.address.clone()), None, false);

@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::rule::Rule;
-use crate::routing::matcher::MatchInput;
-use crate::routing::table::{Route, Table};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::Rule;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::table::{Route, Table};
 
 /// How long a version is remembered after it was replaced.
 const RETENTION: Duration = Duration::from_secs(3_600);

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
 
-use crate::proxy::routes::checks::Check;
+use crate::routes::checks::Check;
 
 /// The size limit of an encoded report. Senders learn of further failing checks from refused requests.
 pub(crate) const MAX_REPORT_BYTES: usize = MAX_REPORTED * ID_BYTES;

@@ -7,16 +7,18 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use crate::filters::{self, ActiveFilters};
-use crate::model::given::Given;
-use crate::model::ids::RuleId;
-use crate::model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
-use crate::proxy::routes::active::{ActiveRoute, RuleStats};
-use crate::proxy::routes::auth_sources::{AuthSources, RuleSources};
+use tradewind_model::given::Given;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
+use tradewind_rules::filters;
+use tradewind_rules::filters::ActiveFilters;
+
+use crate::routes::active::{ActiveRoute, RuleStats};
+use crate::routes::auth_sources::{AuthSources, RuleSources};
 
 /// How the requests of a rule are handled.
 #[derive(Debug)]
-pub(crate) struct RulePolicy {
+pub struct RulePolicy {
     pub(crate) balance: Balance,
     pub(crate) timeouts: Timeouts,
     pub(crate) retry: Retry,
@@ -196,8 +198,9 @@ const RECENT_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::rule::{Action, Alternative, Health, NodeSelector, Respond};
+
     use super::*;
-    use crate::model::rule::{Action, Alternative, Health, NodeSelector, Respond};
 
     fn rule(attempts: u32) -> Rule {
         let respond = Respond { status: 200, headers: Vec::new(), body: String::new() };

@@ -19,41 +19,42 @@ use rand::RngExt;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::timeout;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Probe;
+use tradewind_platform::telemetry::clock::Clock;
 
-use crate::model::moment::Moment;
-use crate::model::rule::Probe;
-use crate::proxy::routes::checks::Check;
-use crate::proxy::routes::relay_routes::RelayRoutes;
-use crate::proxy::routes::report_poller::ReportPoller;
-use crate::proxy::routes::table::RoutesState;
-use crate::proxy::transport::body::{Progress, RequestBody};
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::upstream::dial::{Dialer, Distance};
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::proxy::upstream::http1::request::{self, BodyFraming};
-use crate::proxy::upstream::http2;
-use crate::proxy::upstream::idle_budget::IdleBudget;
-use crate::proxy::upstream::pool::{Lease, Pool};
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::{AddressPolicy, Resolver};
-use crate::proxy::upstream::tls::TargetTls;
-use crate::telemetry::clock::Clock;
-use crate::wire::grpc_health;
+use crate::routes::checks::Check;
+use crate::routes::grpc_health;
+use crate::routes::relay_routes::RelayRoutes;
+use crate::routes::report_poller::ReportPoller;
+use crate::routes::table::RoutesState;
+use crate::transport::body::{Progress, RequestBody};
+use crate::transport::failure::Failure;
+use crate::transport::header_presence::HeaderPresence;
+use crate::upstream::dial::{Dialer, Distance};
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::http1::request;
+use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::http2;
+use crate::upstream::idle_budget::IdleBudget;
+use crate::upstream::pool::{Lease, Pool};
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::{AddressPolicy, Resolver};
+use crate::upstream::tls::TargetTls;
 
 /// The prober's configuration.
-pub(crate) struct Prober {
-    pub(crate) routes: Arc<Mutex<RoutesState>>,
-    pub(crate) policy: Arc<AddressPolicy>,
-    pub(crate) distance: Option<Distance>,
-    pub(crate) target_tls: Arc<TargetTls>,
-    pub(crate) clock: Clock,
-    pub(crate) relaying: Relaying,
+pub struct Prober {
+    pub routes: Arc<Mutex<RoutesState>>,
+    pub policy: Arc<AddressPolicy>,
+    pub distance: Option<Distance>,
+    pub target_tls: Arc<TargetTls>,
+    pub clock: Clock,
+    pub relaying: Relaying,
 }
 
 impl Prober {
     /// Starts the thread, which ends when `last_served` closes: after the last request.
-    pub(crate) fn start(self, last_served: watch::Receiver<()>) -> std::io::Result<()> {
+    pub fn start(self, last_served: watch::Receiver<()>) -> std::io::Result<()> {
         let thread = std::thread::Builder::new().name("prober".to_string());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         thread.spawn(move || {

@@ -7,17 +7,18 @@
 use std::sync::Arc;
 
 use imbl::OrdSet;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, Alternative, Filter, Rule};
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
+use tradewind_routing::regex_sizes;
+use tradewind_routing::regex_sizes::RegexSizes;
+use tradewind_routing::table::guards::{Guard, Guards, Routed};
+use tradewind_routing::table::{Matched, Table};
+use tradewind_rules::wire::readable_part::ReadablePart;
 
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::rule::{Action, Alternative, Filter, Rule};
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
-use crate::routing::matcher::MatchInput;
-use crate::routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
-use crate::routing::regex_sizes::{self, RegexSizes};
-use crate::routing::table::guards::{Guard, Guards, Routed};
-use crate::routing::table::{Matched, Table};
-use crate::wire::rules::readable_part::ReadablePart;
+use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 
 /// The memory for the expressions of rejected rules. It is apart from that of active rules, because a
 /// lack of that is one reason for a rejection. Beyond it, an expression closes all that it may match.
@@ -36,13 +37,13 @@ pub(crate) struct Protection {
 }
 
 /// The newest version of a rule, which this node has rejected.
-pub(crate) struct RejectedVersion {
+pub struct RejectedVersion {
     /// What can be read of it; `None` if it is for other nodes.
-    pub(crate) readable: Option<ReadablePart>,
-    pub(crate) created: WallTime,
+    pub readable: Option<ReadablePart>,
+    pub created: WallTime,
     /// Whether its hosts have lost protection meanwhile. Then all requests of this version and of the
     /// active one are refused.
-    pub(crate) is_exposed: bool,
+    pub is_exposed: bool,
 }
 
 /// The protection of a rule whose newest version is rejected.

@@ -8,18 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Release};
 
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
-use crate::model::readiness::{NotReady, NotReadyCause};
-use crate::model::rule::Action;
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
-use crate::proxy::routes::readiness_state::Readiness;
-use crate::routing::readiness::{Hysteresis, Usability};
-use crate::routing::table::Table;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::readiness::{NotReady, NotReadyCause};
+use tradewind_model::rule::Action;
+use tradewind_routing::readiness::{Hysteresis, Usability};
+use tradewind_routing::table::Table;
+
+use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::routes::readiness_state::Readiness;
 
 /// Follows the health of the named rules, and logs each change of an answer.
 #[derive(Default)]
-pub(crate) struct ReadinessWatch {
+pub struct ReadinessWatch {
     required: BTreeMap<RuleId, Hysteresis>,
     /// The `ready` rules that answered 503 at the last update.
     not_ready: BTreeMap<RuleId, NotReady>,
@@ -50,7 +51,7 @@ impl Readiness {
     }
 
     /// Each `ready` rule of the table with its answer.
-    pub(crate) fn answers<'t>(
+    pub fn answers<'t>(
         &'t self,
         table: &'t Table<ActiveRule>,
     ) -> impl Iterator<Item = (&'t RuleId, Option<NotReady>)> {
@@ -78,7 +79,7 @@ impl Readiness {
 
 impl ReadinessWatch {
     /// Reads the health checks of the named rules, and updates `readiness`.
-    pub(crate) fn update(&mut self, readiness: &Readiness, table: &Table<ActiveRule>, now: Moment) {
+    pub fn update(&mut self, readiness: &Readiness, table: &Table<ActiveRule>, now: Moment) {
         self.update_failed_rules(readiness, table, now);
         let mut not_ready = BTreeMap::new();
         for (id, answer) in readiness.answers(table) {

@@ -6,10 +6,9 @@ use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use arc_swap::ArcSwap;
-
-use crate::model::ids::RuleId;
-use crate::model::moment::Moment;
-use crate::model::readiness::{NotReadyCause, drain_rule_id};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::readiness::{NotReadyCause, drain_rule_id};
 
 /// The value of `Readiness::draining_since` while connections are kept.
 const NOT_DRAINING: u64 = u64::MAX;
@@ -18,7 +17,7 @@ const NOT_DRAINING: u64 = u64::MAX;
 type NodeCheck = Box<dyn Fn() -> Option<NotReadyCause> + Send + Sync>;
 
 /// The readiness of this node, shared by all snapshots of its route table.
-pub(crate) struct Readiness {
+pub struct Readiness {
     pub(super) region: String,
     pub(super) drain_rule: Option<RuleId>,
     pub(super) node_check: OnceLock<NodeCheck>,
@@ -43,7 +42,7 @@ impl Readiness {
     }
 
     /// Sets the function that says why `/readyz` fails. Call it once, before the first request.
-    pub(crate) fn set_node_check(
+    pub fn set_node_check(
         &self,
         check: impl Fn() -> Option<NotReadyCause> + Send + Sync + 'static,
     ) {
@@ -52,13 +51,13 @@ impl Readiness {
 
     /// Makes the rules that the first `ready` rules name count as failed until a target is usable.
     /// Call it before the first request, and not in a hand-over, where the node has clients already.
-    pub(crate) fn set_starting(&self) {
+    pub fn set_starting(&self) {
         self.is_starting.store(true, Release);
     }
 
     /// Since when a `ready` rule answers 503 because the node or its region is drained.
     #[inline]
-    pub(in crate::proxy) fn draining_since(&self) -> Option<Moment> {
+    pub(crate) fn draining_since(&self) -> Option<Moment> {
         let nanos = self.draining_since.load(Relaxed);
         (nanos != NOT_DRAINING).then(|| Moment::from_nanos(nanos))
     }

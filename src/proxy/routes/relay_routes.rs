@@ -13,23 +13,23 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use imbl::OrdMap;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::millis;
+use tradewind_model::rule::Timeouts;
+use tradewind_routing::hash;
 
-use crate::model::ids::RuleId;
-use crate::model::moment::millis;
-use crate::model::rule::Timeouts;
-use crate::proxy::routes::active::{ActiveRoute, Upstream};
-use crate::proxy::routes::health_report::FailingChecks;
-use crate::routing::hash;
+use crate::routes::active::{ActiveRoute, Upstream};
+use crate::routes::health_report::FailingChecks;
 
 /// How long a relay serves a version after it was replaced or deleted. A change reaches the other
 /// nodes within seconds, also without an orchestrator.
-pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);
+pub const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Replaced versions that are kept of one rule.
 const MAX_REPLACED: usize = 8;
 
 /// The versions of rules that have targets with `via` for the region of this relay.
-pub(crate) struct RelayRoutes {
+pub struct RelayRoutes {
     region: Arc<str>,
     rules: ArcSwap<OrdMap<RuleId, Versions>>,
     /// When replaced versions expire, the earliest first. Writers of `rules` hold this lock.
@@ -60,7 +60,7 @@ impl RelayRoutes {
 
     /// The version of a rule that a relayed request uses, and the index of the target in it. Where
     /// several versions have the target, the one with the sender's `settings_digest` takes precedence.
-    pub(crate) fn find(
+    pub fn find(
         &self,
         id: &RuleId,
         target: &str,
@@ -92,7 +92,7 @@ impl RelayRoutes {
     }
 
     /// Drops the versions whose grace period has ended, which also ends their health checks.
-    pub(crate) fn expire(&self, now: Instant) {
+    pub fn expire(&self, now: Instant) {
         let mut expiries = self.lock();
         let expired = expiries.partition_point(|(until, _)| *until <= now);
         for (_, id) in expiries.drain(..expired) {

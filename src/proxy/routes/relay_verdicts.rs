@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::moment::Moment;
-use crate::model::rule::TargetAddress;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::TargetAddress;
 
 /// How long a verdict is valid at the most: three times the longest interval between reports.
 const VERDICT_TTL: Duration = Duration::from_secs(15);
@@ -96,8 +96,9 @@ impl RelayVerdicts {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::rule::Scheme;
+
     use super::*;
-    use crate::model::rule::Scheme;
 
     const SECOND: Duration = Duration::from_secs(1);
 

@@ -17,18 +17,18 @@ use rand::RngExt;
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout, timeout_at};
+use tradewind_model::moment::Moment;
+use tradewind_platform::telemetry::clock::Clock;
 
-use crate::model::moment::Moment;
-use crate::proxy::routes::checks::Check;
-use crate::proxy::routes::health_report::{HealthReport, MAX_REPORT_BYTES};
-use crate::proxy::routes::relay_verdicts::RelayAddress;
-use crate::proxy::transport::body::{Progress, RequestBody};
-use crate::proxy::transport::relay_headers;
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::proxy::upstream::http2;
-use crate::proxy::upstream::pool::{Lease, Pool};
-use crate::proxy::upstream::relays::Relaying;
-use crate::telemetry::clock::Clock;
+use crate::routes::checks::Check;
+use crate::routes::health_report::{HealthReport, MAX_REPORT_BYTES};
+use crate::routes::relay_verdicts::RelayAddress;
+use crate::transport::body::{Progress, RequestBody};
+use crate::transport::relay_headers;
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::http2;
+use crate::upstream::pool::{Lease, Pool};
+use crate::upstream::relays::Relaying;
 
 /// Reports are polled twice per interval of the most frequent check, within these limits.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);

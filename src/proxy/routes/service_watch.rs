@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::model::moment::Moment;
-use crate::telemetry::clock::Clock;
+use tradewind_model::moment::Moment;
+use tradewind_platform::telemetry::clock::Clock;
 
 /// Whether one auth service responds to this node.
 #[derive(Debug, Default)]

@@ -10,27 +10,27 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use imbl::OrdMap;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::table::{Matched, Table};
 
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
-use crate::proxy::routes::former::FormerRules;
-use crate::proxy::routes::policy::RulePolicy;
-use crate::proxy::routes::protection::{FurtherProtection, Protection};
-use crate::proxy::routes::readiness_state::Readiness;
-use crate::proxy::routes::relay_routes::RelayRoutes;
-use crate::routing::matcher::MatchInput;
-use crate::routing::table::{Matched, Table};
+use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::routes::former::FormerRules;
+use crate::routes::policy::RulePolicy;
+use crate::routes::protection::{FurtherProtection, Protection};
+use crate::routes::readiness_state::Readiness;
+use crate::routes::relay_routes::RelayRoutes;
 
 /// The routing table of one moment, with the copies of its rules within sites.
-pub(crate) struct Routes {
+pub struct Routes {
     table: Table<ActiveRule>,
     protection: Protection,
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
     /// What rules matched before recent changes.
-    pub(in crate::proxy) former: FormerRules,
+    pub(crate) former: FormerRules,
     /// The targets that this node serves to other nodes, if it is a relay.
     pub(crate) relay_routes: Option<Arc<RelayRoutes>>,
     /// What the `ready` rules answer; the same in all snapshots.
-    pub(crate) readiness: Arc<Readiness>,
+    pub readiness: Arc<Readiness>,
     /// When the rules of this node last changed.
     pub(crate) published: Instant,
 }
@@ -61,7 +61,7 @@ impl Routes {
 
     /// The protection that applies to a request besides that of its rule and of these sites.
     #[inline]
-    pub(in crate::proxy) fn further_protection(
+    pub(crate) fn further_protection(
         &self,
         request: &MatchInput<'_>,
         matched: Option<&Matched<'_, ActiveRule>>,

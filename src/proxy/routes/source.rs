@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
-
-use crate::model::login::AuthFault;
+use tradewind_model::login::AuthFault;
 
 /// How long after the start of a load requests, and a starting node, wait for its result.
 pub(crate) const LOAD_WAIT: Duration = Duration::from_secs(3);
@@ -19,7 +18,7 @@ pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The current content of a source.
 #[derive(Debug)]
-pub(crate) struct Source<T> {
+pub struct Source<T> {
     state: watch::Receiver<State<T>>,
     first_load: Load,
     last_reload: Mutex<Option<Load>>,
@@ -27,13 +26,13 @@ pub(crate) struct Source<T> {
 }
 
 /// Publishes the results of loads to the `Source` that was created with it.
-pub(crate) struct Publisher<T> {
+pub struct Publisher<T> {
     state: watch::Sender<State<T>>,
     reloads: mpsc::Receiver<()>,
 }
 
 /// What is wrong with a source, and the cause in words.
-pub(crate) type Fault = (AuthFault, String);
+pub type Fault = (AuthFault, String);
 
 #[derive(Debug)]
 struct State<T> {
@@ -52,7 +51,7 @@ struct Load {
 
 impl<T> Source<T> {
     /// A source whose first load begins now.
-    pub(crate) fn new() -> (Source<T>, Publisher<T>) {
+    pub fn new() -> (Source<T>, Publisher<T>) {
         let (sender, state) = watch::channel(State { loads: 0, content: None, fault: None });
         let (reloads, receiver) = mpsc::channel(1);
         let first_load = Load { requested: Instant::now(), loads_before: 0 };
@@ -61,12 +60,12 @@ impl<T> Source<T> {
     }
 
     /// The content, or `None` if it could not be loaded. Waits for the first load.
-    pub(crate) async fn content(&self) -> Option<Arc<T>> {
+    pub async fn content(&self) -> Option<Arc<T>> {
         self.content_after(self.first_load).await
     }
 
     /// Requests another load and waits for it. Callers within `RELOAD_INTERVAL` share one load.
-    pub(crate) async fn reload(&self) -> Option<Arc<T>> {
+    pub async fn reload(&self) -> Option<Arc<T>> {
         let load = {
             let mut last = self.last_reload.lock().unwrap_or_else(PoisonError::into_inner);
             last.take_if(|load| load.requested.elapsed() >= RELOAD_INTERVAL);
@@ -92,7 +91,7 @@ impl<T> Source<T> {
     }
 
     /// What was wrong at the last load.
-    pub(crate) fn fault(&self) -> Option<Fault> {
+    pub fn fault(&self) -> Option<Fault> {
         self.state.borrow().fault.clone()
     }
 
@@ -110,24 +109,24 @@ impl<T> Source<T> {
 
 impl<T> Publisher<T> {
     /// The content that requests use now.
-    pub(crate) fn content(&self) -> Option<Arc<T>> {
+    pub fn content(&self) -> Option<Arc<T>> {
         self.state.borrow().content.clone()
     }
 
     /// Ends a load with this result. Returns the fault of the load before it.
-    pub(crate) fn publish(&self, content: Option<Arc<T>>, fault: Option<Fault>) -> Option<Fault> {
+    pub fn publish(&self, content: Option<Arc<T>>, fault: Option<Fault>) -> Option<Fault> {
         let loads = self.state.borrow().loads + 1;
         self.state.send_replace(State { loads, content, fault }).fault
     }
 
     /// Ends a load that has found no change.
-    pub(crate) fn confirm(&self) {
+    pub fn confirm(&self) {
         self.state.send_modify(|state| state.loads += 1);
     }
 
     /// Waits until `pause` has passed or a request asks for a load. Returns false as soon as no rule
     /// uses the source any more.
-    pub(crate) async fn next_load(&mut self, pause: Duration) -> bool {
+    pub async fn next_load(&mut self, pause: Duration) -> bool {
         !matches!(tokio::time::timeout(pause, self.reloads.recv()).await, Ok(None))
     }
 }

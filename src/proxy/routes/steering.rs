@@ -4,15 +4,14 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-
-use crate::model::balance::{RegionName, RegionPreference, Sticky};
-use crate::model::rule::Rule;
-use crate::routing::levels::{LeftOut, Level, Levels};
-use crate::routing::sticky::{CookieKey, CookieValues};
+use tradewind_model::balance::{RegionName, RegionPreference, Sticky};
+use tradewind_model::rule::Rule;
+use tradewind_routing::levels::{LeftOut, Level, Levels};
+use tradewind_routing::sticky::{CookieKey, CookieValues};
 
 /// The levels and the sticky cookie of a rule.
 #[derive(Debug)]
-pub(crate) struct RuleSteering {
+pub struct RuleSteering {
     /// The level of each target, or why it is left out.
     pub(crate) placed: Box<[Result<Level, LeftOut>]>,
     /// None where all targets in use have the same level.

@@ -15,48 +15,46 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
+use tradewind_model::ids::{ClusterId, RuleId, Version};
+use tradewind_model::latency::{AddressLatency, LatencyInfoRow};
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::rule::{Alternative, Rule, Target, TargetAddress};
+use tradewind_model::traffic::Figures;
+use tradewind_platform::telemetry::request_metrics::{CountedAt, RequestMetrics};
+use tradewind_routing::cell::{Standing, TargetCell};
+use tradewind_routing::expression::RegexRefused;
+use tradewind_routing::handicap::Handicap;
+use tradewind_routing::prior::Prior;
+use tradewind_routing::sticky::CookieKey;
+use tradewind_routing::table::{Route, Table};
+use tradewind_routing::{hash, levels, sets};
 
 use self::pools::PoolState;
-use crate::model::ids::{ClusterId, RuleId, Version};
-use crate::model::latency::{AddressLatency, LatencyInfoRow};
-use crate::model::moment::{Moment, WallTime};
-use crate::model::rule::{Alternative, Rule, Target, TargetAddress};
-use crate::model::traffic::Figures;
-use crate::proxy::routes::active::{
-    ActiveRoute, ActiveRule, RuleStats, TargetState, Upstream, Upstreams,
+use crate::routes::active::{
+    ActiveRoute, ActiveRule, RouteTraffic, RuleStats, TargetState, Upstream, Upstreams,
 };
-use crate::proxy::routes::auth_sources::AuthSources;
-use crate::proxy::routes::checks::{Check, Checks, Pending};
-use crate::proxy::routes::former::FormerRulesState;
-use crate::proxy::routes::policy::RecentPolicies;
-use crate::proxy::routes::protection::{Protection, RejectedVersion};
-use crate::proxy::routes::readiness_state::Readiness;
-use crate::proxy::routes::relay_routes::RelayRoutes;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::routes::steering::{RuleSteering, is_used_from_elsewhere};
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::routing::cell::{Standing, TargetCell};
-use crate::routing::expression::RegexRefused;
-use crate::routing::handicap::Handicap;
-use crate::routing::hash;
-use crate::routing::levels;
-use crate::routing::prior::Prior;
-use crate::routing::sets::{self};
-use crate::routing::sticky::CookieKey;
-use crate::routing::table::{Route, Table};
-use crate::telemetry::request_metrics::{CountedAt, RequestMetrics};
+use crate::routes::auth_sources::AuthSources;
+use crate::routes::checks::{Check, Checks, Pending};
+use crate::routes::former::FormerRulesState;
+use crate::routes::policy::RecentPolicies;
+use crate::routes::protection::{Protection, RejectedVersion};
+use crate::routes::readiness_state::Readiness;
+use crate::routes::relay_routes::RelayRoutes;
+use crate::routes::sites::Routes;
+use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
+use crate::upstream::endpoint::Endpoint;
 
 /// A rule to be activated, replaced or removed.
-pub(crate) struct RouteChange {
-    pub(crate) id: RuleId,
-    pub(crate) version: Option<Version>,
+pub struct RouteChange {
+    pub id: RuleId,
+    pub version: Option<Version>,
     /// `None` removes the rule.
-    pub(crate) rule: Option<Arc<Rule>>,
-    pub(crate) created: WallTime,
+    pub rule: Option<Arc<Rule>>,
+    pub created: WallTime,
 }
 
 /// The control side's state of the routing table.
-pub(crate) struct RoutesState {
+pub struct RoutesState {
     table: Table<ActiveRule>,
     protection: Protection,
     former: FormerRulesState,
@@ -83,7 +81,7 @@ pub(crate) struct RoutesState {
 type TargetKey = (Arc<TargetAddress>, Option<Arc<str>>, bool);
 
 impl RoutesState {
-    pub(crate) fn new(metrics: Arc<RequestMetrics>) -> RoutesState {
+    pub fn new(metrics: Arc<RequestMetrics>) -> RoutesState {
         let table = Table::new(rand::random());
         let protection = Protection::new(rand::random());
         let readiness = Arc::new(Readiness::new(""));
@@ -115,14 +113,14 @@ impl RoutesState {
     }
 
     /// Says in which region the node is. Set it before the first rule, and before traffic threads start.
-    pub(crate) fn set_region(&mut self, region: &str) {
+    pub fn set_region(&mut self, region: &str) {
         self.region = region.into();
         self.readiness = Arc::new(Readiness::new(region));
         self.publish();
     }
 
     /// Says to which cluster the node belongs, whose nodes agree on the values of sticky cookies.
-    pub(crate) fn set_cluster(&mut self, cluster: Option<ClusterId>) {
+    pub fn set_cluster(&mut self, cluster: Option<ClusterId>) {
         if std::mem::replace(&mut self.cluster, cluster) == cluster {
             return;
         }
@@ -136,34 +134,34 @@ impl RoutesState {
 
     /// Makes this node serve the targets of its region to other nodes. Call it after `set_region` and
     /// before the first rule.
-    pub(crate) fn serve_as_relay(&mut self) {
+    pub fn serve_as_relay(&mut self) {
         self.relay_routes = Some(Arc::new(RelayRoutes::new(self.region.clone())));
         self.publish();
     }
 
     /// The targets that this node serves to other nodes, if it is a relay.
-    pub(crate) fn relay_routes(&self) -> Option<Arc<RelayRoutes>> {
+    pub fn relay_routes(&self) -> Option<Arc<RelayRoutes>> {
         self.relay_routes.clone()
     }
 
     /// Limits the memory of all compiled path expressions. Set it before the first rule.
-    pub(crate) fn limit_expressions(&mut self, bytes: usize) {
+    pub fn limit_expressions(&mut self, bytes: usize) {
         self.table.limit_expressions(bytes);
     }
 
     /// The snapshot that the traffic threads read.
-    pub(crate) fn published(&self) -> Arc<ArcSwap<Routes>> {
+    pub fn published(&self) -> Arc<ArcSwap<Routes>> {
         self.published.clone()
     }
 
     /// The password files, keys and auth services of the rules.
-    pub(crate) fn auth_sources(&self) -> Arc<AuthSources> {
+    pub fn auth_sources(&self) -> Arc<AuthSources> {
         self.auth_sources.clone()
     }
 
     /// Changes the next snapshot; returns the rules that could not be activated, with the reasons.
     /// Their last versions stay active.
-    pub(crate) fn apply(&mut self, mut changes: Vec<RouteChange>) -> Vec<(RuleId, String)> {
+    pub fn apply(&mut self, mut changes: Vec<RouteChange>) -> Vec<(RuleId, String)> {
         self.pools.take_pools(&mut changes);
         let mut rejected = Vec::new();
         for change in changes {
@@ -200,12 +198,7 @@ impl RoutesState {
 
     /// Sets the versions of a rule that this relay serves to other nodes besides the active one. They
     /// have only targets of its region, and take no requests of its own clients.
-    pub(crate) fn set_other_versions(
-        &mut self,
-        id: &RuleId,
-        version: Option<Version>,
-        rules: &[Rule],
-    ) {
+    pub fn set_other_versions(&mut self, id: &RuleId, version: Option<Version>, rules: &[Rule]) {
         let Some(relay_routes) = self.relay_routes() else { return };
         let rules = self.pools.set_relayed(id, version, rules, &self.region);
         let route = |rule: &Rule| {
@@ -223,7 +216,7 @@ impl RoutesState {
 
     /// Records in the next snapshot that the newest version of a rule is rejected, so that the requests
     /// that it would protect are refused.
-    pub(crate) fn set_rejected(&mut self, id: &RuleId, mut newest: RejectedVersion) {
+    pub fn set_rejected(&mut self, id: &RuleId, mut newest: RejectedVersion) {
         if let Some(readable) = &mut newest.readable {
             readable.rule.locate_home(&self.region);
         }
@@ -232,17 +225,17 @@ impl RoutesState {
     }
 
     /// Ends what `set_rejected` has recorded.
-    pub(crate) fn clear_rejected(&mut self, id: &RuleId) {
+    pub fn clear_rejected(&mut self, id: &RuleId) {
         self.protection.clear_rejected(id);
     }
 
     /// What the requests of a rule were like so far; nothing where there is no such rule.
-    pub(crate) fn figures(&self, id: &RuleId) -> Figures {
+    pub fn figures(&self, id: &RuleId) -> Figures {
         self.table.route(id).map_or_else(Figures::default, |route| route.figures())
     }
 
     /// Publishes the snapshot to the traffic threads: one swap.
-    pub(crate) fn publish(&self) {
+    pub fn publish(&self) {
         let (table, protection) = (self.table.clone(), self.protection.clone());
         let routes = Routes::new(
             table,
@@ -347,7 +340,7 @@ impl RoutesState {
     }
 
     /// The latency estimates of all targets, one row per address.
-    pub(crate) fn latency_rows(&self, now: Moment) -> Vec<LatencyInfoRow> {
+    pub fn latency_rows(&self, now: Moment) -> Vec<LatencyInfoRow> {
         let mut rows: Vec<LatencyInfoRow> = self
             .targets
             .iter()
@@ -367,7 +360,7 @@ impl RoutesState {
     }
 
     /// The addresses of targets, where they differ, by the target.
-    pub(crate) fn address_rows(&self, now: Moment) -> BTreeMap<String, Vec<AddressLatency>> {
+    pub fn address_rows(&self, now: Moment) -> BTreeMap<String, Vec<AddressLatency>> {
         let row = |known: Arc<TargetState>| {
             let addresses = known.endpoint.learned.addresses.differences(now);
             (!addresses.is_empty()).then(|| (known.endpoint.address.to_string(), addresses))
@@ -376,7 +369,7 @@ impl RoutesState {
     }
 
     /// What speaks against targets, in plain words, by the target.
-    pub(crate) fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
+    pub fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
         let described = |known: Arc<TargetState>| {
             let handicap = Handicap::of_target(&known.cell, now)?;
             Some((known.endpoint.address.to_string(), handicap.to_string()))
@@ -385,7 +378,7 @@ impl RoutesState {
     }
 
     /// The targets that are ejected or on trial after that; in order, once per address.
-    pub(crate) fn ejected(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
+    pub fn ejected(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
         let is_ejected = |known: Arc<TargetState>| {
             matches!(known.cell.standing(now), Standing::Ejected | Standing::HalfOpen)
         };
@@ -410,18 +403,18 @@ impl RoutesState {
     }
 
     /// The health checks without a result.
-    pub(crate) fn unseen_checks(&self) -> Pending {
+    pub fn unseen_checks(&self) -> Pending {
         self.checks.pending()
     }
 
     /// The results of active checks: the target, the probe, and whether the target is healthy.
-    pub(crate) fn verdicts(&self) -> Vec<(String, String, bool)> {
+    pub fn verdicts(&self) -> Vec<(String, String, bool)> {
         self.checks.verdicts()
     }
 
     /// The remaining retry budget of each rule that has used some of it recently; `limit` rules at
     /// the most.
-    pub(crate) fn retry_budgets(&self, limit: usize, now: Moment) -> Vec<(RuleId, f64)> {
+    pub fn retry_budgets(&self, limit: usize, now: Moment) -> Vec<(RuleId, f64)> {
         let left = |route: &Arc<ActiveRoute>| {
             let policy = &route.rule.retry.budget;
             Some((route.id.clone(), route.payload.stats.budget.remaining(policy, now)?))
@@ -436,7 +429,7 @@ impl RoutesState {
     }
 
     /// Targets without a recent sample of this node; in order, once per server name.
-    pub(crate) fn unknown_targets(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
+    pub fn unknown_targets(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
         let unknown = |known: Arc<TargetState>| !known.cell.is_sampled(now);
         self.targets
             .iter()
@@ -454,11 +447,7 @@ impl RoutesState {
     }
 
     /// Uses the estimates of peers for targets without samples here; returns for how many.
-    pub(crate) fn import(
-        &self,
-        priors: &BTreeMap<Arc<TargetAddress>, Prior>,
-        now: Moment,
-    ) -> usize {
+    pub fn import(&self, priors: &BTreeMap<Arc<TargetAddress>, Prior>, now: Moment) -> usize {
         let mut taken = 0;
         if priors.is_empty() {
             // The usual case, in which the loop over all rules is skipped.

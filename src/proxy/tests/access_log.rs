@@ -10,14 +10,14 @@ use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use serde_json::Value;
+use tradewind_model::rule::{Action, Balance, Rule, Scheme};
+use tradewind_platform::telemetry::access_log::AccessLog;
 
 use super::bed::{
     Bed, Origin, Setup, block_on, closed_port, eventually, forward, forward_by, ok, read_until,
     silent,
 };
 use super::targets::Origin2;
-use crate::model::rule::{Action, Balance, Rule, Scheme};
-use crate::telemetry::access_log::AccessLog;
 
 pub(super) struct Logged {
     pub(super) bed: Bed,
@@ -117,8 +117,8 @@ fn retries_failures_and_what_no_rule_takes_are_told_apart() {
     assert_eq!((&line["status"], &line["attempts"]), (&502.into(), &2.into()), "{line}");
     assert_eq!(line["target"], format!("http://{nobody}"));
     assert!(line["request_id"].as_str().is_some_and(|id| id.len() == 32), "{line}");
-    rule.hosts = vec![crate::model::rule::HostPattern::Exact("b".to_string())];
-    rule.action = Action::Respond(crate::model::rule::Respond {
+    rule.hosts = vec![tradewind_model::rule::HostPattern::Exact("b".to_string())];
+    rule.action = Action::Respond(tradewind_model::rule::Respond {
         status: 200,
         headers: Vec::new(),
         body: "12345".into(),

@@ -1,10 +1,10 @@
 //! For which requests the approval of an auth service is reused.
 
 use serde_json::{Value, json};
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::auth_bed::{AuthBed, forward_auth, variable};
 use super::bed::status;
-use crate::wire::rules::document::rule_data_from_json;
 
 const BOB: &str = "cookie: session=bob\r\n";
 

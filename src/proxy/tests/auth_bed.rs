@@ -5,12 +5,12 @@ use std::net::TcpStream;
 
 use http::Request;
 use serde_json::{Value, json};
+use tradewind_model::network::Network;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, Origin, Setup, block_on, field, ok, status};
 use super::http2;
-use crate::model::network::Network;
-use crate::model::rule::Rule;
-use crate::wire::rules::document::rule_data_from_json;
 
 /// The header with the password `secret` of the user `anna`.
 pub(super) const ANNA: &str = "authorization: Basic YW5uYTpzZWNyZXQ=\r\n";

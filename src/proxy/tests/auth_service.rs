@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use http::Request;
 use serde_json::{Value, json};
+use tradewind_model::login::AuthFault;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::access_log::Logged;
 use super::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth, protected, variable};
 use super::bed::{Origin, block_on, closed_port, eventually, field, status};
 use super::http2;
-use crate::model::login::AuthFault;
-use crate::wire::rules::document::rule_data_from_json;
 
 /// The auth service, which responds according to the path that the client has asked for.
 fn service(head: &str, stream: &mut TcpStream) -> bool {

@@ -2,38 +2,39 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use tokio_util::sync::CancellationToken;
-
-use crate::model::ids::{RuleId, Version};
-use crate::model::moment::WallTime;
-use crate::model::network::Network;
-use crate::model::rule::{
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::moment::WallTime;
+use tradewind_model::network::Network;
+use tradewind_model::rule::{
     Action, Alternative, Balance, Buffering, Health, Limits, NodeSelector, Redirect, Retry, Rule,
     Scheme, Target, TargetAddress, Timeouts,
 };
-use crate::proxy::cache::store::CacheStore;
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::exchange::shedding::Shedding;
-use crate::proxy::listener::quic::sockets::Http3Sockets;
-use crate::proxy::listener::sockets::{Inherited, Sockets};
-use crate::proxy::listener::threads::{DrainCause, ProxyConfig, ProxyHandle, Tls};
-use crate::proxy::phases::acme::Challenges;
-use crate::proxy::phases::rate_limit::limiter::RateLimiter;
-use crate::proxy::routes::table::{RouteChange, RoutesState};
-use crate::proxy::upstream::dial::Distance;
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::AddressPolicy;
-use crate::proxy::upstream::tls::TargetTls;
-use crate::telemetry::access_log::AccessLog;
-use crate::telemetry::clock::Clock;
-use crate::telemetry::request_metrics::RequestMetrics;
-use crate::telemetry::tracer::Tracer;
-use crate::tls::store::Certificates;
+use tradewind_platform::net::sockets::{Inherited, Sockets};
+use tradewind_platform::telemetry::access_log::AccessLog;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_platform::telemetry::request_record::RequestRecord;
+use tradewind_platform::telemetry::tracer::Tracer;
+use tradewind_platform::tls::store::Certificates;
+
+use crate::cache::store::CacheStore;
+use crate::exchange::bounds::Bounds;
+use crate::exchange::shedding::Shedding;
+use crate::listener::quic::sockets::Http3Sockets;
+use crate::listener::threads::{DrainCause, ProxyConfig, ProxyHandle, Tls};
+use crate::phases::acme::Challenges;
+use crate::phases::rate_limit::limiter::RateLimiter;
+use crate::routes::table::{RouteChange, RoutesState};
+use crate::upstream::dial::Distance;
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::AddressPolicy;
+use crate::upstream::tls::TargetTls;
 
 /// Long enough for a loaded machine; no claim waits for it when it holds.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
@@ -44,6 +45,8 @@ pub(super) struct Bed {
     pub(super) state: RoutesState,
     pub(super) metrics: Arc<RequestMetrics>,
     pub(super) clock: Clock,
+    /// The record of every request that has ended.
+    pub(super) records: Arc<Mutex<Receiver<RequestRecord>>>,
 }
 
 /// What a bed may have besides its rule.
@@ -135,7 +138,9 @@ impl Bed {
             // The only port is for other nodes.
             relaying.listen.clone_from(&addresses);
         }
+        let (records, ended) = channel();
         let proxy = ProxyHandle::start(ProxyConfig {
+            records,
             node: "edge".to_string(),
             sockets,
             http3,
@@ -166,7 +171,7 @@ impl Bed {
             relaying,
         })
         .unwrap();
-        let mut bed = Bed { proxy, state, metrics, clock };
+        let mut bed = Bed { proxy, state, metrics, clock, records: Arc::new(Mutex::new(ended)) };
         assert!(bed.put("one", rule).is_empty());
         bed
     }

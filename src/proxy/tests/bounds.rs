@@ -9,9 +9,9 @@ use std::time::Duration;
 use super::bed::{
     Bed, Origin, Setup, eventually, forward, ok, read_all, read_until, silent, status, vast,
 };
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::exchange::shedding::Shedding;
-use crate::proxy::transport::buffers::Buffers;
+use crate::exchange::bounds::Bounds;
+use crate::exchange::shedding::Shedding;
+use crate::transport::buffers::Buffers;
 
 const SHORT: Duration = Duration::from_millis(150);
 

@@ -15,12 +15,12 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::TestRunner;
 use serde_json::{Value, json};
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::auth_bed::{forward_auth, protected};
 use super::bed::{Bed, Origin, field, read_all, status};
-use crate::proxy::jwt::key_set::KeySet;
-use crate::proxy::routes::auth_sources::NewSource;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::jwt::key_set::KeySet;
+use crate::routes::auth_sources::NewSource;
 
 /// The fields from which the target learns the user.
 const USER_FIELDS: [&str; 5] = ["remote-user", "authorization", "cookie", "x-token", "x-api-key"];

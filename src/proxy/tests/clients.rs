@@ -4,10 +4,10 @@ use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
 use serde_json::{Value, json};
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, Origin, field, ok, status};
-use crate::model::rule::Rule;
-use crate::wire::rules::document::rule_data_from_json;
 
 /// A rule with this filter for a target at this address.
 fn rule(filter: Value, target: SocketAddr) -> Rule {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, Origin, Setup, field, read_until, status};
-use crate::model::rule::Rule;
-use crate::proxy::exchange::shedding::Shedding;
-use crate::proxy::transport::buffers::Buffers;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::exchange::shedding::Shedding;
+use crate::transport::buffers::Buffers;
 
 fn rule(origin: &Origin) -> Rule {
     let data = json!({ "filters": [{ "compression": {} }],

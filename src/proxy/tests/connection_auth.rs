@@ -3,8 +3,9 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
+use tradewind_model::rule::{Balance, Rule};
+
 use super::bed::{Bed, Origin, PATIENCE, field, forward, ok, read_until, status};
-use crate::model::rule::{Balance, Rule};
 
 /// Offers a login to whoever brings no credentials.
 fn offers(head: &str, stream: &mut TcpStream) -> bool {

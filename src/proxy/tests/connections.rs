@@ -17,9 +17,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::upstream::http1::connection::{Connection, Stream};
-use crate::proxy::upstream::http1::request::BodyFraming;
+use crate::transport::exchange_error::ExchangeError;
+use crate::upstream::http1::connection::{Connection, Stream};
+use crate::upstream::http1::request::BodyFraming;
 
 type Tested = Connection<BoxBody<Bytes, Infallible>>;
 type Giving = mpsc::Sender<Result<Frame<Bytes>, Infallible>>;

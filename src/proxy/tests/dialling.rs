@@ -9,20 +9,20 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 use tokio::task::LocalSet;
 use tokio::time::timeout;
+use tradewind_model::network::Network;
+use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::prior::Prior;
 
 use super::bed::{Bed, PATIENCE, block_on, forward, status};
-use crate::model::network::Network;
-use crate::model::rule::{Scheme, TargetAddress};
-use crate::proxy::routes::prober::visit;
-use crate::proxy::upstream::dial::{Dialer, Opened};
-use crate::proxy::upstream::happy_eyeballs::STAGGER;
-use crate::proxy::upstream::idle_budget::IdleBudget;
-use crate::proxy::upstream::pool::{Endpoint, Pool};
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::{AddressPolicy, Resolver};
-use crate::proxy::upstream::tls::TargetTls;
-use crate::routing::prior::Prior;
-use crate::telemetry::clock::Clock;
+use crate::routes::prober::visit;
+use crate::upstream::dial::{Dialer, Opened};
+use crate::upstream::happy_eyeballs::STAGGER;
+use crate::upstream::idle_budget::IdleBudget;
+use crate::upstream::pool::{Endpoint, Pool};
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::{AddressPolicy, Resolver};
+use crate::upstream::tls::TargetTls;
 
 /// Where an address leads that nobody answers at: its queue is full, so that SYNs are dropped.
 struct BlackHole {

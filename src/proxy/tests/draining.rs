@@ -14,9 +14,9 @@ use super::bed::{
     Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, read_until, silent,
     status,
 };
-use crate::proxy::downstream::drain::{AcceptGrace, DrainSignal};
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::listener::threads::{ACCEPT_GRACE, DrainCause, Phase};
+use crate::downstream::drain::{AcceptGrace, DrainSignal};
+use crate::exchange::bounds::Bounds;
+use crate::listener::threads::{ACCEPT_GRACE, DrainCause, Phase};
 
 /// Bounds with a grace period that does not end during a test.
 pub(super) fn long_hand_over_grace() -> Bounds {

@@ -8,19 +8,19 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::network::Network;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::auth_bed::{ANNA, basic_auth, forward_auth};
 use super::bed::{Bed, Origin, Setup, field, forward, ok, status};
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::network::Network;
-use crate::proxy::phases::explain::explanation::{Explanation, StepResult};
-use crate::proxy::phases::explain::request::ClientAddress;
-use crate::proxy::phases::explain::{NodeState, explain};
-use crate::proxy::phases::rate_limit::limiter::RateLimiter;
-use crate::proxy::routes::auth_sources::NewSource;
-use crate::proxy::routes::table::RouteChange;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::phases::explain::explanation::{Explanation, StepResult};
+use crate::phases::explain::request::ClientAddress;
+use crate::phases::explain::{NodeState, explain};
+use crate::phases::rate_limit::limiter::RateLimiter;
+use crate::routes::auth_sources::NewSource;
+use crate::routes::table::RouteChange;
 
 /// A proxy whose rules can be replaced, with a target and an auth service that approves everything.
 struct Compared {

@@ -5,12 +5,12 @@ use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
 use serde_json::{Value, json};
+use tradewind_model::network::Network;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, Origin, Setup, closed_port, field, ok, status, with_runtime as run};
 use super::http2::{ask, connect, get};
-use crate::model::network::Network;
-use crate::model::rule::Rule;
-use crate::wire::rules::document::rule_data_from_json;
 
 /// A rule with these filters for a target at this address.
 fn rule(filters: Value, target: SocketAddr) -> Rule {

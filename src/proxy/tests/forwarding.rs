@@ -1,11 +1,11 @@
 //! Requests are passed on unchanged, except for what a rule changes.
 
 use serde_json::{Value, json};
+use tradewind_model::network::Network;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, Origin, Setup, field, ok, status};
-use crate::model::network::Network;
-use crate::model::rule::Rule;
-use crate::wire::rules::document::rule_data_from_json;
 
 /// A rule with one target.
 fn rule(origin: &Origin, mut data: Value) -> Rule {

@@ -3,8 +3,9 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use tradewind_model::rule::{Action, Redirect};
+
 use super::bed::{Bed, Origin, field, forward, ok, read_all, read_until, redirect, status};
-use crate::model::rule::{Action, Redirect};
 
 /// Reads a chunked body to its end, and says what it was.
 fn echo_chunked(head: &str, stream: &mut TcpStream) -> bool {

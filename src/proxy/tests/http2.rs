@@ -7,11 +7,11 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use h2::{Reason, RecvStream};
 use http::{HeaderMap, Request, Response, Version};
+use tradewind_model::rule::Alternative;
 
 use super::bed::{
     Bed, Origin, PATIENCE, field, forward, ok, read_all, read_until, status, with_runtime as run,
 };
-use crate::model::rule::Alternative;
 
 /// Speaks HTTP/2 to the bed; the connection is driven beside the test.
 pub(super) async fn connect(bed: &Bed, builder: &h2::client::Builder) -> SendRequest<Bytes> {

@@ -12,11 +12,11 @@ use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Method, Request};
 use socket2::SockRef;
+use tradewind_model::rule::Scheme;
 
 use super::bed::{Bed, PATIENCE, eventually, forward_by, status, with_runtime as run};
 use super::http2::{ask, connect, get, whole};
 use super::targets::{Origin2, fine};
-use crate::model::rule::Scheme;
 
 const SHORT: Duration = Duration::from_millis(150);
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

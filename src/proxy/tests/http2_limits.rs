@@ -11,14 +11,14 @@ use h2::Reason;
 use h2::client::{Builder, SendRequest};
 use http::{Request, Version};
 use tokio::task::JoinHandle;
+use tradewind_model::rule::{Alternative, TargetAddress};
 
 use super::bed::{
     Bed, Origin, PATIENCE, Setup, eventually, forward, ok, read_until, silent, with_runtime as run,
 };
 use super::http2::{ask, connect, get, whole};
-use crate::model::rule::{Alternative, TargetAddress};
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::upstream::dial::Distance;
+use crate::exchange::bounds::Bounds;
+use crate::upstream::dial::Distance;
 
 const SHORT: Duration = Duration::from_millis(200);
 

@@ -10,8 +10,8 @@ use socket2::{Domain, Socket, Type};
 use super::bed::{Bed, Origin, PATIENCE, block_on, eventually, forward, ok};
 use super::draining::long_hand_over_grace;
 use super::refused_streams::{PING, frame};
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::transport::http2_frames::{
+use crate::exchange::bounds::Bounds;
+use crate::transport::http2_frames::{
     ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEAD, HEADERS, SETTINGS, WINDOW_UPDATE,
 };
 

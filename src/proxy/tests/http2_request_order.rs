@@ -9,11 +9,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use bytes::Bytes;
 use http::Request;
+use tradewind_model::rule::Scheme;
 
 use super::bed::{Bed, PATIENCE, block_on, forward_by, status};
 use super::http2::{ask, connect, get};
 use super::refused_streams::{DATA, Part, SETTINGS, answer, frame, next_part};
-use crate::model::rule::Scheme;
 
 /// A frame of a request, by the numbers of its connection and its stream.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -11,12 +11,12 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http::{Request, Response};
+use tradewind_model::rule::{Rule, Scheme};
 
 use super::bed::{Bed, PATIENCE, eventually, forward_by, read_until, status, with_runtime};
 use super::http2::connect;
 use super::targets::Origin2;
-use crate::model::rule::{Rule, Scheme};
-use crate::proxy::exchange::bounds::Bounds;
+use crate::exchange::bounds::Bounds;
 
 const SHORT: Duration = Duration::from_millis(150);
 

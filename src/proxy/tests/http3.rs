@@ -18,7 +18,7 @@ use super::bed::{
     with_runtime as run,
 };
 use super::tls::Wardrobe;
-use crate::proxy::exchange::bounds::Bounds;
+use crate::exchange::bounds::Bounds;
 
 type Sender = SendRequest<h3_quinn::OpenStreams, Bytes>;
 type Stream = RequestStream<h3_quinn::BidiStream<Bytes>, Bytes>;

@@ -10,8 +10,8 @@ use quinn::{ApplicationClose, ConnectionError, VarInt};
 use super::bed::{Origin, PATIENCE, echo, eventually, ok, silent, vast, with_runtime as run};
 use super::http3::{Client, bed, bed_within, get};
 use super::tls::Wardrobe;
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::transport::http3::{codes, varint};
+use crate::exchange::bounds::Bounds;
+use crate::transport::http3::{codes, varint};
 
 /// How a connection has ended.
 async fn code(client: &Client) -> VarInt {

@@ -9,13 +9,13 @@ use std::time::Duration;
 use h3::error::{Code, StreamError};
 use http::Request;
 use tokio_util::sync::CancellationToken;
+use tradewind_platform::net::sockets::Inherited;
 
 use super::bed::{
     Bed, Http3Setup, Origin, PATIENCE, Setup, echo, eventually, forward, ok, with_runtime as run,
 };
 use super::http3::{Client, bed, get, noise};
 use super::tls::Wardrobe;
-use crate::proxy::listener::sockets::Inherited;
 
 fn any() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))

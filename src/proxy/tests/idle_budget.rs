@@ -4,14 +4,14 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use tokio::sync::watch;
+use tradewind_model::rule::{Alternative, Rule, Scheme};
 
 use super::bed::{
     Bed, Origin, PATIENCE, Setup, eventually, forward, forward_by, ok, read_until, status,
 };
 use super::targets::{Origin2, fine};
-use crate::model::rule::{Alternative, Rule, Scheme};
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::upstream::idle_budget::MaxIdle;
+use crate::exchange::bounds::Bounds;
+use crate::upstream::idle_budget::MaxIdle;
 
 fn bed(rule: Rule, idle_connections: MaxIdle, threads: usize) -> Bed {
     let bounds = Bounds { idle_connections, ..Bounds::default() };

@@ -9,7 +9,7 @@ use super::bed::{
     Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, read_until, silent,
     status,
 };
-use crate::proxy::exchange::bounds::Bounds;
+use crate::exchange::bounds::Bounds;
 
 const SHORT: Duration = Duration::from_millis(50);
 const ASK: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n";

@@ -17,19 +17,19 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::timeout;
+use tradewind_model::network::Network;
+use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::bed::{PATIENCE, block_on};
-use crate::model::network::Network;
-use crate::model::rule::{Scheme, TargetAddress};
-use crate::proxy::transport::body::{Progress, RequestBody};
-use crate::proxy::upstream::dial::Dialer;
-use crate::proxy::upstream::http1::request::BodyFraming;
-use crate::proxy::upstream::idle_budget::IdleBudget;
-use crate::proxy::upstream::pool::{Endpoint, Lease, Pool};
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::{AddressPolicy, Resolver};
-use crate::proxy::upstream::tls::TargetTls;
-use crate::telemetry::clock::Clock;
+use crate::transport::body::{Progress, RequestBody};
+use crate::upstream::dial::Dialer;
+use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::idle_budget::IdleBudget;
+use crate::upstream::pool::{Endpoint, Lease, Pool};
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::{AddressPolicy, Resolver};
+use crate::upstream::tls::TargetTls;
 
 thread_local! {
     /// What every name leads to; nothing while the resolver is away.

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls::HandshakeKind::{Full, FullWithHelloRetryRequest};
@@ -19,16 +20,16 @@ use rustls::{
 use tempfile::TempDir;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
+use tradewind_platform::tls::client_files::ClientFiles;
+use tradewind_platform::tls::store::Certificates;
 
 use super::bed::{
     Bed, Http3Setup, PATIENCE, Setup, closed_port, eventually, forward, with_runtime,
 };
 use super::relays::node;
 use super::tls::write;
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::transport::node_identity::{RELAY_ALPN, client_config, server_config};
-use crate::proxy::upstream::tls::TargetTls;
-use crate::tls::store::Certificates;
+use crate::exchange::bounds::Bounds;
+use crate::transport::node_identity::{RELAY_ALPN, client_config, server_config};
 
 const NAME: &str = "shop.example";
 const CURRENT: &[NamedGroup] = &[X25519MLKEM768, X25519, secp256r1];
@@ -126,14 +127,14 @@ fn a_client_gets_the_best_key_exchange_that_it_has_without_a_further_round_trip(
 #[test]
 fn targets_of_one_name_each_get_their_best_key_exchange_without_a_further_round_trip() {
     let (_directory, file) = certificate();
-    let tls = TargetTls::new(std::slice::from_ref(&file), None).unwrap();
+    let tls = ClientFiles::new(std::slice::from_ref(&file), None).unwrap();
     for (version, groups, expected) in [
         (&TLS13, CURRENT, X25519MLKEM768),
         (&TLS13, CLASSIC, X25519),
         (&TLS13, CURRENT, X25519MLKEM768),
         (&TLS12, CLASSIC, X25519),
     ] {
-        let outcome = handshake(tls.client_config(), server(&file, version, groups));
+        let outcome = handshake(tls.current().any.clone(), server(&file, version, groups));
         assert_eq!(outcome, (expected, Full), "{version:?} with {groups:?}");
     }
 }
@@ -141,9 +142,9 @@ fn targets_of_one_name_each_get_their_best_key_exchange_without_a_further_round_
 #[test]
 fn a_target_that_has_only_p256_costs_a_further_round_trip_once() {
     let (_directory, file) = certificate();
-    let tls = TargetTls::new(std::slice::from_ref(&file), None).unwrap();
+    let tls = ClientFiles::new(std::slice::from_ref(&file), None).unwrap();
     for kind in [FullWithHelloRetryRequest, Full] {
-        let outcome = handshake(tls.client_config(), server(&file, &TLS13, &[secp256r1]));
+        let outcome = handshake(tls.current().any.clone(), server(&file, &TLS13, &[secp256r1]));
         assert_eq!(outcome, (secp256r1, kind));
     }
 }

@@ -12,7 +12,7 @@ use super::bed::{
     with_runtime,
 };
 use super::http2::{ask, connect, get};
-use crate::proxy::exchange::bounds::Bounds;
+use crate::exchange::bounds::Bounds;
 
 const SHORT: Duration = Duration::from_millis(400);
 
@@ -84,7 +84,7 @@ fn a_node_may_take_no_longer_bodies_than_so() {
 fn a_limit_is_the_rules_own_and_outlives_its_versions() {
     let (slow, other) = (Origin::start(silent), Origin::start(ok));
     let mut rule = forward(&[slow.address]);
-    rule.hosts = vec![crate::model::rule::HostPattern::Exact("a".to_string())];
+    rule.hosts = vec![tradewind_model::rule::HostPattern::Exact("a".to_string())];
     rule.limits.max_in_flight = Some(1);
     let mut bed = Bed::start(rule.clone());
     bed.put("two", forward(&[other.address]));

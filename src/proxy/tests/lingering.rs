@@ -5,11 +5,12 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use tradewind_model::rule::{Action, Respond};
+
 use super::bed::{
     Bed, Origin, eventually, field, forward, ok, read_all, read_until, silent, status,
 };
-use crate::model::rule::{Action, Respond};
-use crate::proxy::exchange::bounds::Bounds;
+use crate::exchange::bounds::Bounds;
 
 const LARGE: &str = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 67108864\r\n\r\n";
 

@@ -1,13 +1,14 @@
 //! Responses that the proxy makes itself, also to HEAD and to requests for a tunnel.
 
 use http::{Request, Version};
+use tradewind_model::rule::{
+    Action, Alternative, Filter, PathMatch, PathRewrite, Respond, Rewrite, Rule,
+};
 
 use super::bed::{Bed, forward, status, with_runtime as run};
 use super::http2::{ask, connect, get, whole};
 use super::tunnels::extended;
-use crate::model::rule::{Action, Filter, PathRewrite, Respond, Rewrite, Rule};
-use crate::model::rule::{Alternative, PathMatch};
-use crate::proxy::exchange::client::{Client, Gateway};
+use crate::exchange::client::{Client, Gateway};
 
 fn maintenance() -> Rule {
     let respond = Respond { status: 200, headers: Vec::new(), body: "maintenance".to_string() };
@@ -42,7 +43,7 @@ fn targets_hear_of_the_scheme_that_a_gateway_was_asked_by() {
 fn a_head_is_answered_without_content() {
     let mut bed = Bed::start(maintenance());
     let mut elsewhere = maintenance();
-    elsewhere.hosts = vec![crate::model::rule::HostPattern::Exact("only".to_string())];
+    elsewhere.hosts = vec![tradewind_model::rule::HostPattern::Exact("only".to_string())];
     assert!(bed.put("one", elsewhere).is_empty());
     run(async {
         let sender = connect(&bed, &h2::client::Builder::new()).await;

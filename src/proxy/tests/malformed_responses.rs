@@ -3,8 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use tradewind_model::rule::Balance;
+
 use super::bed::{Bed, Origin, field, forward, read_until, status};
-use crate::model::rule::Balance;
 
 #[test]
 fn a_response_that_two_parsers_could_read_differently_is_a_502() {

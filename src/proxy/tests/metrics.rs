@@ -5,12 +5,13 @@ use std::io::Write;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{HostPattern, RetryOn};
+use tradewind_routing::prior::Prior;
+
 use super::bed::{
     Bed, Origin, closed_port, eventually, field, forward, ok, read_until, silent, status,
 };
-use crate::model::ids::RuleId;
-use crate::model::rule::{HostPattern, RetryOn};
-use crate::routing::prior::Prior;
 
 #[test]
 fn a_client_that_goes_away_counts_as_aborted_and_leaves_nothing_behind() {
@@ -52,7 +53,7 @@ fn without_a_connection_another_target_is_asked_if_the_rule_says_so() {
     let nobody = closed_port();
     let origin = Origin::start(ok);
     let mut rule = forward(&[nobody, origin.address]);
-    rule.balance = crate::model::rule::Balance::RoundRobin;
+    rule.balance = tradewind_model::rule::Balance::RoundRobin;
     let mut bed = Bed::start(rule.clone());
     let post = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi";
     for _ in 0..4 {
@@ -75,7 +76,7 @@ fn with_every_target_away_the_answer_comes_at_once_and_says_so() {
     assert_eq!(status(&answer), 502);
     assert_eq!(field(&answer, "proxy-status"), Some("tradewind-edge; error=connection_refused"));
     let mut rule = forward(&[nobody]);
-    if let crate::model::rule::Action::Forward(targets) = &mut rule.action {
+    if let tradewind_model::rule::Action::Forward(targets) = &mut rule.action {
         targets[0].weight = 0;
     }
     let bed = Bed::start(rule);
@@ -90,7 +91,7 @@ fn a_rule_that_cannot_be_compiled_leaves_its_last_version_and_no_trace() {
     let origin = Origin::start(ok);
     let mut bed = Bed::start(forward(&[origin.address]));
     let mut bad = forward(&["127.0.0.1:1".parse().unwrap()]);
-    bad.alternatives[0].path = Some(crate::model::rule::PathMatch::Regex("(".to_string()));
+    bad.alternatives[0].path = Some(tradewind_model::rule::PathMatch::Regex("(".to_string()));
     assert_eq!(bed.put("one", bad.clone()).len(), 1);
     assert_eq!(bed.put("new", bad).len(), 1);
     assert_eq!(status(&bed.get()), 200, "the last version serves");

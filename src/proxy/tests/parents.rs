@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::purge::{AppliedPurges, LogId, Purge, PurgeScope};
+use tradewind_model::rule::TargetAddress;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, Origin, Setup, closed_port, eventually, field, status};
 use super::relays::{address, credentials, node, renewable};
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::purge::{AppliedPurges, LogId, Purge, PurgeScope};
-use crate::model::rule::TargetAddress;
-use crate::proxy::cache::store::CacheStore;
-use crate::proxy::upstream::parents::{Parent, Parents};
-use crate::proxy::upstream::relays::Relaying;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::cache::store::CacheStore;
+use crate::routes::active::RouteTraffic;
+use crate::upstream::parents::{Parent, Parents};
+use crate::upstream::relays::Relaying;
 
 /// A node with what its control side would hold.
 struct Node {

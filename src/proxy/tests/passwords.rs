@@ -3,12 +3,12 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
+use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
+use tradewind_rules::wire::document::{accepted_rules_from_file, rules_from_yaml_or_json};
 
 use super::access_log::Logged;
 use super::auth_bed::{AuthBed, basic_auth, protected};
 use super::bed::{Origin, ok, status};
-use crate::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
-use crate::wire::rules::document::{accepted_rules_from_file, rules_from_yaml_or_json};
 
 fn basic(name: &str, password: &str) -> String {
     format!("authorization: Basic {}\r\n", BASE64.encode(format!("{name}:{password}")))

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
+use tradewind_model::rule::{Action, Balance, HashKey, Rule};
+
 use super::bed::{Bed, Origin, closed_port, eventually, field, forward, status};
-use crate::model::rule::{Action, Balance, HashKey, Rule};
 
 /// Says which of the origins it is, by its port.
 fn named(_: &str, stream: &mut TcpStream) -> bool {

@@ -1,14 +1,14 @@
 //! The protection of sites and of other rules, as clients and targets see it.
 
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::wire::readable_part::ReadablePart;
 
 use super::bed::{Bed, Origin, field, ok, status};
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::rule::Rule;
-use crate::proxy::routes::protection::RejectedVersion;
-use crate::wire::rules::document::rule_data_from_json;
-use crate::wire::rules::readable_part::ReadablePart;
+use crate::routes::protection::RejectedVersion;
 
 /// A proxy whose first rule forwards everything to a target.
 struct Shop {

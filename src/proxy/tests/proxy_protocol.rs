@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
+use tradewind_model::network::Network;
 
 use super::bed::{Bed, Origin, Setup, field, forward, ok, read_all, read_until, status};
 use super::tls::Wardrobe;
-use crate::model::network::Network;
-use crate::proxy::exchange::bounds::Bounds;
+use crate::exchange::bounds::Bounds;
 
 const GET: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
 const LINE: &[u8] = b"PROXY TCP4 203.0.113.9 127.0.0.1 5555 80\r\n";

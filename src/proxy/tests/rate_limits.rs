@@ -1,10 +1,10 @@
 //! Rate limits at one node: several limits of a rule, keys that look like addresses, and edits.
 
 use serde_json::{Value, json};
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, field, status};
-use crate::model::rule::Rule;
-use crate::wire::rules::document::rule_data_from_json;
 
 fn limited(limits: &[Value]) -> Rule {
     let filters: Vec<Value> = limits.iter().map(|limit| json!({ "rateLimit": limit })).collect();

@@ -3,11 +3,17 @@
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::readiness::NotReadyCause;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{
     Bed, Origin, PATIENCE, Setup, closed_port, eventually, field, forward, ok, read_all,
@@ -15,15 +21,10 @@ use super::bed::{
 };
 use super::tls::Wardrobe;
 use super::{http2, http3};
-use crate::model::ids::RuleId;
-use crate::model::moment::{Moment, WallTime};
-use crate::model::readiness::NotReadyCause;
-use crate::model::rule::Rule;
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::routes::readiness::ReadinessWatch;
-use crate::proxy::routes::table::RouteChange;
-use crate::proxy::upstream::relays::Relaying;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::exchange::bounds::Bounds;
+use crate::routes::readiness::ReadinessWatch;
+use crate::routes::table::RouteChange;
+use crate::upstream::relays::Relaying;
 
 fn rule(data: &Value) -> Rule {
     rule_data_from_json("one", data).unwrap_or_else(|problems| panic!("{problems}")).rule

@@ -7,6 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Version};
+use tradewind_model::rule::{Action, Balance, HostPattern, Respond, Rule};
+use tradewind_platform::telemetry::request_record::Outcome::{
+    Cancelled, Failed, Forwarded, Local, Truncated, Tunnelled,
+};
+use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
 
 use super::bed::{
     Bed, Origin, block_on, closed_port, eventually, forward, ok, read_all, read_until, redirect,
@@ -14,20 +19,15 @@ use super::bed::{
 };
 use super::http2::{ask, connect, get, whole};
 use super::tunnels::{ASK, echoing, extended, shouting};
-use crate::model::rule::{Action, Balance, HostPattern, Respond, Rule};
-use crate::telemetry::request_record::Outcome::{
-    self, Cancelled, Failed, Forwarded, Local, Truncated, Tunnelled,
-};
-use crate::telemetry::request_record::RequestRecord;
 
 /// The record of the only request that ended since the last call.
 fn record(bed: &Bed, what: &str) -> RequestRecord {
     let mut records = Vec::new();
     eventually(what, || {
-        records.extend(bed.metrics.take_records());
+        records.extend(bed.records.lock().unwrap().try_iter());
         !records.is_empty() && bed.metrics.in_flight.load(Relaxed) == 0
     });
-    records.extend(bed.metrics.take_records());
+    records.extend(bed.records.lock().unwrap().try_iter());
     assert_eq!(records.len(), 1, "{what}: {records:?}");
     records[0]
 }
@@ -142,9 +142,9 @@ fn a_shutdown_leaves_one_record() {
     let mut client = bed.client();
     client.write_all(request("a").as_bytes()).unwrap();
     origin.next();
-    let metrics = bed.metrics.clone();
+    let ended = bed.records.clone();
     block_on(bed.drain(Duration::ZERO));
-    let records = metrics.take_records();
+    let records: Vec<_> = ended.lock().unwrap().try_iter().collect();
     let seen: Vec<_> = records.iter().map(|record| (record.status, record.outcome)).collect();
     assert_eq!(seen, [(0, Cancelled)]);
 }

@@ -2,11 +2,11 @@
 
 use http::{Request, Version};
 use serde_json::{Value, json};
+use tradewind_model::network::Network;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, Setup, field, status};
-use crate::model::network::Network;
-use crate::proxy::phases::explain;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::phases::explain;
 
 /// A proxy with this redirect, `one`, and a rule behind it, `rest`, that answers everything. Its
 /// clients say themselves which scheme they use.

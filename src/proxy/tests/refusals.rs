@@ -1,16 +1,16 @@
 //! Each refusal is counted and logged with its cause, and with the rule or site that decided.
 
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::refusal::SiteRequests;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::access_log::Logged;
 use super::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth};
 use super::bed::{Bed, closed_port, status};
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::refusal::SiteRequests;
-use crate::model::rule::Rule;
-use crate::proxy::routes::table::RouteChange;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::routes::table::RouteChange;
 
 fn rule(data: &Value) -> Rule {
     rule_data_from_json("one", data).unwrap_or_else(|problems| panic!("{problems}")).rule

@@ -8,11 +8,11 @@ use std::sync::mpsc::{Receiver, channel};
 use bytes::Bytes;
 use h2::Reason;
 use http::Request;
+use tradewind_model::rule::{Balance, Rule, Scheme};
 
 use super::bed::{Bed, PATIENCE, field, forward_by, read_all, status, with_runtime as run};
 use super::http2::connect;
 use super::targets::call;
-use crate::model::rule::{Balance, Rule, Scheme};
 
 /// What a target does with a request.
 #[derive(Clone, Copy, Debug, PartialEq)]

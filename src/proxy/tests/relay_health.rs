@@ -2,23 +2,24 @@
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tradewind_model::ids::RuleId;
+use tradewind_model::network::Network;
+use tradewind_model::rule::{ActiveHealth, Balance, Probe, Rule};
 
 use super::bed::{Bed, Origin, Setup, echo, eventually, field, ok, status};
 use super::relays::{address, first, knowing, node, only_from_sin, post, relay};
-use crate::model::ids::RuleId;
-use crate::model::network::Network;
-use crate::model::rule::{ActiveHealth, Balance, Probe, Rule};
-use crate::proxy::routes::checks::Check;
-use crate::proxy::routes::prober::Prober;
-use crate::proxy::routes::table::RoutesState;
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::AddressPolicy;
-use crate::proxy::upstream::tls::TargetTls;
+use crate::routes::checks::Check;
+use crate::routes::prober::Prober;
+use crate::routes::table::RoutesState;
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::AddressPolicy;
+use crate::upstream::tls::TargetTls;
 
 const OFTEN: Duration = Duration::from_millis(200);
 const RARELY: Duration = Duration::from_secs(3_600);

@@ -3,20 +3,21 @@
 use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
+use tradewind_model::relay::RelayState;
 
 use super::bed::{Bed, Origin, Setup, block_on, closed_port, eventually, ok, status, with_runtime};
 use super::relays::{node, only_from_sin, relay};
-use crate::engine::relays::health::RelayState;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::node_identity::RELAY_ALPN;
-use crate::proxy::upstream::relay_probe::probe;
-use crate::proxy::upstream::relays::{Relaying, Relays};
+use crate::transport::failure::Failure;
+use crate::transport::node_identity::RELAY_ALPN;
+use crate::upstream::relay_probe::probe;
+use crate::upstream::relays::{Relaying, Relays};
 
 #[test]
 fn a_probe_shows_the_name_and_a_drain_and_is_no_request() {

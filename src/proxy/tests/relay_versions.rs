@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
+use tradewind_model::ids::RuleId;
+
 use super::bed::{Origin, closed_port, echo, eventually, ok, status};
 use super::relays::{address, first, only_from_sin, post, relay};
-use crate::model::ids::RuleId;
-use crate::proxy::routes::relay_routes::GRACE_PERIOD;
+use crate::routes::relay_routes::GRACE_PERIOD;
 
 #[test]
 fn a_replaced_target_is_served_until_the_grace_period_ends() {

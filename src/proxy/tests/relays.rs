@@ -5,12 +5,19 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
+use tradewind_model::key::PrivateKey;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, Balance, Rule, Scheme};
+use tradewind_platform::identity::authority::{Authority, Voucher};
+use tradewind_platform::identity::name::{Identity, Role};
+use tradewind_platform::identity::tls::{ControlTls, Credentials};
 
 use super::bed::{
     Bed, Origin, Setup, closed_port, echo, eventually, field, forward, ok, read_until, silent,
@@ -18,14 +25,8 @@ use super::bed::{
 };
 use super::targets::{Origin2, converse, talk};
 use super::tunnels::{ASK, shouting};
-use crate::identity::authority::{Authority, Voucher};
-use crate::identity::name::{Identity, Role};
-use crate::identity::tls::{ControlTls, Credentials};
-use crate::model::key::PrivateKey;
-use crate::model::moment::WallTime;
-use crate::model::rule::{Action, Balance, Rule, Scheme};
-use crate::proxy::transport::node_identity::{NodeIdentity, NodePeer};
-use crate::proxy::upstream::relays::{Relaying, Relays};
+use crate::transport::node_identity::{NodeIdentity, NodePeer};
+use crate::upstream::relays::{Relaying, Relays};
 
 /// The certificate of a node, and whether those of others count.
 struct Certificate {

@@ -2,11 +2,13 @@
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use tradewind_model::rule::{Balance, RetryOn, Rule};
+
 use super::bed::{Bed, Origin, closed_port, forward, ok, read_all, read_until, silent, status};
-use crate::model::rule::{Balance, RetryOn, Rule};
 
 const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 4\r\n\r\nbusy";
 

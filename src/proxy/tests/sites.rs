@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, Origin, closed_port, eventually, field, ok, silent, status};
-use crate::model::ids::RuleId;
-use crate::model::rule::Rule;
-use crate::wire::rules::document::rule_data_from_json;
 
 fn rule(data: &Value) -> Rule {
     rule_data_from_json("one", data).unwrap_or_else(|problems| panic!("{problems}")).rule

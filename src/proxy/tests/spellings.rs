@@ -8,15 +8,15 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_routing::condition::Conditions;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::proxy::phases::explain::explain;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::routes::table::{RouteChange, RoutesState};
-use crate::routing::condition::Conditions;
-use crate::routing::matcher::MatchInput;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::phases::explain::explain;
+use crate::routes::sites::Routes;
+use crate::routes::table::{RouteChange, RoutesState};
 
 /// The pages of the application, as a browser asks for them.
 const PAGES: [&str; 10] = [

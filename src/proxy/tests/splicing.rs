@@ -7,6 +7,8 @@ use std::thread::{JoinHandle, spawn};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::access_log::Logged;
 use super::bed::{
@@ -14,9 +16,7 @@ use super::bed::{
     read_until, status, with_runtime,
 };
 use super::http2::{connect, get};
-use crate::model::rule::Rule;
-use crate::proxy::exchange::bounds::Bounds;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::exchange::bounds::Bounds;
 
 const LARGE: usize = 4 << 20;
 const NEXT: &[u8] = b"GET /next HTTP/1.1\r\nhost: a\r\n\r\n";

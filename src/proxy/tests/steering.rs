@@ -5,17 +5,17 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tradewind_model::ids::ClusterId;
+use tradewind_model::network::Network;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::access_log::Logged;
 use super::auth_bed::forward_auth;
 use super::bed::{Bed, Origin, Setup, closed_port, field, read_until, status};
 use super::relays::{address, first, relay};
 use super::tunnels::{ASK, shouting};
-use crate::model::ids::ClusterId;
-use crate::model::network::Network;
-use crate::model::rule::Rule;
-use crate::proxy::upstream::relays::Relaying;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::upstream::relays::Relaying;
 
 /// Says its port, sets a cookie of its own, and lets every cache store the response.
 fn named(_: &str, stream: &mut TcpStream) -> bool {

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Request, Response, Version};
+use tradewind_model::rule::Scheme;
 
 use super::bed::{Bed, Origin, PATIENCE, forward, forward_by, ok, with_runtime as run};
 use super::http2::{ask, connect, get};
 use super::targets::{Origin2, call};
 use super::tunnels::extended;
-use crate::model::rule::Scheme;
 
 /// Of the only target: its errors, and the least that it ever took.
 fn known(bed: &Bed) -> (f64, f64) {

@@ -4,7 +4,8 @@ use std::future::Future;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
@@ -14,12 +15,12 @@ use h2::{Reason, RecvStream};
 use http::{HeaderMap, Request, Response, Version};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
+use tradewind_model::rule::Scheme;
 
 use super::bed::{
     Bed, Origin, PATIENCE, field, forward_by, ok, read_all, read_until, status, with_runtime as run,
 };
 use super::http2::{ask, connect, get, whole};
-use crate::model::rule::Scheme;
 
 /// A request that reached an origin, with the number of its connection.
 pub(super) type Seen = (usize, Request<()>);

@@ -14,6 +14,10 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 use tokio::sync::watch;
+use tradewind_model::network::Network;
+use tradewind_model::rule::{Action, Rule, Scheme};
+use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_test_support::repository_path;
 
 use super::bed::{
     Bed, PATIENCE, Setup, eventually, field, forward_by, read_until, status, with_runtime,
@@ -21,13 +25,10 @@ use super::bed::{
 use super::http2::connect;
 use super::tls::write;
 use super::tunnels::{agreement, extended};
-use crate::model::network::Network;
-use crate::model::rule::{Action, Rule, Scheme};
-use crate::proxy::routes::prober::Prober;
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::AddressPolicy;
-use crate::proxy::upstream::tls::TargetTls;
-use crate::wire::rules::document::rule_data_from_json;
+use crate::routes::prober::Prober;
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::AddressPolicy;
+use crate::upstream::tls::TargetTls;
 
 /// An origin behind TLS that tells the heads it receives; it speaks HTTP/1.1, whatever it offers.
 /// Its answers say the how manieth they are over their connection, and whom that asked for.
@@ -154,7 +155,7 @@ fn a_device_without_names_in_its_certificate_is_accepted_only_with_its_key() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "nameless.pem", &[], false);
     let nameless = directory.path().join("nameless.pem");
-    let version1 = PathBuf::from("tests/data/certificates/version1.pem");
+    let version1 = repository_path("tests/data/certificates/version1.pem");
     write(directory.path(), "other.pem", &[], false);
     let other = directory.path().join("other.pem");
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());

@@ -1,10 +1,10 @@
 //! Templates with a request header or a query parameter, whose values the client chooses.
 
 use serde_json::{Value, json};
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::auth_bed::{ANNA, AuthBed, basic_auth, protected};
 use super::bed::{Bed, Origin, field, ok, status};
-use crate::wire::rules::document::rule_data_from_json;
 
 /// A filter of this kind that sets `x-made`.
 fn setting(kind: &str, template: &str) -> Value {

@@ -5,13 +5,14 @@ use std::net::TcpStream;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::Scheme;
+
 use super::bed::{
     Bed, Origin, eventually, forward, forward_by, ok, read_all, read_until, silent, status,
 };
 use super::targets::Origin2;
-use crate::model::ids::RuleId;
-use crate::model::rule::Scheme;
-use crate::proxy::exchange::bounds::Bounds;
+use crate::exchange::bounds::Bounds;
 
 const SHORT: Duration = Duration::from_millis(150);
 

@@ -11,16 +11,16 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tempfile::TempDir;
+use tradewind_model::network::Network;
+use tradewind_model::rule::{Action, PathRewrite, Redirect};
+use tradewind_platform::tls::store::Certificates;
 
 use super::bed::{
     Bed, Origin, PATIENCE, Setup, block_on, eventually, field, forward, ok, read_all, read_until,
     redirect, status, with_runtime,
 };
 use super::http2::{ask, get, whole};
-use crate::model::network::Network;
-use crate::model::rule::{Action, PathRewrite, Redirect};
-use crate::proxy::exchange::bounds::Bounds;
-use crate::tls::store::Certificates;
+use crate::exchange::bounds::Bounds;
 
 /// Writes a new certificate with its key; the key stands in the same file or beside it.
 pub(super) fn write(

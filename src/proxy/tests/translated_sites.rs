@@ -1,15 +1,17 @@
 //! Complete sites, translated from configurations of other proxies, in front of a small application.
 
+use tradewind_model::network::Network;
+use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_test_support::repository_path;
+
 use super::bed::{Bed, Origin, Setup, field, ok, status};
-use crate::model::network::Network;
-use crate::wire::rules::document::rules_from_yaml_or_json;
 
 /// The rules of a site, with the application as their target. Its clients state their address and scheme.
 fn bed(site: &str, origin: &Origin) -> Bed {
-    let path = format!("{}/tests/data/sites/{site}.yaml", env!("CARGO_MANIFEST_DIR"));
-    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+    let path = repository_path(format!("tests/data/sites/{site}.yaml"));
+    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{site}: {error}"));
     let text = text.replace("TARGET", &origin.address.to_string());
-    let rules = rules_from_yaml_or_json(&text).unwrap_or_else(|why| panic!("{path}: {why}"));
+    let rules = rules_from_yaml_or_json(&text).unwrap_or_else(|why| panic!("{site}: {why}"));
     let trusted_proxies = vec![Network::parse("127.0.0.1").unwrap()];
     let mut rules = rules.into_iter();
     let first = rules.next().unwrap();

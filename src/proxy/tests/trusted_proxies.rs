@@ -1,10 +1,10 @@
 //! Forwarding headers of trusted proxies are read and passed on.
 
 use serde_json::json;
+use tradewind_model::network::Network;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bed::{Bed, Origin, Setup, field, forward, ok, status};
-use crate::model::network::Network;
-use crate::wire::rules::document::rule_data_from_json;
 
 /// A request through a balancer that has taken TLS off.
 const ASK: &str = "GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\

@@ -10,13 +10,13 @@ use h2::{Reason, SendStream};
 use h3::error::{Code, StreamError};
 use http::Request;
 use tokio::time::timeout;
+use tradewind_model::rule::{Action, Respond, Rule};
 
 use super::bed::{Bed, Origin, PATIENCE, closed_port, forward, ok, with_runtime as run};
 use super::http2::{ask, connect, get, whole};
 use super::http3::{self, Client};
 use super::tls::Wardrobe;
-use crate::model::rule::{Action, Respond, Rule};
-use crate::proxy::exchange::bounds::Bounds;
+use crate::exchange::bounds::Bounds;
 
 /// More than the window of a stream in either version.
 const LARGE: usize = 3_000_000;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::proxy::transport::body::Progress;
+use crate::transport::body::Progress;
 
 /// The activity of one client's connection.
 pub(crate) struct Activity {
@@ -185,8 +185,9 @@ impl Activity {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_platform::telemetry::clock::Clock;
+
     use super::*;
-    use crate::telemetry::clock::Clock;
 
     #[tokio::test(start_paused = true)]
     async fn old_and_new_connections_each_get_one_moment_within_the_spread_of_a_drain() {

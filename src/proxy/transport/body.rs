@@ -13,15 +13,15 @@ use bytes::Bytes;
 use http::header::HeaderName;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
+use tradewind_model::moment::Moment;
+use tradewind_platform::telemetry::clock::Clock;
 
-use crate::model::moment::Moment;
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers;
-use crate::proxy::transport::replay::Replay;
-use crate::proxy::transport::reused_timer::Timer;
-use crate::telemetry::clock::Clock;
+use crate::transport::client_body::ClientBody;
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::failure::Failure;
+use crate::transport::headers;
+use crate::transport::replay::Replay;
+use crate::transport::reused_timer::Timer;
 
 /// A request body on its way to a target.
 pub(crate) struct RequestBody {

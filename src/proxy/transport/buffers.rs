@@ -3,11 +3,12 @@
 //! Where it is used up, bodies flow as they would without buffering.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// What is left of the memory for buffered bodies.
 #[derive(Debug)]
-pub(crate) struct Buffers {
+pub struct Buffers {
     left: AtomicUsize,
     total: usize,
 }
@@ -21,7 +22,7 @@ pub(crate) struct Held {
 
 impl Buffers {
     /// So many bytes for all bodies together.
-    pub(crate) fn of(bytes: usize) -> Buffers {
+    pub fn of(bytes: usize) -> Buffers {
         Buffers { left: AtomicUsize::new(bytes), total: bytes }
     }
 

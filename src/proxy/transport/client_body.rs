@@ -8,9 +8,9 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::http3::upload::Upload;
-use crate::proxy::transport::received_stream::{Interim, ReceivedStream};
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::http3::upload::Upload;
+use crate::transport::received_stream::{Interim, ReceivedStream};
 
 /// The body of a client's request.
 pub(crate) enum ClientBody {

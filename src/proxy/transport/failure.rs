@@ -4,7 +4,7 @@ use http::StatusCode;
 
 /// Why there is no response from a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// The request is malformed or not acceptable.
     BadRequest(&'static str),
     /// The request target is longer than the largest head.
@@ -71,7 +71,7 @@ pub(crate) enum Failure {
 
 /// A rate limit that a client has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Quota {
+pub struct Quota {
     /// Requests in the window.
     pub(crate) count: u32,
     /// In seconds.
@@ -118,7 +118,7 @@ impl Failure {
     }
 
     /// The error type of RFC 9209, section 2.3.
-    pub(crate) fn cause(self) -> &'static str {
+    pub fn cause(self) -> &'static str {
         match self {
             Failure::BadRequest(_)
             | Failure::TargetTooLong

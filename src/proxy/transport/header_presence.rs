@@ -8,7 +8,8 @@ use http::header::{
 };
 use http::{Version, request};
 
-use crate::proxy::transport::headers::{self, CDN_LOOP, REQUEST_ID};
+use crate::transport::headers;
+use crate::transport::headers::{CDN_LOOP, REQUEST_ID};
 
 /// Which header fields are present.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

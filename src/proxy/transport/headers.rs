@@ -12,11 +12,11 @@ use http::header::{
     ALT_SVC, CONNECTION, CONTENT_LENGTH, COOKIE, DATE, FORWARDED, HOST, HeaderMap, HeaderName,
     HeaderValue, RETRY_AFTER, TRAILER, TRANSFER_ENCODING, VIA,
 };
+use tradewind_rules::filters::header_removal::remove_matching;
+use tradewind_rules::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
 
-use crate::filters::header_removal::remove_matching;
-use crate::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::relay_headers::is_between_nodes;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::relay_headers::is_between_nodes;
 
 /// See RFC 8586.
 pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");

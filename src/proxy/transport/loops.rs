@@ -6,7 +6,7 @@
 
 use http::header::{HeaderMap, VIA};
 
-use crate::proxy::transport::headers::{CDN_LOOP, members};
+use crate::transport::headers::{CDN_LOOP, members};
 
 /// How often a request may pass one node. A loop whose target makes two requests for each that it
 /// receives ends after 2^5 of them.

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 
 /// The certificate of this node, and a judge of those of others.
-pub(crate) trait NodeIdentity: Send + Sync {
+pub trait NodeIdentity: Send + Sync {
     /// For connections to relays. Shows the certificate of this node. It is the same `Arc` until that
     /// certificate is renewed.
     fn client(&self) -> Arc<ClientConfig>;
@@ -24,11 +24,11 @@ pub(crate) trait NodeIdentity: Send + Sync {
 }
 
 /// A node at the other end of a connection.
-pub(crate) struct NodePeer {
-    pub(crate) name: String,
-    pub(crate) region: String,
+pub struct NodePeer {
+    pub name: String,
+    pub region: String,
     /// Whether its certificate still counts: it may be revoked while the connection is open.
-    pub(crate) counts: Box<dyn Fn() -> bool + Send + Sync>,
+    pub counts: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl NodePeer {

@@ -12,8 +12,8 @@ use std::task::Poll;
 use http::Version;
 use http_body::Body;
 
-use crate::proxy::transport::body::{BodyError, RequestBody};
-use crate::proxy::transport::replay::Replay;
+use crate::transport::body::{BodyError, RequestBody};
+use crate::transport::replay::Replay;
 
 /// Whether reading ahead helps for a body that is received over this version of HTTP. Over HTTP/2
 /// hyper already has the received bytes.

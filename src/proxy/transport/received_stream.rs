@@ -10,10 +10,10 @@ use http::header::{EXPECT, HeaderMap};
 use http::{Response, StatusCode};
 use http_body::{Frame, SizeHint};
 
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::flow_control::receiver::StreamReceiver;
-use crate::proxy::transport::headers;
-use crate::proxy::transport::lent::Lent;
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::flow_control::receiver::StreamReceiver;
+use crate::transport::headers;
+use crate::transport::lent::Lent;
 
 /// A request body on its way from a client of HTTP/2.
 pub(crate) struct ReceivedStream {

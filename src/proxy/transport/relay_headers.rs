@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
+use tradewind_rules::filters::header_removal::remove_matching;
 
-use crate::filters::header_removal::remove_matching;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers::{Fields, TRACEPARENT, is_hop_by_hop};
+use crate::transport::failure::Failure;
+use crate::transport::headers::{Fields, TRACEPARENT, is_hop_by_hop};
 
 /// The target, as `TargetAddress` shows it.
 pub(crate) const TARGET: HeaderName = HeaderName::from_static("tradewind-target");

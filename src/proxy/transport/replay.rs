@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::header::HeaderMap;
 use http_body::{Body, Frame};
 
-use crate::proxy::transport::buffers::Held;
+use crate::transport::buffers::Held;
 
 /// The beginning of a body, or the whole body.
 #[derive(Clone)]

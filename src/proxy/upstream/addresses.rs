@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::proxy::transport::node_identity::OwnCertificate;
-use crate::proxy::upstream::happy_eyeballs;
-use crate::proxy::upstream::known_addresses::KnownAddress;
+use crate::transport::node_identity::OwnCertificate;
+use crate::upstream::happy_eyeballs;
+use crate::upstream::known_addresses::KnownAddress;
 
 /// The addresses of one host name.
 pub(crate) struct Addresses {

@@ -10,9 +10,9 @@ use std::time::Instant;
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 
-use crate::proxy::transport::headers;
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::proxy::upstream::http1::connection::Connection;
+use crate::transport::headers;
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::http1::connection::Connection;
 
 /// The connections that belong to one client's connection and carry no exchange now.
 #[derive(Default)]

@@ -13,25 +13,25 @@ use std::time::{Duration, Instant};
 use rustix::io::Errno;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
+use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_platform::net::tcp;
+use tradewind_platform::telemetry::clock::Clock;
 
-use crate::model::rule::{Scheme, TargetAddress};
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::node_identity::OwnCertificate;
-use crate::proxy::transport::tcp;
-use crate::proxy::upstream::addresses::Remote;
-use crate::proxy::upstream::distance::Delayed;
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::proxy::upstream::happy_eyeballs;
-use crate::proxy::upstream::http1::connection::Connection;
-use crate::proxy::upstream::http2::connection::Multiplexed;
-use crate::proxy::upstream::relays::Relaying;
-use crate::proxy::upstream::resolve::Resolver;
-use crate::proxy::upstream::stream::Stream;
-use crate::proxy::upstream::tls::{ClosingTls, TargetTls};
-use crate::telemetry::clock::Clock;
+use crate::transport::failure::Failure;
+use crate::transport::node_identity::OwnCertificate;
+use crate::upstream::addresses::Remote;
+use crate::upstream::distance::Delayed;
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::happy_eyeballs;
+use crate::upstream::http1::connection::Connection;
+use crate::upstream::http2::connection::Multiplexed;
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::Resolver;
+use crate::upstream::stream::Stream;
+use crate::upstream::tls::{ClosingTls, TargetTls};
 
 /// The simulated one-way distance to a target, for demonstrations.
-pub(crate) type Distance = Arc<dyn Fn(&TargetAddress) -> Duration + Send + Sync>;
+pub type Distance = Arc<dyn Fn(&TargetAddress) -> Duration + Send + Sync>;
 
 /// Opens connections.
 pub(crate) struct Dialer {

@@ -14,10 +14,10 @@ use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use crate::proxy::upstream::stream::Stream;
+use crate::upstream::stream::Stream;
 
 /// A connection with a simulated distance.
-pub(crate) struct Delayed<T> {
+pub struct Delayed<T> {
     inner: T,
     delay: Duration,
     incoming: Line,
@@ -37,7 +37,7 @@ struct Line {
 
 impl<T> Delayed<T> {
     /// `delay` is one way: a round trip takes twice as long.
-    pub(crate) fn new(inner: T, delay: Duration) -> Delayed<T> {
+    pub fn new(inner: T, delay: Duration) -> Delayed<T> {
         Delayed {
             inner,
             delay,

@@ -3,23 +3,25 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
-use crate::model::rule::{Scheme, TargetAddress};
-use crate::proxy::upstream::idle_limit::IdleLimit;
-use crate::proxy::upstream::known_addresses::KnownAddresses;
-use crate::proxy::upstream::relay_outcome::RelayOutcome;
-use crate::proxy::upstream::round_trips::RoundTrips;
-use crate::proxy::upstream::seen_certificates::SeenCertificates;
+use tradewind_model::rule::{Scheme, TargetAddress};
+
+use crate::upstream::idle_limit::IdleLimit;
+use crate::upstream::known_addresses::KnownAddresses;
+use crate::upstream::relay_outcome::RelayOutcome;
+use crate::upstream::round_trips::RoundTrips;
+use crate::upstream::seen_certificates::SeenCertificates;
 
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
 #[derive(Clone, Debug)]
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     /// The hash of the other fields, computed once instead of twice per request. Endpoints come
     /// from rules, so that clients cannot cause collisions.
     hash: u64,
-    pub(crate) address: Arc<TargetAddress>,
+    pub address: Arc<TargetAddress>,
     /// The TLS server name, if it differs from the address's host.
     pub(crate) server_name: Option<Arc<str>>,
     /// Whether TLS offers only HTTP/1.1.
@@ -27,18 +29,18 @@ pub(crate) struct Endpoint {
     /// Whether it is a node that passes requests on to targets of its region.
     pub(crate) is_relay: bool,
     /// No part of the identity.
-    pub(crate) learned: Arc<Learned>,
+    pub learned: Arc<Learned>,
 }
 
 /// What was learned of a target from its connections; shared by all traffic threads.
 #[derive(Debug, Default)]
-pub(crate) struct Learned {
+pub struct Learned {
     pub(crate) addresses: KnownAddresses,
     pub(crate) idle_limit: IdleLimit,
     /// The hash of the id of the rule to which the target's idle connections are attributed: the
     /// last one that was activated with it.
     pub(crate) rule: AtomicU64,
-    pub(crate) relay_outcome: RelayOutcome,
+    pub relay_outcome: RelayOutcome,
     pub(crate) behind_relay: BehindRelay,
     /// Present if the endpoint is a parent of the cache.
     pub(super) certificates: Option<Arc<SeenCertificates>>,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 /// The order in which connection number `turn` tries the addresses. The resolver returns the
 /// preferred address family first (RFC 6724). Within a family connections are distributed
 /// round-robin; the families alternate, so that one without connectivity costs one attempt.
-pub(crate) fn order(addresses: &[IpAddr], turn: usize) -> Vec<IpAddr> {
+pub fn order(addresses: &[IpAddr], turn: usize) -> Vec<IpAddr> {
     let [first, _, ..] = addresses else { return addresses.to_vec() };
     let (mut preferred, mut other): (Vec<IpAddr>, Vec<IpAddr>) =
         addresses.iter().partition(|ip| ip.is_ipv4() == first.is_ipv4());
@@ -38,7 +38,7 @@ pub(crate) fn order(addresses: &[IpAddr], turn: usize) -> Vec<IpAddr> {
 /// Returns the first successful connection, else the error of the last attempt, if there was any.
 /// `addresses` keeps those that have not failed, in their order, for a caller that cannot use the
 /// connection. `more` resolves further addresses; it is set to `None` once it has been awaited.
-pub(crate) async fn first<T, E, F, M>(
+pub async fn first<T, E, F, M>(
     addresses: &mut Vec<SocketAddr>,
     more: &mut Option<Pin<Box<M>>>,
     connect: impl Fn(SocketAddr) -> F,
@@ -104,7 +104,7 @@ mod tests {
     use std::future::Ready;
 
     use super::*;
-    use crate::proxy::transport::failure::Failure;
+    use crate::transport::failure::Failure;
 
     #[test]
     fn connections_are_spread_over_the_addresses_of_a_family() {

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::telemetry::request_metrics::Tally;
+use tradewind_platform::telemetry::request_metrics::Tally;
 
 /// The most connections that are closed in addition to those over the limit, so that the next ones
 /// need no search. Closing them delays the requests of the thread by less than a millisecond.
@@ -18,7 +18,7 @@ const MAX_BATCH: usize = 32;
 
 /// The most idle connections of one thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MaxIdle {
+pub enum MaxIdle {
     /// So many, whatever the load is.
     Fixed(usize),
     /// So many more than the thread has had concurrent exchanges lately. The connections of a busy

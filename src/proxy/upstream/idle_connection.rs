@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::proxy::upstream::http1::connection::Connection;
-use crate::proxy::upstream::idle_budget::IdleGuard;
-use crate::proxy::upstream::idle_limit::IdleLimit;
+use crate::upstream::http1::connection::Connection;
+use crate::upstream::idle_budget::IdleGuard;
+use crate::upstream::idle_limit::IdleLimit;
 
 /// How long a connection may be idle: less than the keep-alive timeout of common servers.
 pub(super) const IDLE_AGE: Duration = Duration::from_secs(55);

@@ -4,7 +4,8 @@
 //! again therefore uses only connections that have been idle for less time than others have survived.
 //! What survives shows while connections are kept, so that a restart of the target is forgotten soon.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 /// What is known of one target; shared by all traffic threads.

@@ -6,15 +6,15 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-
-use crate::model::latency::AddressLatency;
-use crate::model::moment::Moment;
-use crate::routing::cell::{Standing, TargetCell};
-use crate::routing::selector::Selector;
+use tradewind_model::latency::AddressLatency;
+use tradewind_model::moment::Moment;
+use tradewind_routing::cell::{Standing, TargetCell};
+use tradewind_routing::selector::Selector;
 
 /// The addresses of one target.
 #[derive(Debug, Default)]
@@ -196,9 +196,10 @@ const KEPT: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::rule::Outlier;
+    use tradewind_routing::outcome::Outcome;
+
     use super::*;
-    use crate::model::rule::Outlier;
-    use crate::routing::outcome::Outcome;
 
     fn at(last: u8) -> SocketAddr {
         SocketAddr::from(([192, 0, 2, last], 80))

@@ -5,31 +5,32 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_routing::{hash, parents};
 
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::proxy::upstream::relays::Relay;
-use crate::proxy::upstream::seen_certificates::SeenCertificates;
-use crate::routing::{hash, parents};
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::relays::Relay;
+use crate::upstream::seen_certificates::SeenCertificates;
 
 /// The parents that this node knows, by region.
 #[derive(Default)]
-pub(crate) struct Parents(BTreeMap<String, Vec<Arc<Parent>>>);
+pub struct Parents(BTreeMap<String, Vec<Arc<Parent>>>);
 
 /// One parent. Behind a load balancer, several nodes answer at its address.
-pub(crate) struct Parent {
-    pub(crate) node: NodeId,
-    pub(crate) region: String,
+pub struct Parent {
+    pub node: NodeId,
+    pub region: String,
     /// Its address and state.
-    pub(crate) relay: Arc<Relay>,
+    pub relay: Arc<Relay>,
     /// The nodes that have answered at its address.
-    pub(crate) certificates: Arc<SeenCertificates>,
+    pub certificates: Arc<SeenCertificates>,
     /// The hash of its name.
     identity: u64,
     /// When it last answered a probe or a request, in nanoseconds of the clock.
@@ -45,7 +46,7 @@ pub(crate) struct Parent {
 }
 
 impl Parents {
-    pub(crate) fn new(all: impl IntoIterator<Item = Arc<Parent>>) -> Parents {
+    pub fn new(all: impl IntoIterator<Item = Arc<Parent>>) -> Parents {
         let mut parents = Parents::default();
         for parent in all {
             parents.0.entry(parent.region.clone()).or_default().push(parent);
@@ -80,12 +81,7 @@ impl Parents {
 
 impl Parent {
     /// A parent whose prober waits for `wake`.
-    pub(crate) fn new(
-        node: NodeId,
-        region: String,
-        address: SocketAddr,
-        wake: Arc<Notify>,
-    ) -> Parent {
+    pub fn new(node: NodeId, region: String, address: SocketAddr, wake: Arc<Notify>) -> Parent {
         let certificates = Arc::<SeenCertificates>::default();
         let endpoint = Endpoint::of_parent(address, &region, certificates.clone());
         Parent {
@@ -108,17 +104,17 @@ impl Parent {
     }
 
     /// No request that begins from now on uses it, even with a table that was loaded earlier.
-    pub(crate) fn retire(&self) {
+    pub fn retire(&self) {
         self.is_retired.store(true, SeqCst);
     }
 
     /// It has answered a probe or a request.
-    pub(crate) fn note_answer(&self, now: Moment) {
+    pub fn note_answer(&self, now: Moment) {
         self.answered.fetch_max(now.as_nanos(), Relaxed);
     }
 
     /// Whether it has answered a probe or a request after this moment.
-    pub(crate) fn has_answered_since(&self, moment: Moment) -> bool {
+    pub fn has_answered_since(&self, moment: Moment) -> bool {
         self.answered.load(Relaxed) > moment.as_nanos()
     }
 
@@ -130,7 +126,7 @@ impl Parent {
     }
 
     /// Whether a request has asked for a probe since the last call.
-    pub(crate) fn take_suspected(&self) -> bool {
+    pub fn take_suspected(&self) -> bool {
         self.is_suspected.swap(false, Relaxed)
     }
 

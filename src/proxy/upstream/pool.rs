@@ -25,25 +25,25 @@ use http::{Request, Response};
 use http_body::{Frame, SizeHint};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
+use tradewind_model::rule::Scheme;
 
-use crate::model::rule::Scheme;
-use crate::proxy::transport::body::{BodyTimeouts, RequestBody};
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::upstream::addresses::Remote;
-use crate::proxy::upstream::connection_auth::BoundConnections;
-use crate::proxy::upstream::dial::{Dialer, Opened};
-use crate::proxy::upstream::endpoint::ByEndpoint;
-pub(crate) use crate::proxy::upstream::endpoint::Endpoint;
-use crate::proxy::upstream::http1::connection::Connection;
-use crate::proxy::upstream::http1::request::BodyFraming;
-use crate::proxy::upstream::http1::upload::Upload;
-use crate::proxy::upstream::http2::connection::{Exchange, Multiplexed};
-use crate::proxy::upstream::idle_budget::IdleBudget;
-use crate::proxy::upstream::idle_connection::IdleConnection;
-use crate::proxy::upstream::known_addresses::KnownAddress;
-use crate::proxy::upstream::stream::Stream;
+use crate::transport::body::{BodyTimeouts, RequestBody};
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::failure::Failure;
+use crate::transport::header_presence::HeaderPresence;
+use crate::upstream::addresses::Remote;
+use crate::upstream::connection_auth::BoundConnections;
+use crate::upstream::dial::{Dialer, Opened};
+use crate::upstream::endpoint::ByEndpoint;
+pub(crate) use crate::upstream::endpoint::Endpoint;
+use crate::upstream::http1::connection::Connection;
+use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::http1::upload::Upload;
+use crate::upstream::http2::connection::{Exchange, Multiplexed};
+use crate::upstream::idle_budget::IdleBudget;
+use crate::upstream::idle_connection::IdleConnection;
+use crate::upstream::known_addresses::KnownAddress;
+use crate::upstream::stream::Stream;
 
 /// The connections of a traffic thread to its targets.
 pub(crate) struct Pool {

@@ -3,14 +3,15 @@
 //! Load balancing avoids a target that no relay leads to like one that fails. Reports need the
 //! difference, so that they do not blame the target for its relays.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 /// How the last attempt at a target ended for its relays; shared by all traffic threads.
 #[derive(Debug, Default)]
-pub(crate) struct RelayOutcome {
+pub struct RelayOutcome {
     has_failed: AtomicBool,
     /// Until when a refusal is reported, in nanoseconds of the clock.
     refused_until: AtomicU64,
@@ -38,12 +39,12 @@ impl RelayOutcome {
     }
 
     /// Whether the last attempt says nothing about the target, because it ended at the relays.
-    pub(crate) fn has_failed(&self) -> bool {
+    pub fn has_failed(&self) -> bool {
         self.has_failed.load(Relaxed)
     }
 
     /// Whether the last attempt was refused, and is recent.
-    pub(crate) fn is_refused(&self, now: Moment) -> bool {
+    pub fn is_refused(&self, now: Moment) -> bool {
         self.has_failed() && now.as_nanos() < self.refused_until.load(Relaxed)
     }
 }

@@ -13,20 +13,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
+use tradewind_model::ids::NodeId;
+use tradewind_model::relay::ProbeAnswer;
 
-use crate::engine::relays::directory::ProbeAnswer;
-use crate::model::ids::NodeId;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::node_identity::{
-    NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PROBE_ALPN,
-};
-use crate::proxy::upstream::relays::Relaying;
+use crate::transport::failure::Failure;
+use crate::transport::node_identity::{NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PROBE_ALPN};
+use crate::upstream::relays::Relaying;
 
 /// The answer to a probe with the connection for the next one, or why there is no answer.
-pub(crate) type ProbeResult = Result<(ProbeAnswer, ProbeConnection), Failure>;
+pub type ProbeResult = Result<(ProbeAnswer, ProbeConnection), Failure>;
 
 /// A connection that carries only probes.
-pub(crate) struct ProbeConnection {
+pub struct ProbeConnection {
     relay: NodePeer,
     protocol: Protocol,
 }
@@ -42,7 +40,7 @@ enum Protocol {
 }
 
 /// Probes a relay over the connection of an earlier probe, or over a new one.
-pub(crate) async fn probe(
+pub async fn probe(
     relaying: &Relaying,
     region: &str,
     address: SocketAddr,

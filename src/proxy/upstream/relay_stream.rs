@@ -11,8 +11,8 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::proxy::transport::node_identity::NodePeer;
-use crate::proxy::upstream::stream::Stream;
+use crate::transport::node_identity::NodePeer;
+use crate::upstream::stream::Stream;
 
 /// A connection to a relay.
 pub(super) struct RelayStream<T> {

@@ -8,55 +8,56 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8};
 
 use arc_swap::ArcSwap;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tradewind_model::relay::RelayState;
+use tradewind_model::rule::TargetAddress;
 
-use crate::engine::relays::health::RelayState;
-use crate::model::rule::TargetAddress;
-use crate::proxy::applied_purges::PurgeProgress;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::node_identity::{
+use crate::applied_purges::PurgeProgress;
+use crate::transport::failure::Failure;
+use crate::transport::node_identity::{
     NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
 };
-use crate::proxy::upstream::endpoint::Endpoint;
-use crate::proxy::upstream::parents::Parents;
-use crate::proxy::upstream::relay_stream::RelayStream;
-use crate::proxy::upstream::stream::Stream;
-use crate::proxy::upstream::tls::ClosingTls;
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::parents::Parents;
+use crate::upstream::relay_stream::RelayStream;
+use crate::upstream::stream::Stream;
+use crate::upstream::tls::ClosingTls;
 
 /// What traffic threads need to relay requests.
 #[derive(Clone, Default)]
-pub(crate) struct Relaying {
+pub struct Relaying {
     /// Of this node.
-    pub(crate) region: Arc<str>,
-    pub(crate) relays: Arc<ArcSwap<Relays>>,
+    pub region: Arc<str>,
+    pub relays: Arc<ArcSwap<Relays>>,
     /// The relays that answer the misses of the cache.
-    pub(crate) parents: Arc<ArcSwap<Parents>>,
+    pub parents: Arc<ArcSwap<Parents>>,
     /// The purges that this node has applied, which it compares with those of parents and children.
-    pub(crate) purges: PurgeProgress,
+    pub purges: PurgeProgress,
     /// None: the node has no certificate, and neither sends requests to relays nor is one.
-    pub(crate) identity: Option<Arc<dyn NodeIdentity>>,
+    pub identity: Option<Arc<dyn NodeIdentity>>,
     /// Where other nodes send requests.
-    pub(crate) listen: Vec<SocketAddr>,
+    pub listen: Vec<SocketAddr>,
     /// Whether this node is taken out of service, which it says in its answers to probes.
-    pub(crate) is_draining: Arc<AtomicBool>,
+    pub is_draining: Arc<AtomicBool>,
 }
 
 /// The relays that this node knows, by region.
 #[derive(Default)]
-pub(crate) struct Relays(BTreeMap<Arc<str>, Vec<Arc<Relay>>>);
+pub struct Relays(BTreeMap<Arc<str>, Vec<Arc<Relay>>>);
 
 /// One relay.
-pub(crate) struct Relay {
+pub struct Relay {
     /// The name of the node; its address where that is not known.
-    pub(crate) node: Box<str>,
-    pub(crate) endpoint: Endpoint,
-    pub(crate) address: SocketAddr,
+    pub node: Box<str>,
+    pub endpoint: Endpoint,
+    pub address: SocketAddr,
     /// A random number, from which each thread derives its own order of relays.
     seed: u64,
     /// The discriminant of a `RelayState`.
@@ -125,7 +126,7 @@ impl Relaying {
 
 impl Relays {
     /// These relays, each with its region and name. What is known of them is kept from `before`.
-    pub(crate) fn new(
+    pub fn new(
         nodes: impl IntoIterator<Item = (String, String, SocketAddr)>,
         before: &Relays,
     ) -> Relays {
@@ -146,17 +147,17 @@ impl Relays {
     }
 
     /// The relays of a region.
-    pub(crate) fn of_region(&self, region: &str) -> &[Arc<Relay>] {
+    pub fn of_region(&self, region: &str) -> &[Arc<Relay>] {
         self.0.get(region).map_or(&[], Vec::as_slice)
     }
 
     /// How many there are in a region.
-    pub(crate) fn count(&self, region: &str) -> usize {
+    pub fn count(&self, region: &str) -> usize {
         self.of_region(region).len()
     }
 
     /// All relays, each with its region.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Arc<Relay>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<Relay>)> {
         self.0.iter().flat_map(|(region, all)| all.iter().map(move |relay| (&**region, relay)))
     }
 
@@ -188,7 +189,7 @@ impl Relay {
     }
 
     /// False from a failed request or probe until a probe succeeds.
-    pub(crate) fn is_reachable(&self) -> bool {
+    pub fn is_reachable(&self) -> bool {
         self.state() != RelayState::Unreachable
     }
 
@@ -198,7 +199,7 @@ impl Relay {
     }
 
     /// Whether it is reachable, but taken out of service.
-    pub(crate) fn is_draining(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         self.state() == RelayState::Draining
     }
 
@@ -218,17 +219,17 @@ impl Relay {
     }
 
     /// Whether it got a request since the last call.
-    pub(crate) fn take_requested(&self) -> bool {
+    pub fn take_requested(&self) -> bool {
         self.requested.swap(false, Relaxed)
     }
 
     /// Whether a request failed since the last call. The caller has to set the state then.
-    pub(crate) fn take_failed(&self) -> bool {
+    pub fn take_failed(&self) -> bool {
         self.failed.swap(false, Relaxed)
     }
 
     /// Sets the state, and returns the one that was set before.
-    pub(crate) fn replace_state(&self, state: RelayState) -> RelayState {
+    pub fn replace_state(&self, state: RelayState) -> RelayState {
         state_of(self.state.swap(state as u8, Relaxed))
     }
 

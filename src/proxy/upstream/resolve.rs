@@ -17,30 +17,31 @@ use arc_swap::ArcSwap;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
+use tradewind_model::network::Network;
+use tradewind_model::rule::TargetAddress;
+use tradewind_platform::dns;
+use tradewind_platform::http_client::dialer::AddressFilter;
+use tradewind_rules::wire::schema::target_url::never_a_target;
 
-use crate::dns;
-use crate::model::network::Network;
-use crate::model::rule::TargetAddress;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::upstream::addresses::{Addresses, Remote};
-use crate::wire::rules::schema::target_url::never_a_target;
+use crate::transport::failure::Failure;
+use crate::upstream::addresses::{Addresses, Remote};
 
 /// The addresses to which a node may connect.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AddressPolicy {
+pub struct AddressPolicy {
     /// Loopback networks with targets.
-    pub(crate) loopback: Vec<Network>,
+    pub loopback: Vec<Network>,
     /// Single targets on the loopback, outside those networks.
-    pub(crate) local_targets: LocalTargets,
+    pub local_targets: LocalTargets,
     /// The node's control ports, which are never targets.
-    pub(crate) own: Vec<SocketAddr>,
+    pub own: Vec<SocketAddr>,
     /// Control ports of the fleet that this node knows: orchestrators, seeds and neighbours. They
     /// are never targets. IPv4-mapped addresses are stored as IPv4.
-    pub(crate) fleet: Arc<ArcSwap<BTreeSet<SocketAddr>>>,
+    pub fleet: Arc<ArcSwap<BTreeSet<SocketAddr>>>,
 }
 
 /// Addresses on the loopback that the operator has named as targets.
-pub(crate) type LocalTargets = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
+pub type LocalTargets = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
 
 /// The host names of a traffic thread, cached for a short time. There is at most one query per name
 /// at a time.
@@ -90,7 +91,7 @@ impl Name {
 
 impl AddressPolicy {
     /// Whether this address may be connected to.
-    pub(crate) fn allows(&self, address: SocketAddr) -> bool {
+    pub fn allows(&self, address: SocketAddr) -> bool {
         // An IPv4-mapped IPv6 address leads to the same socket as the IPv4 address.
         let ip = address.ip().to_canonical();
         never_a_target(ip).is_none()
@@ -104,7 +105,7 @@ impl AddressPolicy {
     }
 
     /// Whether the operator has allowed targets at this address on the loopback.
-    pub(crate) fn allows_loopback(&self, address: SocketAddr) -> bool {
+    pub fn allows_loopback(&self, address: SocketAddr) -> bool {
         self.loopback.iter().any(|network| network.contains(address.ip()))
             || self.local_targets.load().contains(&address)
     }
@@ -117,6 +118,13 @@ impl AddressPolicy {
             && stream
                 .local_addr()
                 .is_ok_and(|here| stream.peer_addr().is_ok_and(|there| there.ip() == here.ip()))
+    }
+}
+
+/// Keys are fetched only from addresses that a target may have, also after a redirect.
+impl AddressFilter for AddressPolicy {
+    fn allows(&self, address: SocketAddr) -> bool {
+        AddressPolicy::allows(self, address)
     }
 }
 
@@ -334,8 +342,9 @@ const SLOW: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::rule::Scheme;
+
     use super::*;
-    use crate::model::rule::Scheme;
 
     fn target(host: &str, port: u16) -> TargetAddress {
         TargetAddress { scheme: Scheme::Http, host: host.to_string(), port, via: None }

@@ -3,8 +3,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::model::moment::Moment;
-use crate::routing::parents::Distances;
+use tradewind_model::moment::Moment;
+use tradewind_routing::parents::Distances;
 
 /// The round trips to one endpoint; shared by all traffic threads.
 #[derive(Debug, Default)]

@@ -7,14 +7,14 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::proxy::transport::node_identity::NodePeer;
+use crate::transport::node_identity::NodePeer;
 
 /// Nodes that are remembered for one address. Behind a load balancer, their names change over time.
 const MAX_NODES: usize = 256;
 
 /// The oldest certificate of each node. A revocation of a later one also applies to it.
 #[derive(Default)]
-pub(crate) struct SeenCertificates(Mutex<Vec<Arc<NodePeer>>>);
+pub struct SeenCertificates(Mutex<Vec<Arc<NodePeer>>>);
 
 impl SeenCertificates {
     /// A connection to this node was opened.
@@ -26,12 +26,12 @@ impl SeenCertificates {
     }
 
     /// Whether no connection was opened.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }
 
     /// False if one of the nodes was revoked, or if there were too many to know.
-    pub(crate) fn are_valid(&self) -> bool {
+    pub fn are_valid(&self) -> bool {
         let seen = self.lock();
         seen.len() <= MAX_NODES && seen.iter().all(|node| (node.counts)())
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use http::header::{AGE, DATE, EXPIRES};
 use http::{HeaderMap, StatusCode};
+use tradewind_model::moment::{Moment, WallTime};
 
 use super::directives::Directives;
 use super::fields::{date, members, seconds};
-use crate::model::moment::{Moment, WallTime};
 
 /// How long a stale response hides failures if neither it nor its rule states a time.
 pub const DEFAULT_STALE_IF_ERROR: Duration = Duration::from_secs(3_600);

@@ -1,6 +1,6 @@
 //! What a purge compares of a stored response, besides its tags: its rule and its URL.
 
-use crate::model::ids::RuleId;
+use tradewind_model::ids::RuleId;
 
 /// The URL that a client has requested, without scheme and port, and the rule that has taken it.
 #[derive(Clone, Debug, PartialEq, Eq)]

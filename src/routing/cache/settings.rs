@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::rule::{FilterSettings, same};
+use tradewind_model::rule::{FilterSettings, same};
 
 /// What a `cache` filter says. The default is that of `cache: {}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

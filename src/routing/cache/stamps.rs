@@ -10,14 +10,15 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::{Purge, PurgeScope};
+use tradewind_model::rule::HostPattern;
+use tradewind_model::writer::may_write;
+
 use super::resource::Resource;
 use super::spelling;
 use super::tags::Tags;
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::model::purge::{Purge, PurgeScope};
-use crate::model::rule::HostPattern;
-use crate::model::writer::may_write;
 
 /// An estimate of the memory of a row besides its texts, in bytes.
 const ROW_OVERHEAD: usize = 256;

@@ -9,8 +9,7 @@ use http::header::{
     PROXY_AUTHORIZATION,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
-
-use crate::model::moment::WallTime;
+use tradewind_model::moment::WallTime;
 
 /// The fields that belong to one request or to one hop.
 const UNSTORED_FIELDS: [HeaderName; 4] = [

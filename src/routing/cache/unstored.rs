@@ -1,6 +1,6 @@
 //! The reasons why a response is not stored, as `Cache-Status`, metrics and `explain` name them.
 
-use crate::model::words::words;
+use tradewind_model::words;
 
 words! {
     /// Why a response is not stored.

@@ -5,11 +5,13 @@
 //! each rule's requests are also tested by themselves. A target with one rule needs none of this.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tradewind_model::moment::Moment;
 
 use super::recent::Recent;
 use super::shared::SharedMoment;
-use crate::model::moment::Moment;
 
 /// Rules with traffic that are told apart at one target. Further ones only have the target's test.
 const MAX_RULES: usize = 16;
@@ -18,7 +20,7 @@ const IDLE_MS: f64 = 60_000.0;
 
 /// Tells rules apart while they exist. Only equality means something; the default is no rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::routing) struct RuleKey(pub(in crate::routing) usize);
+pub(crate) struct RuleKey(pub(crate) usize);
 
 /// The rules of one target.
 #[derive(Debug, Default)]

@@ -4,27 +4,27 @@ use super::snapshot::{Cost, ERROR_MS};
 
 /// The estimate of one target for one rule at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::routing) struct Estimate {
-    pub(in crate::routing) net: f64,
+pub(crate) struct Estimate {
+    pub(crate) net: f64,
     /// The rule's median service time.
-    pub(in crate::routing) usual: f64,
-    pub(in crate::routing) price: f64,
+    pub(crate) usual: f64,
+    pub(crate) price: f64,
     /// The price by weaker evidence, and at most 1.
-    pub(in crate::routing) hoped_price: f64,
-    pub(in crate::routing) stall: f64,
+    pub(crate) hoped_price: f64,
+    pub(crate) stall: f64,
     /// The service time beside the requests in progress, relative to the target's usual one.
-    pub(in crate::routing) load: f64,
+    pub(crate) load: f64,
     /// None where requests were not seen to queue.
-    pub(in crate::routing) queue: Option<Queue>,
+    pub(crate) queue: Option<Queue>,
     /// The share of failures that still counts.
-    pub(in crate::routing) errors: f64,
+    pub(crate) errors: f64,
     /// Requests in progress, without those that the target seems to have lost.
-    pub(in crate::routing) in_flight: u32,
+    pub(crate) in_flight: u32,
 }
 
 /// How requests queue at a target.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::routing) struct Queue {
+pub(crate) struct Queue {
     /// The service time is proportional to the concurrency to this power.
     pub(super) growth: f64,
     /// So many requests in progress are no queue.
@@ -35,7 +35,7 @@ pub(in crate::routing) struct Queue {
 
 impl Estimate {
     /// A target without evidence for or against it.
-    pub(in crate::routing) const USUAL: Estimate = Estimate {
+    pub(crate) const USUAL: Estimate = Estimate {
         net: 0.0,
         usual: 0.0,
         price: 1.0,
@@ -48,7 +48,7 @@ impl Estimate {
     };
 
     /// What it costs to send one more request there.
-    pub(in crate::routing) fn cost(&self) -> Cost {
+    pub(crate) fn cost(&self) -> Cost {
         let slowdown = if self.is_stalled() { self.price.max(self.stall) } else { self.price };
         let svc = self.usual * slowdown * self.load;
         let q = f64::from(self.in_flight) * svc / (svc + self.net).max(f64::MIN_POSITIVE);
@@ -59,16 +59,16 @@ impl Estimate {
     }
 
     /// The cost if the target has recovered, or is as fast as its few samples suggest.
-    pub(in crate::routing) fn hoped_cost(&self) -> f64 {
+    pub(crate) fn hoped_cost(&self) -> f64 {
         self.net + self.usual * self.hoped_price * self.load.max(1.0)
     }
 
     /// The cost if the target is much faster than the rule's others, which nothing suggests.
-    pub(in crate::routing) fn least_cost(&self) -> f64 {
+    pub(crate) fn least_cost(&self) -> f64 {
         self.net + self.usual * LEAST_PRICE
     }
 
-    pub(in crate::routing) fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         self.stall > 1.0
     }
 }

@@ -4,15 +4,17 @@
 //! since a response includes the service time. Before the first connection, responses stand in for
 //! connections, and before those a peer's report or the rule's hint.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use tradewind_model::moment::Moment;
+
 use super::shared::{Float, SharedMoment, millis};
-use crate::model::moment::Moment;
 
 /// The round trip to one target, in milliseconds.
 #[derive(Debug)]
-pub(in crate::routing) struct Distance {
+pub(crate) struct Distance {
     /// The minima of the current window and of the one before it; infinite without a value.
     minima: [Float; 2],
     window_begun: SharedMoment,
@@ -25,7 +27,7 @@ pub(in crate::routing) struct Distance {
 }
 
 impl Distance {
-    pub(in crate::routing) fn new(hint: Option<Duration>) -> Distance {
+    pub(crate) fn new(hint: Option<Duration>) -> Distance {
         Distance {
             minima: [Float::new(f64::INFINITY), Float::new(f64::INFINITY)],
             window_begun: SharedMoment::default(),
@@ -37,25 +39,25 @@ impl Distance {
     }
 
     /// The measured or reported round trip, else the hint, else 0.
-    pub(in crate::routing) fn ms(&self) -> f64 {
+    pub(crate) fn ms(&self) -> f64 {
         self.measured().or_else(|| self.hinted()).unwrap_or(0.0)
     }
 
-    pub(in crate::routing) fn measured(&self) -> Option<f64> {
+    pub(crate) fn measured(&self) -> Option<f64> {
         let least = self.minima[0].load().min(self.minima[1].load());
         least.is_finite().then_some(least)
     }
 
-    pub(in crate::routing) fn hinted(&self) -> Option<f64> {
+    pub(crate) fn hinted(&self) -> Option<f64> {
         Some(self.hint.load()).filter(|hint| !hint.is_nan())
     }
 
-    pub(in crate::routing) fn set_hint(&self, hint: Duration) {
+    pub(crate) fn set_hint(&self, hint: Duration) {
         self.hint.store(millis(hint));
     }
 
     /// A connection took this long to open.
-    pub(in crate::routing) fn connected(&self, ms: f64, now: Moment) {
+    pub(crate) fn connected(&self, ms: f64, now: Moment) {
         self.is_from_connection.store(true, Relaxed);
         self.checked.store(now);
         self.rotate(now);
@@ -63,7 +65,7 @@ impl Distance {
     }
 
     /// A response took this long.
-    pub(in crate::routing) fn responded(&self, ms: f64, now: Moment) {
+    pub(crate) fn responded(&self, ms: f64, now: Moment) {
         if !self.is_from_connection.load(Relaxed) {
             self.rotate(now);
         }
@@ -71,7 +73,7 @@ impl Distance {
     }
 
     /// Uses what peers report, unless a connection has measured the distance.
-    pub(in crate::routing) fn import(&self, ms: f64, now: Moment) {
+    pub(crate) fn import(&self, ms: f64, now: Moment) {
         if !self.is_from_connection.load(Relaxed) {
             self.minima[0].store(ms);
             self.minima[1].store(f64::INFINITY);
@@ -81,13 +83,13 @@ impl Distance {
     }
 
     /// Whether the distance may have changed unnoticed.
-    pub(in crate::routing) fn is_old(&self, now: Moment) -> bool {
+    pub(crate) fn is_old(&self, now: Moment) -> bool {
         self.window_begun.age_ms(now) >= MAX_AGE_MS
     }
 
     /// Whether the caller shall open a connection to measure the distance. After `true` the answer
     /// is `false` for a while, whether or not the connection succeeds.
-    pub(in crate::routing) fn claim_measurement(&self, now: Moment) -> bool {
+    pub(crate) fn claim_measurement(&self, now: Moment) -> bool {
         let has_succeeded = self.is_from_connection.load(Relaxed);
         let interval = if has_succeeded { MAX_AGE_MS } else { RETRY_INTERVAL_MS };
         let is_due = self.checked.age_ms(now) >= interval;

@@ -3,25 +3,27 @@
 //! A histogram of logarithms that forgets old samples. Requests do not read it, but the few
 //! quantiles of a [`Profile`], which is computed anew after every few samples.
 
-use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64};
+
+use tradewind_model::moment::Moment;
 
 use super::by_rule::RuleKey;
 use super::shared::{Float, SharedMoment};
-use crate::model::moment::Moment;
 
 /// The shares of a rule's requests that take longer than each limit of its [`Profile`], at most.
 pub(super) const TAILS: [f64; 4] = [0.5, 0.3, 0.15, 0.05];
 
 /// What a rule's requests usually take at a target, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(in crate::routing) struct Profile {
+pub(crate) struct Profile {
     /// The median; 0 while nothing is known.
     median: f32,
     /// A response within this time shows that its target works well.
     quick: f32,
     limits: Limits,
     /// The rule, where that is known.
-    pub(in crate::routing) rule: RuleKey,
+    pub(crate) rule: RuleKey,
 }
 
 /// A time for each of `TAILS`, as the upper halves of four `f32`.
@@ -30,7 +32,7 @@ pub(super) struct Limits(pub(super) u64);
 
 /// A profile that threads share.
 #[derive(Debug, Default)]
-pub(in crate::routing) struct SharedProfile {
+pub(crate) struct SharedProfile {
     median: Float,
     quick: Float,
     limits: AtomicU64,
@@ -38,14 +40,14 @@ pub(in crate::routing) struct SharedProfile {
 
 /// Mean and variance of the logarithms of a rule's service times.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::routing) struct Moments {
-    pub(in crate::routing) mean: f64,
-    pub(in crate::routing) variance: f64,
+pub(crate) struct Moments {
+    pub(crate) mean: f64,
+    pub(crate) variance: f64,
 }
 
 /// The service times of one rule.
 #[derive(Debug)]
-pub(in crate::routing) struct Durations {
+pub(crate) struct Durations {
     counts: [AtomicU16; BUCKETS],
     total: AtomicU32,
     halved: SharedMoment,
@@ -57,7 +59,7 @@ pub(in crate::routing) struct Durations {
 
 impl Profile {
     /// For a rule of which only a typical service time is known.
-    pub(in crate::routing) fn guessed(ms: f64) -> Profile {
+    pub(crate) fn guessed(ms: f64) -> Profile {
         Profile::new(ms.max(MIN_SERVICE_MS), 1.0, |_| ms)
     }
 
@@ -77,20 +79,20 @@ impl Profile {
         }
     }
 
-    pub(in crate::routing) fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
         self.median > 0.0
     }
 
-    pub(in crate::routing) fn median(&self) -> f64 {
+    pub(crate) fn median(&self) -> f64 {
         f64::from(self.median)
     }
 
-    pub(in crate::routing) fn is_quick(&self, service_ms: f64) -> bool {
+    pub(crate) fn is_quick(&self, service_ms: f64) -> bool {
         service_ms <= f64::from(self.quick)
     }
 
     /// Few requests take longer than this.
-    pub(in crate::routing) fn longest_usual(&self) -> f64 {
+    pub(crate) fn longest_usual(&self) -> f64 {
         self.limits.get()[TAILS.len() - 1]
     }
 
@@ -112,12 +114,12 @@ impl Limits {
 }
 
 impl SharedProfile {
-    pub(in crate::routing) fn load(&self, rule: RuleKey) -> Profile {
+    pub(crate) fn load(&self, rule: RuleKey) -> Profile {
         let (median, quick) = (self.median.load() as f32, self.quick.load() as f32);
         Profile { median, quick, limits: Limits(self.limits.load(Relaxed)), rule }
     }
 
-    pub(in crate::routing) fn store(&self, profile: Profile) {
+    pub(crate) fn store(&self, profile: Profile) {
         self.limits.store(profile.limits.0, Relaxed);
         self.quick.store(f64::from(profile.quick));
         self.median.store(profile.median());
@@ -139,7 +141,7 @@ impl Default for Durations {
 
 impl Durations {
     /// Adds a service time. Returns the new profile, if it is time for one.
-    pub(in crate::routing) fn add(&self, service_ms: f64, now: Moment) -> Option<Profile> {
+    pub(crate) fn add(&self, service_ms: f64, now: Moment) -> Option<Profile> {
         let place = (service_ms / MIN_SERVICE_MS).ln() / BUCKET_WIDTH;
         self.counts[(place as usize).min(BUCKETS - 1)].fetch_add(1, Relaxed);
         let total = self.total.fetch_add(1, Relaxed) + 1;
@@ -159,7 +161,7 @@ impl Durations {
     }
 
     /// The mean is not a number until the samples include the rule's long requests.
-    pub(in crate::routing) fn moments(&self) -> Moments {
+    pub(crate) fn moments(&self) -> Moments {
         Moments { mean: self.mean.load(), variance: self.variance.load() }
     }
 
@@ -212,7 +214,7 @@ impl Durations {
 }
 
 /// Shorter service times are noise, and count as this.
-pub(in crate::routing) const MIN_SERVICE_MS: f64 = 0.25;
+pub(crate) const MIN_SERVICE_MS: f64 = 0.25;
 /// Four buckets for each doubling.
 const BUCKET_WIDTH: f64 = std::f64::consts::LN_2 / 4.0;
 /// They reach from `MIN_SERVICE_MS` to more than ten minutes.

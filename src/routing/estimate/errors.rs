@@ -1,33 +1,34 @@
 //! The share of a target's requests that fail, which fades while the target gets no requests.
 
+use tradewind_model::moment::Moment;
+
 use super::shared::{Float, SharedMoment};
-use crate::model::moment::Moment;
 
 /// The errors of one target.
 #[derive(Debug, Default)]
-pub(in crate::routing) struct Errors {
+pub(crate) struct Errors {
     share: Float,
     updated: SharedMoment,
 }
 
 impl Errors {
     /// The share as it was last written.
-    pub(in crate::routing) fn share(&self) -> f64 {
+    pub(crate) fn share(&self) -> f64 {
         self.share.load()
     }
 
     /// The part of the share that still counts.
-    pub(in crate::routing) fn decay(&self, now: Moment) -> f64 {
+    pub(crate) fn decay(&self, now: Moment) -> f64 {
         if self.share() == 0.0 { 1.0 } else { (-self.updated.age_ms(now) / HALF_LIFE_MS).exp2() }
     }
 
-    pub(in crate::routing) fn set(&self, share: f64, at: Moment) {
+    pub(crate) fn set(&self, share: f64, at: Moment) {
         self.share.store(if share < NEGLIGIBLE { 0.0 } else { share });
         self.updated.store(at);
     }
 
     /// A request has failed or succeeded. The longer ago the last one was, the more it weighs.
-    pub(in crate::routing) fn add(&self, failed: bool, now: Moment) {
+    pub(crate) fn add(&self, failed: bool, now: Moment) {
         if !failed && self.share() == 0.0 {
             return self.updated.store(now);
         }
@@ -37,7 +38,7 @@ impl Errors {
     }
 
     /// The target has recovered.
-    pub(in crate::routing) fn forgive(&self) {
+    pub(crate) fn forgive(&self) {
         self.share.store(self.share() / FORGIVEN);
     }
 }

@@ -4,7 +4,10 @@
 //! progress when a stalled target was explored count as lost: they are no queue, and once the target
 //! has recovered their results are ignored.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tradewind_model::moment::Moment;
 
 use super::by_rule::{ByRule, OfRule, RuleKey};
 use super::cost::{Estimate, Queue};
@@ -13,11 +16,10 @@ use super::queueing::Queueing;
 use super::recent::{End, ROUND_TRIPS, Recent};
 use super::shared::{SharedMoment, ms_between};
 use super::speed::Speed;
-use crate::model::moment::Moment;
 
 /// The evidence about one target, from all rules.
 #[derive(Debug, Default)]
-pub(in crate::routing) struct Evidence {
+pub(crate) struct Evidence {
     recent: Recent,
     by_rule: ByRule,
     speed: Speed,
@@ -38,20 +40,20 @@ pub(in crate::routing) struct Evidence {
 
 /// A request for which a target owes a response.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::routing) struct Request {
-    pub(in crate::routing) begun: Moment,
+pub(crate) struct Request {
+    pub(crate) begun: Moment,
     /// The requests that were in progress then.
-    pub(in crate::routing) others: u32,
+    pub(crate) others: u32,
     /// The target's count of ended requests then.
-    pub(in crate::routing) ended_before: u32,
+    pub(crate) ended_before: u32,
     /// Of its rule.
-    pub(in crate::routing) profile: Profile,
+    pub(crate) profile: Profile,
     /// Whether it is a sample.
-    pub(in crate::routing) is_measured: bool,
+    pub(crate) is_measured: bool,
 }
 
 impl Evidence {
-    pub(in crate::routing) fn begin(&self, request: &mut Request) {
+    pub(crate) fn begin(&self, request: &mut Request) {
         request.ended_before = self.ended.load(Relaxed);
         if request.is_measured && request.profile.is_known() {
             let load = self.load(request.others).max(1.0);
@@ -64,12 +66,12 @@ impl Evidence {
 
     /// A connection was opened. The request that waited for it reaches the target only now, so
     /// responses to later requests have not overtaken it there.
-    pub(in crate::routing) fn connected(&self) {
+    pub(crate) fn connected(&self) {
         self.ended.fetch_add(1, Relaxed);
     }
 
     /// A request has ended, and so many others are still in progress.
-    pub(in crate::routing) fn settle(&self, request: &Request, end: End, in_flight: u32, net: f64) {
+    pub(crate) fn settle(&self, request: &Request, end: End, in_flight: u32, net: f64) {
         if self.lost() > 0 {
             let was_lost = u32::from(self.is_lost(request));
             let left = |lost: u32| Some(lost.saturating_sub(was_lost).min(in_flight));
@@ -114,7 +116,7 @@ impl Evidence {
 
     /// When the last measured request of this rule began, if the target is stalled for it: the requests
     /// of other rules do not show whether that is over.
-    pub(in crate::routing) fn measured_in_stall(
+    pub(crate) fn measured_in_stall(
         &self,
         profile: &Profile,
         net: f64,
@@ -125,38 +127,33 @@ impl Evidence {
     }
 
     /// Whether the request began before the last exploration of the stalled target.
-    pub(in crate::routing) fn is_lost(&self, request: &Request) -> bool {
+    pub(crate) fn is_lost(&self, request: &Request) -> bool {
         request.begun < self.restarted.load()
     }
 
     /// Whether a request belongs to a fault that is over.
-    pub(in crate::routing) fn is_outdated(&self, request: &Request) -> bool {
+    pub(crate) fn is_outdated(&self, request: &Request) -> bool {
         self.is_lost(request) && self.restarted.load() <= self.last_quick(&request.profile)
     }
 
     /// Whether a request that was given up was long by nature: later ones were answered quickly.
-    pub(in crate::routing) fn is_long_request(&self, request: &Request, service_ms: f64) -> bool {
+    pub(crate) fn is_long_request(&self, request: &Request, service_ms: f64) -> bool {
         service_ms > request.profile.longest_usual()
             && self.last_quick(&request.profile) > request.begun
     }
 
     /// Whether a sample belongs to a stall that the rule avoids. It must not become the norm.
-    pub(in crate::routing) fn is_exceptional(
-        &self,
-        request: &Request,
-        net: f64,
-        now: Moment,
-    ) -> bool {
+    pub(crate) fn is_exceptional(&self, request: &Request, net: f64, now: Moment) -> bool {
         self.tolerated.load() < request.begun && self.slowdown(&request.profile, net, now) > 1.0
     }
 
     /// The target is chosen although it is stalled.
-    pub(in crate::routing) fn tolerate(&self, now: Moment) {
+    pub(crate) fn tolerate(&self, now: Moment) {
         self.tolerated.store(now);
     }
 
     /// Adds the service time of a measured request; `rule` is what its rule's requests take.
-    pub(in crate::routing) fn sample(
+    pub(crate) fn sample(
         &self,
         request: &Request,
         service_ms: f64,
@@ -175,12 +172,7 @@ impl Evidence {
     }
 
     /// Fills in the factors of an estimate.
-    pub(in crate::routing) fn weigh(
-        &self,
-        estimate: &mut Estimate,
-        profile: &Profile,
-        now: Moment,
-    ) {
+    pub(crate) fn weigh(&self, estimate: &mut Estimate, profile: &Profile, now: Moment) {
         (estimate.price, estimate.hoped_price) = self.speed.prices(now);
         estimate.stall = self.slowdown(profile, estimate.net, now);
         let growth = self.queueing.growth();
@@ -208,18 +200,14 @@ impl Evidence {
 
     /// How long the target goes without requests before it is explored. That is short at first, as
     /// most stalls are, and grows with the time since the last quick response.
-    pub(in crate::routing) fn exploration_interval_ms(
-        &self,
-        profile: &Profile,
-        now: Moment,
-    ) -> f64 {
+    pub(crate) fn exploration_interval_ms(&self, profile: &Profile, now: Moment) -> f64 {
         let interval = ms_between(self.last_quick(profile), now) / 4.0;
         interval.clamp(MIN_INTERVAL_MS, MAX_INTERVAL_MS).max(profile.median() / 4.0)
     }
 
     /// An exploration begins while so many requests are in progress. If it `restarts` the target,
     /// these count as lost.
-    pub(in crate::routing) fn explore(&self, restarts: bool, in_flight: u32, now: Moment) {
+    pub(crate) fn explore(&self, restarts: bool, in_flight: u32, now: Moment) {
         self.explored.store(now);
         if restarts {
             self.restarted.store(now);
@@ -228,24 +216,24 @@ impl Evidence {
     }
 
     /// Whether the request that begins at this moment is an exploration.
-    pub(in crate::routing) fn is_exploration(&self, begun: Moment) -> bool {
+    pub(crate) fn is_exploration(&self, begun: Moment) -> bool {
         self.explored.load() == begun && begun != Moment::START
     }
 
-    pub(in crate::routing) fn lost(&self) -> u32 {
+    pub(crate) fn lost(&self) -> u32 {
         self.lost.load(Relaxed)
     }
 
-    pub(in crate::routing) fn set_last_profile(&self, profile: Profile) {
+    pub(crate) fn set_last_profile(&self, profile: Profile) {
         self.last_profile.store(profile);
     }
 
-    pub(in crate::routing) fn last_profile(&self) -> Profile {
+    pub(crate) fn last_profile(&self) -> Profile {
         self.last_profile.load(RuleKey::default())
     }
 
     /// The mean age of the most recent requests in progress, in ms.
-    pub(in crate::routing) fn waiting_ms(&self, now: Moment) -> f64 {
+    pub(crate) fn waiting_ms(&self, now: Moment) -> f64 {
         self.recent.waiting_ms(now)
     }
 }

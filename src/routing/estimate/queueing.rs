@@ -5,7 +5,8 @@
 //! sequential probability ratio test (Wald) decides between "no growth" and "grows with the power
 //! 0.3", and keeps its result until there is evidence for the other one.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use super::shared::Float;
 

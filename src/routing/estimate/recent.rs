@@ -10,15 +10,17 @@
 //! fifteen slower than the median. Each has a chance of about 1 in 10,000 at a healthy target,
 //! whatever the distribution of the rule's service times is.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+
+use tradewind_model::moment::Moment;
 
 use super::durations::{Limits, Profile, TAILS};
 use super::shared::{Float, SharedMoment, ms_between};
-use crate::model::moment::Moment;
 
 /// The last requests of one target.
 #[derive(Debug, Default)]
-pub(in crate::routing) struct Recent {
+pub(crate) struct Recent {
     slots: [Slot; SLOTS],
     /// How many were added; the newest is in the slot before this one.
     added: AtomicU32,
@@ -42,7 +44,7 @@ struct Slot {
 
 /// How a request ended; times are service times in ms.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::routing) enum End {
+pub(crate) enum End {
     Answered(f64),
     GivenUp(f64),
     /// It says nothing about the target's speed.
@@ -62,7 +64,7 @@ struct Seen {
 
 impl Recent {
     /// Adds a request that is expected to take `load` times as long as usual, because of a queue.
-    pub(in crate::routing) fn add(&self, profile: &Profile, load: f64, now: Moment) {
+    pub(crate) fn add(&self, profile: &Profile, load: f64, now: Moment) {
         let added = self.added.load(Relaxed);
         let oldest = self.slot(added);
         let is_waiting = oldest.took.load() == 0.0 && oldest.begun.load() > self.quick.load();
@@ -79,7 +81,7 @@ impl Recent {
     }
 
     /// The request that began at this moment has ended.
-    pub(in crate::routing) fn end(&self, begun: Moment, end: End) {
+    pub(crate) fn end(&self, begun: Moment, end: End) {
         let is_it = |slot: &&Slot| slot.begun.load() == begun && slot.took.load() == 0.0;
         let Some(slot) = self.slots.iter().find(is_it) else { return };
         match end {
@@ -101,7 +103,7 @@ impl Recent {
     }
 
     /// A request that began at this moment was answered quickly, whether it was added or not.
-    pub(in crate::routing) fn answered_quickly(&self, begun: Moment) {
+    pub(crate) fn answered_quickly(&self, begun: Moment) {
         self.quick.advance(begun);
         if self.cached.load() > 1.0 {
             self.cached_at.store(Moment::START);
@@ -109,12 +111,12 @@ impl Recent {
     }
 
     /// When the last request began that was answered quickly.
-    pub(in crate::routing) fn last_quick(&self) -> Moment {
+    pub(crate) fn last_quick(&self) -> Moment {
         self.quick.load()
     }
 
     /// How many times as long as usual the target takes; 1 without evidence that it is slower.
-    pub(in crate::routing) fn slowdown(&self, net_ms: f64, now: Moment) -> f64 {
+    pub(crate) fn slowdown(&self, net_ms: f64, now: Moment) -> f64 {
         if self.cached_at.age_ms(now) > CACHE_MS {
             self.cached.store(self.test(net_ms, now));
             self.cached_at.store(now);
@@ -123,7 +125,7 @@ impl Recent {
     }
 
     /// The mean age of those in progress, in ms.
-    pub(in crate::routing) fn waiting_ms(&self, now: Moment) -> f64 {
+    pub(crate) fn waiting_ms(&self, now: Moment) -> f64 {
         let waiting = self.slots.iter().filter(|slot| slot.took.load() == 0.0);
         let ages = waiting.map(|slot| slot.begun.age_ms(now)).filter(|age| age.is_finite());
         let (count, sum) = ages.fold((0.0, 0.0), |(count, sum), age| (count + 1.0, sum + age));

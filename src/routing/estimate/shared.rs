@@ -1,29 +1,30 @@
 //! Numbers and moments that threads share. An update may be lost when two threads write at once.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 /// A float that threads share. It is stored with single precision, which is enough for estimates.
 #[derive(Debug, Default)]
-pub(in crate::routing) struct Float(AtomicU32);
+pub(crate) struct Float(AtomicU32);
 
 impl Float {
-    pub(in crate::routing) fn new(value: f64) -> Float {
+    pub(crate) fn new(value: f64) -> Float {
         Float(AtomicU32::new((value as f32).to_bits()))
     }
 
-    pub(in crate::routing) fn load(&self) -> f64 {
+    pub(crate) fn load(&self) -> f64 {
         f64::from(f32::from_bits(self.0.load(Relaxed)))
     }
 
-    pub(in crate::routing) fn store(&self, value: f64) {
+    pub(crate) fn store(&self, value: f64) {
         self.0.store((value as f32).to_bits(), Relaxed);
     }
 
     /// Moves the number by this part of the way to a value.
-    pub(in crate::routing) fn blend(&self, value: f64, weight: f64) {
+    pub(crate) fn blend(&self, value: f64, weight: f64) {
         let old = self.load();
         self.store(old + weight * (value - old));
     }
@@ -31,36 +32,36 @@ impl Float {
 
 /// A moment that threads share; `Moment::START` at first.
 #[derive(Debug, Default)]
-pub(in crate::routing) struct SharedMoment(AtomicU64);
+pub(crate) struct SharedMoment(AtomicU64);
 
 impl SharedMoment {
-    pub(in crate::routing) fn load(&self) -> Moment {
+    pub(crate) fn load(&self) -> Moment {
         Moment::from_nanos(self.0.load(Relaxed))
     }
 
-    pub(in crate::routing) fn store(&self, at: Moment) {
+    pub(crate) fn store(&self, at: Moment) {
         self.0.store(at.as_nanos(), Relaxed);
     }
 
     /// Stores a moment unless a later one is stored.
-    pub(in crate::routing) fn advance(&self, at: Moment) {
+    pub(crate) fn advance(&self, at: Moment) {
         if at > self.load() {
             self.store(at);
         }
     }
 
     /// Milliseconds since the stored moment; infinite where none was stored.
-    pub(in crate::routing) fn age_ms(&self, now: Moment) -> f64 {
+    pub(crate) fn age_ms(&self, now: Moment) -> f64 {
         let at = self.load();
         if at == Moment::START { f64::INFINITY } else { ms_between(at, now) }
     }
 }
 
 /// Milliseconds from one moment to a later one; 0 if it is earlier.
-pub(in crate::routing) fn ms_between(earlier: Moment, later: Moment) -> f64 {
+pub(crate) fn ms_between(earlier: Moment, later: Moment) -> f64 {
     later.as_nanos().saturating_sub(earlier.as_nanos()) as f64 * 1e-6
 }
 
-pub(in crate::routing) fn millis(time: Duration) -> f64 {
+pub(crate) fn millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }

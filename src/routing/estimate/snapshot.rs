@@ -112,12 +112,12 @@ impl Snapshot {
     }
 
     /// The weight of a new sample in the long-term mean, so many seconds after the last one.
-    pub(in crate::routing) fn weight(idle: f64, samples: u64) -> f64 {
+    pub(crate) fn weight(idle: f64, samples: u64) -> f64 {
         (1.0 / MEAN_SAMPLES + idle / (idle + MEAN_SECONDS)).clamp(1.0 / (samples as f64 + 1.0), 1.0)
     }
 
     /// After which time a response is late, for this round trip and usual service time.
-    pub(in crate::routing) fn late_after(net: f64, svc: f64) -> Option<f64> {
+    pub(crate) fn late_after(net: f64, svc: f64) -> Option<f64> {
         (svc > 0.0).then(|| LATE_MS.max(LATE * (net + svc)))
     }
 

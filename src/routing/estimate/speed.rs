@@ -4,9 +4,10 @@
 //! mean of the request's rule. It counts only as far as it exceeds the noise of the rule's own
 //! distribution. Old samples fade, so a target that gets no requests is taken for usual again.
 
+use tradewind_model::moment::Moment;
+
 use super::durations::Moments;
 use super::shared::{Float, SharedMoment};
-use crate::model::moment::Moment;
 
 /// The speed of one target.
 #[derive(Debug, Default)]

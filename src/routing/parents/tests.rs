@@ -1,7 +1,7 @@
 //! Claims about the choice of a parent.
 
 use super::*;
-use crate::routing::hash::identity;
+use crate::hash::identity;
 
 const REGIONS: &[&str] = &["ams", "fra"];
 

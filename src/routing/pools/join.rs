@@ -9,13 +9,14 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits::TARGETS_PER_RULE;
+use tradewind_model::pool::{PoolEntry, TargetOrigin, UsedPools};
+use tradewind_model::rule::{Action, Rule, Target, TargetAddress};
+
 use super::members::Pools;
-use crate::model::ids::RuleId;
-use crate::model::limits::TARGETS_PER_RULE;
-use crate::model::pool::{PoolEntry, TargetOrigin, UsedPools};
-use crate::model::rule::{Action, Rule, Target, TargetAddress};
-use crate::routing::hash;
-use crate::routing::sets::SetName;
+use crate::hash;
+use crate::sets::SetName;
 
 /// The largest weight after scaling.
 const MAX_WEIGHT: u64 = 1 << 30;

@@ -6,10 +6,9 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-
-use crate::model::ids::RuleId;
-use crate::model::pool::{Pool, PoolName};
-use crate::model::rule::Target;
+use tradewind_model::ids::RuleId;
+use tradewind_model::pool::{Pool, PoolName};
+use tradewind_model::rule::Target;
 
 /// All pools.
 #[derive(Clone, Debug, Default)]

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::ids::RuleId;
-use crate::model::pool::PoolName;
+use tradewind_model::ids::RuleId;
+use tradewind_model::pool::PoolName;
 
 /// The rules that use pools, each with the `T` from which it is compiled again.
 #[derive(Debug)]

@@ -4,16 +4,18 @@
 //! protected rule) holds if it possibly does, and one that opens (`allow`) only if it certainly does.
 //! `not` swaps the two.
 
+use tradewind_model::condition::{FurtherConditions, TextCondition, TextMatch};
+use tradewind_model::rule::{Alternative, ClientScheme};
+
 use super::path_condition::{CertainPath, PossiblePath};
 use super::readings::{Reading, Readings};
-use crate::model::condition::{FurtherConditions, TextCondition, TextMatch};
-use crate::model::rule::{Alternative, ClientScheme};
-use crate::routing::condition::{FurtherMatcher, decoded, parameters};
-use crate::routing::matcher::{self, MatchInput};
+use crate::condition::{FurtherMatcher, decoded, parameters};
+use crate::matcher;
+use crate::matcher::MatchInput;
 
 /// Alternatives, of which one is enough.
 #[derive(Debug)]
-pub(crate) struct ProtectingConditions {
+pub struct ProtectingConditions {
     alternatives: Vec<ProtectingCondition>,
     sense: Sense,
     has_paths: bool,
@@ -21,7 +23,7 @@ pub(crate) struct ProtectingConditions {
 
 /// For how many readings of a request a condition has to hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sense {
+pub enum Sense {
     /// For one.
     Possibly,
     /// For all.
@@ -30,7 +32,7 @@ pub(crate) enum Sense {
 
 /// Whether the expressions of conditions are compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Expressions {
+pub enum Expressions {
     Compiled,
     /// There is no memory for them: each one possibly matches, and none certainly does.
     Omitted,
@@ -65,11 +67,7 @@ enum Further {
 }
 
 impl ProtectingConditions {
-    pub(crate) fn new(
-        alternatives: &[Alternative],
-        sense: Sense,
-        expressions: Expressions,
-    ) -> Self {
+    pub fn new(alternatives: &[Alternative], sense: Sense, expressions: Expressions) -> Self {
         let compile = |alternative| ProtectingCondition::new(alternative, sense, expressions);
         let alternatives: Vec<ProtectingCondition> = alternatives.iter().map(compile).collect();
         let has_paths = alternatives.iter().any(ProtectingCondition::has_path);
@@ -77,7 +75,7 @@ impl ProtectingConditions {
     }
 
     /// Whether the request meets one of the alternatives, in one reading or in each.
-    pub(crate) fn hold(&self, request: &MatchInput<'_>) -> bool {
+    pub fn hold(&self, request: &MatchInput<'_>) -> bool {
         let holds =
             |reading: Reading<'_>| self.alternatives.iter().any(|it| it.holds(request, &reading));
         if !self.has_paths {
@@ -92,7 +90,7 @@ impl ProtectingConditions {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.alternatives.is_empty()
     }
 }

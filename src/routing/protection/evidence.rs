@@ -2,14 +2,15 @@
 //!
 //! This serves explanations: it compiles the conditions again, and requests never wait for it.
 
+use tradewind_model::rule::Alternative;
+
 use super::conditions::{Expressions, ProtectingCondition, Sense};
 use super::readings::{Reading, Readings};
-use crate::model::rule::Alternative;
-use crate::routing::matcher::MatchInput;
+use crate::matcher::MatchInput;
 
 /// Why conditions hold or not. A `reading` is present if it differs from the request's own path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Evidence {
+pub enum Evidence {
     Met {
         alternative: usize,
         reading: Option<String>,
@@ -22,7 +23,7 @@ pub(crate) enum Evidence {
 }
 
 /// The evidence for conditions that hold if one reading meets them, such as `deny` and `when`.
-pub(crate) fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
+pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
     let conditions = compile(alternatives, Sense::Possibly);
     let Some(readings) = readings(&conditions, request) else { return Evidence::TooManyReadings };
     for reading in readings.iter() {
@@ -39,7 +40,7 @@ pub(crate) fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -
 }
 
 /// The evidence for conditions that every reading has to meet, such as `allow`.
-pub(crate) fn certainly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
+pub fn certainly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
     let conditions = compile(alternatives, Sense::Certainly);
     let Some(readings) = readings(&conditions, request) else { return Evidence::TooManyReadings };
     let mut met = None;

@@ -7,7 +7,7 @@ use regex_automata::meta::Regex;
 use regex_syntax::hir::{Hir, HirKind, Repetition};
 
 use super::readings::decode;
-use crate::routing::expression;
+use crate::expression;
 
 /// The lenient form of an expression; `None` if it is too large.
 pub(super) fn compile(pattern: &str) -> Option<Regex> {

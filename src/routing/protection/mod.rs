@@ -4,11 +4,11 @@
 //! merge slashes, Tomcat drops `;parameters`, and Express ignores case and a trailing slash. A request
 //! has to satisfy the protection of each of these readings. Nothing here changes what a target receives.
 
-pub(crate) mod conditions;
-pub(crate) mod evidence;
+pub mod conditions;
+pub mod evidence;
 mod lenient_regex;
 mod path_condition;
-pub(crate) mod readings;
+pub mod readings;
 
 #[cfg(test)]
 mod tests;

@@ -1,11 +1,11 @@
 //! A condition on the path, compared with one reading of it.
 
 use regex_automata::meta::Regex;
+use tradewind_model::rule::PathMatch;
 
 use super::lenient_regex;
 use super::readings::{Reading, Steps, fold};
-use crate::model::rule::PathMatch;
-use crate::routing::{expression, matcher};
+use crate::{expression, matcher};
 
 /// Holds if some target may take the reading for a path that matches: whatever its case, its encoding
 /// and its trailing slash.

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::ops::BitOr;
 
-use crate::model::rule::PathMatch;
+use tradewind_model::rule::PathMatch;
 
 /// The most bytes in all readings of one path. It bounds the work for a path that needs every step.
 const MAX_BYTES: usize = 256 << 10;
@@ -164,7 +164,7 @@ impl BitOr for Steps {
 }
 
 /// Whether some target finds a `..` segment in a path in its normal form.
-pub(crate) fn climbs(path: &str) -> bool {
+pub fn climbs(path: &str) -> bool {
     let steps = Steps::SLASHES | Steps::BACKSLASHES | Steps::DECODED_PARAMETERS;
     path.contains("..") && resolve(path, steps).1
 }

@@ -2,12 +2,12 @@
 //! configurations with models of targets.
 
 use http::{HeaderMap, HeaderValue};
+use tradewind_model::condition::FurtherConditions;
+use tradewind_model::rule::{Alternative, PathMatch};
 
 use super::conditions::{Expressions, ProtectingConditions, Sense};
 use super::readings::{Readings, climbs};
-use crate::model::condition::FurtherConditions;
-use crate::model::rule::{Alternative, PathMatch};
-use crate::routing::matcher::MatchInput;
+use crate::matcher::MatchInput;
 
 fn path(condition: &str) -> Alternative {
     let path = match condition.split_once(' ').unwrap() {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::PathMatch;
+
 use super::bucket::{Bucket, Entry};
 use super::trie::{IsEmpty, Seed, Trie};
 use super::{Matched, Route};
-use crate::model::ids::RuleId;
-use crate::model::rule::PathMatch;
-use crate::routing::matcher::MatchInput;
+use crate::matcher::MatchInput;
 
 /// Everything for one host pattern. In this order, so that a host whose only rule asks for no path
 /// is one cache line to read.

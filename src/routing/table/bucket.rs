@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Alternative, PathMatch};
 
 use super::trie::IsEmpty;
 use super::{Matched, Route};
-use crate::model::ids::RuleId;
-use crate::model::rule::{Alternative, PathMatch};
-use crate::routing::matcher::Rank;
+use crate::matcher::Rank;
 
 /// Alternatives with the same path condition, in order.
 #[derive(Debug, Default)]

@@ -9,22 +9,23 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, HostPattern, PathMatch, Rule};
 
 use super::branch::prefixes;
 use super::trie::{IsEmpty, Seed, Trie};
 use super::{Matched, Table};
-use crate::model::ids::RuleId;
-use crate::model::moment::WallTime;
-use crate::model::rule::{Action, HostPattern, PathMatch, Rule};
-use crate::routing::matcher::{self, MatchInput, Rank};
-use crate::routing::protection::conditions::{
+use crate::matcher;
+use crate::matcher::{MatchInput, Rank};
+use crate::protection::conditions::{
     Expressions, ProtectingCondition, Sense, has_values_certainly,
 };
-use crate::routing::protection::readings::{Reading, Readings, Steps, fold};
+use crate::protection::readings::{Reading, Readings, Steps, fold};
 
 /// Guards by host and by folded path. A copy is a few pointers.
 #[derive(Debug)]
-pub(crate) struct Guards<T> {
+pub struct Guards<T> {
     by_id: OrdMap<RuleId, Arc<Guard<T>>>,
     exact: Trie<Paths<T>>,
     suffix: Trie<Paths<T>>,
@@ -34,9 +35,9 @@ pub(crate) struct Guards<T> {
 
 /// The requests that a rule or site protects, and what protects them.
 #[derive(Debug)]
-pub(crate) struct Guard<T> {
-    pub(crate) id: RuleId,
-    pub(crate) payload: T,
+pub struct Guard<T> {
+    pub id: RuleId,
+    pub payload: T,
     rule: Arc<Rule>,
     /// The age of a rule. `None` for a guard over which no rule has precedence.
     created: Option<WallTime>,
@@ -45,12 +46,12 @@ pub(crate) struct Guard<T> {
 }
 
 /// A request with the rule that the table has found for it.
-pub(crate) struct Routed<'r, R> {
-    pub(crate) request: &'r MatchInput<'r>,
-    pub(crate) table: &'r Table<R>,
-    pub(crate) taken: Option<&'r Matched<'r, R>>,
+pub struct Routed<'r, R> {
+    pub request: &'r MatchInput<'r>,
+    pub table: &'r Table<R>,
+    pub taken: Option<&'r Matched<'r, R>>,
     /// Whether a rule may keep requests from a guard by its precedence.
-    pub(crate) is_current: &'r dyn Fn(&RuleId) -> bool,
+    pub is_current: &'r dyn Fn(&RuleId) -> bool,
 }
 
 /// The guards of one host pattern.
@@ -72,7 +73,7 @@ type Entry<T> = (Arc<Guard<T>>, usize);
 impl<T> Guard<T> {
     /// The guard for the hosts and alternatives of `rule`. Without `created` it applies whichever rule
     /// takes a request.
-    pub(crate) fn new(
+    pub fn new(
         id: RuleId,
         rule: Arc<Rule>,
         created: Option<WallTime>,
@@ -117,30 +118,30 @@ impl<T> Guard<T> {
 
 impl<T> Guards<T> {
     /// No guards. The seed is as in `Table::new`.
-    pub(crate) fn new(seed: u64) -> Guards<T> {
+    pub fn new(seed: u64) -> Guards<T> {
         let (exact, suffix, any) = Default::default();
         Guards { by_id: OrdMap::new(), exact, suffix, any, seed: Seed::new(seed) }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
     /// Adds a guard, in place of the one with the same id.
-    pub(crate) fn insert(&mut self, guard: Guard<T>) {
+    pub fn insert(&mut self, guard: Guard<T>) {
         self.remove(&guard.id);
         let guard = Arc::new(guard);
         self.change(&guard.rule, |entries, alternative| entries.push((guard.clone(), alternative)));
         self.by_id.insert(guard.id.clone(), guard);
     }
 
-    pub(crate) fn remove(&mut self, id: &RuleId) {
+    pub fn remove(&mut self, id: &RuleId) {
         let Some(guard) = self.by_id.remove(id) else { return };
         self.change(&guard.rule, |entries, _| entries.retain(|(other, _)| other.id != *id));
     }
 
     /// The guards that apply to a request and are `wanted`, by id.
-    pub(crate) fn find<'g, R>(
+    pub fn find<'g, R>(
         &'g self,
         routed: &Routed<'_, R>,
         wanted: &dyn Fn(&Guard<T>) -> bool,

@@ -5,12 +5,13 @@
 
 use std::sync::Arc;
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{HostPattern, Rule};
+
 use super::branch::Branch;
 use super::trie::{Seed, Trie};
 use super::{Matched, Route};
-use crate::model::ids::RuleId;
-use crate::model::rule::{HostPattern, Rule};
-use crate::routing::matcher::MatchInput;
+use crate::matcher::MatchInput;
 
 /// What is in force for each host pattern.
 #[derive(Debug)]

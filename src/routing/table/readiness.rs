@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Action, PathMatch};
 
 use super::Route;
 use super::hosts::Hosts;
-use crate::model::ids::RuleId;
-use crate::model::rule::{Action, PathMatch};
 
 /// The `ready` rules and the drains of a table.
 #[derive(Debug)]

@@ -4,15 +4,15 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use tradewind_model::rule::{
+    Action, Alternative, Balance, Buffering, ClientScheme, Health, HostPattern, Limits,
+    NodeSelector, Respond, Retry, Timeouts,
+};
 
 use super::branch::prefixes;
 use super::trie::IsEmpty;
 use super::*;
-use crate::model::rule::{
-    Action, Alternative, Balance, Buffering, ClientScheme, Health, HostPattern, Limits,
-    NodeSelector, Respond, Retry, Timeouts,
-};
-use crate::routing::matcher;
+use crate::matcher;
 
 fn rule(hosts: Vec<HostPattern>, alternatives: Vec<Alternative>) -> Rule {
     Rule {

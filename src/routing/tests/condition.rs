@@ -1,10 +1,10 @@
 //! Claims about conditions by themselves.
 
 use http::{HeaderMap, HeaderValue};
+use tradewind_model::network::Network;
+use tradewind_model::rule::ClientScheme;
 
 use super::*;
-use crate::model::network::Network;
-use crate::model::rule::ClientScheme;
 
 /// A GET of `http://shop.example/a/b?…` by 203.0.113.9.
 fn request<'r>(headers: &'r HeaderMap, query: Option<&'r str>) -> MatchInput<'r> {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 
 use super::*;
-use crate::routing::ejection::{Ejection, Failure, State, Witness};
-use crate::routing::eligible::Eligible;
+use crate::ejection::{Ejection, Failure, State, Witness};
+use crate::eligible::Eligible;
 
 /// The states of the machine, and `HalfOpen` with a request under way.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -1,9 +1,9 @@
 //! What counts as evidence against a target, and how it is put into words.
 
 use super::*;
-use crate::routing::explain::explain;
-use crate::routing::handicap::Handicap;
-use crate::routing::pick::unmeasured;
+use crate::explain::explain;
+use crate::handicap::Handicap;
+use crate::pick::unmeasured;
 
 /// A rule whose requests take 20 ms, with a target next door and one 90 ms away.
 struct Regions {

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use rand::RngExt;
+use tradewind_model::rule::{Scheme, Target, TargetAddress};
 
 use super::*;
-use crate::model::rule::{Scheme, Target, TargetAddress};
-use crate::routing::explain::explain;
-use crate::routing::hash::identity;
-use crate::routing::sets::{SetNumber, number};
+use crate::explain::explain;
+use crate::hash::identity;
+use crate::sets::{SetNumber, number};
 
 const SPREADING: [Balance; 4] = [
     Balance::Latency,

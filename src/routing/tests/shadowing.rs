@@ -1,9 +1,10 @@
 //! Claims about rules that can never match.
 
+use tradewind_model::rule::{Action, Balance, Buffering, Health, Limits, Retry, Timeouts};
+
 use super::*;
-use crate::model::rule::{Action, Balance, Buffering, Health, Limits, Retry, Timeouts};
-use crate::routing::matcher::MatchInput;
-use crate::routing::table::{Route, Table};
+use crate::matcher::MatchInput;
+use crate::table::{Route, Table};
 
 fn id(text: &str) -> RuleId {
     RuleId::parse(text).unwrap()

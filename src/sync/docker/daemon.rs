@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::Instant;
+use tradewind_import::choices::Choices;
+use tradewind_import::translation::Import;
+use tradewind_model::sync_source::SourceKind;
+use tradewind_platform::http_client::dialer::{Destination, Dialer};
 
 use super::files::TraefikFiles;
 use super::listing::{Addressing, Listing};
 use super::traefiks::Traefiks;
 use crate::console::failure::Failure;
-use crate::http_client::dialer::{Destination, Dialer};
-use crate::import::choices::Choices;
-use crate::import::translation::Import;
-use crate::model::sync_source::SourceKind;
 use crate::sync::api::{Api, Lines, Refused, Token};
 use crate::sync::disk::Disk;
 use crate::sync::health::{Activity, Health};

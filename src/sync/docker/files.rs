@@ -4,10 +4,11 @@
 
 use std::path::{Path, PathBuf};
 
+use tradewind_import::choices::Choices;
+use tradewind_import::documents::Documents;
+use tradewind_import::host::{Host, is_blank};
+
 use crate::console::failure::Failure;
-use crate::import::choices::Choices;
-use crate::import::documents::Documents;
-use crate::import::host::{Host, is_blank};
 use crate::sync::disk::{Disk, files_below};
 
 /// The paths of files, and their texts or the reason why they cannot be read.

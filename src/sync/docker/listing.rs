@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-
-use crate::import::docker::containers::{Container, labels_of, network};
-use crate::import::docker::instance::{is_traefik, words};
+use tradewind_import::docker::containers::{Container, labels_of, network};
+use tradewind_import::docker::instance::{is_traefik, words};
 
 /// How nodes reach containers.
 #[derive(Default)]

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
+use tradewind_import::docker::containers::{Container, labels_of};
+use tradewind_import::docker::instance::Instance;
+use tradewind_import::translation::Imported;
+use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
 use super::listing::Listing;
 use crate::console::failure::Failure;
-use crate::import::docker::containers::{Container, labels_of};
-use crate::import::docker::instance::Instance;
-use crate::import::translation::Imported;
 use crate::sync::api::{Api, Refused};
-use crate::wire::rules::document::rules_from_yaml_or_json;
 
 /// What the ids of the markers begin with, after the prefix.
 const MARKER: &str = "sync.traefik";

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::import::kubernetes::RouteState;
-use crate::import::missing::Note;
-use crate::import::translation::Import;
+use tradewind_import::kubernetes::RouteState;
+use tradewind_import::missing::Note;
+use tradewind_import::translation::Import;
+
 use crate::sync::fallbacks::Refusal;
 
 /// Which rules of an import are closed, by their sources.

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use http::StatusCode;
+use tradewind_platform::http_client::dialer::Dialer;
 
 use super::kubeconfig;
 use crate::console::failure::Failure;
-use crate::http_client::dialer::Dialer;
 use crate::sync::api::{Api, Refused, Token};
 use crate::sync::api_tls;
 

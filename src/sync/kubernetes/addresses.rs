@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde_json::{Value, json};
+use tradewind_import::kubernetes::{Cluster, Key, Object, Served, list};
 
 use super::status::{Patch, add};
-use crate::import::kubernetes::{Cluster, Key, Object, Served, list};
 
 /// The name under which the API server records the fields that these patches write.
 const FIELD_MANAGER: &str = "tradewind-addresses";

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
+use tradewind_import::kubernetes::{SecretName, TlsReference};
+use tradewind_model::certificate::chain_digest;
+use tradewind_model::moment::WallTime;
+use tradewind_platform::tls::certified_key::{CertificateError, CertificateFiles};
+use tradewind_platform::tls::upload::CertificatePair;
 
 use crate::console::client::UploadRow;
-use crate::import::kubernetes::{SecretName, TlsReference};
-use crate::model::certificate::chain_digest;
-use crate::model::moment::WallTime;
-use crate::tls::certified_key::{CertificateError, CertificateFiles};
-use crate::tls::upload::CertificatePair;
 
 /// The Secrets that cannot be used, each with a message.
 pub(super) type SecretFaults = BTreeMap<SecretName, String>;

@@ -5,6 +5,9 @@
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::{Cluster, Served, TlsReference};
+use tradewind_model::moment::WallTime;
 
 use super::addresses::{self, Publish};
 use super::certificates::SecretFaults;
@@ -13,9 +16,6 @@ use super::status::Patch;
 use super::status_writer::StatusWriter;
 use super::watch::Change;
 use crate::console::failure::Failure;
-use crate::import::choices::Choices;
-use crate::import::kubernetes::{Cluster, Served, TlsReference};
-use crate::model::moment::WallTime;
 use crate::sync::api::Api;
 use crate::sync::prefix::{Prefix, SharedPrefix};
 

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::{Cluster, Gateways, Object, is_named};
+
 use crate::console::failure::Failure;
-use crate::import::choices::Choices;
-use crate::import::kubernetes::{Cluster, Gateways, Object, is_named};
 
 /// The entrances that this process serves.
 pub(super) struct Entrances {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use tradewind_model::file_text;
+use tradewind_platform::http_client::dialer::Dialer;
 
 use crate::console::failure::Failure;
-use crate::http_client::dialer::Dialer;
 use crate::sync::api::{Api, Token};
 use crate::sync::api_tls;
 use crate::sync::exec_plugin::ExecPlugin;
-use crate::wire::file_text;
 
 /// A file, or one context, cluster or user in it.
 #[derive(Default)]

@@ -21,6 +21,11 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::{Cluster, Gateways, translate};
+use tradewind_import::translation::Translation;
+use tradewind_model::moment::WallTime;
+use tradewind_model::sync_source::SourceKind;
 
 pub(crate) use self::addresses::{Address, Publish};
 pub(crate) use self::duties::Duties;
@@ -34,11 +39,6 @@ use super::health::Activity;
 use super::prefix::{NotWritten, Prefix, Source};
 use crate::console::failure::Failure;
 use crate::console::output::time;
-use crate::import::choices::Choices;
-use crate::import::kubernetes::{Cluster, Gateways, translate};
-use crate::import::translation::Translation;
-use crate::model::moment::WallTime;
-use crate::model::sync_source::SourceKind;
 
 /// An API server, and the controller whose gateways and ingresses are followed.
 pub(crate) struct Kubernetes {

@@ -11,13 +11,13 @@ use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+use tradewind_import::kubernetes::{Object, SecretName, TlsReference};
+use tradewind_model::moment::WallTime;
 
 use super::access;
 use super::certificates::{Content, SecretFaults, content, plan, source};
 use super::watch::{Change, TLS_SECRETS};
 use crate::console::failure::Failure;
-use crate::import::kubernetes::{Object, SecretName, TlsReference};
-use crate::model::moment::WallTime;
 use crate::sync::api::Api;
 use crate::sync::health::Activity;
 use crate::sync::prefix::SharedPrefix;

@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use tradewind_import::kubernetes::{
+    Cluster, Condition, Gateways, Object, Parent, RouteState, Served, list,
+};
+use tradewind_import::translation::Import;
 
 use super::acceptance::{Acceptance, ClosedRules};
 use super::certificates::SecretFaults;
 use super::watch::status_path;
-use crate::import::kubernetes::{
-    Cluster, Condition, Gateways, Object, Parent, RouteState, Served, list,
-};
-use crate::import::translation::Import;
 use crate::sync::fallbacks::Refusal;
 
 /// A change of a status.

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::{Cluster, Key, Object, refresh_pools};
+
 use super::outcome;
 use super::status::Outcome;
 use super::watch::Change;
-use crate::import::choices::Choices;
-use crate::import::kubernetes::{Cluster, Key, Object, refresh_pools};
 
 #[derive(Default)]
 pub(super) struct Translator {

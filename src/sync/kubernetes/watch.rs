@@ -7,9 +7,9 @@ use std::time::Duration;
 use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::sync::mpsc::Sender;
+use tradewind_import::kubernetes::{Key, Object};
 
 use super::access;
-use crate::import::kubernetes::{Key, Object};
 use crate::sync::api::{Api, Refused};
 use crate::sync::docker::encoded;
 use crate::sync::health::{Activity, Health};

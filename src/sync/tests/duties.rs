@@ -6,14 +6,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::{Cluster, Object, SecretName, Served};
+use tradewind_model::certificate::chain_digest;
+use tradewind_model::moment::WallTime;
 
 use super::addresses::{self, Address, Publish};
 use super::certificates::{Content, content, plan, source};
 use crate::console::client::UploadRow;
-use crate::import::choices::Choices;
-use crate::import::kubernetes::{Cluster, Object, SecretName, Served};
-use crate::model::certificate::chain_digest;
-use crate::model::moment::WallTime;
 
 type Secrets = BTreeMap<SecretName, Content>;
 

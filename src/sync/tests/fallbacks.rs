@@ -1,7 +1,8 @@
 //! What `sync` writes in place of the rules that its token does not allow.
 
+use tradewind_rules::wire::document::rules_from_yaml_or_json;
+
 use super::*;
-use crate::wire::rules::document::rules_from_yaml_or_json;
 
 const OPEN: &str = "targets: [{ pool: prod/web }]";
 const PROTECTED: &str = "targets: [{ pool: prod/web }], \

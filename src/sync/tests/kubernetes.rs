@@ -14,13 +14,13 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::{Cluster, Object};
+use tradewind_platform::http_client::dialer::Dialer;
 
 use super::status::{Patch, patches};
 use super::watch::{Change, RESOURCES, watch};
 use super::{MAX_BATCH_DELAY, next_batch, outcome};
-use crate::http_client::dialer::Dialer;
-use crate::import::choices::Choices;
-use crate::import::kubernetes::{Cluster, Object};
 use crate::sync::api::{Api, Token};
 use crate::sync::health::{Activity, Health};
 

@@ -2,14 +2,14 @@
 
 use http::StatusCode;
 use serde_json::{Value, json};
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::{Cluster, Object};
 
 use super::entrances::Entrances;
 use super::outcome;
 use super::status::{Patch, patches};
 use super::status_writer::StatusWriter;
 use super::tests::{serve, state};
-use crate::import::choices::Choices;
-use crate::import::kubernetes::{Cluster, Object};
 
 const CONTROLLER: &str = "example.com/edge";
 

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use super::words::words;
 
-/// The path of a module or an item below the crate, such as `["node", "options"]`.
+/// The path of a module or an item below `src/`, such as `["node", "options"]`.
 pub(crate) type ItemPath = Vec<String>;
 
 /// One file.
@@ -45,7 +45,7 @@ pub(crate) struct Import {
 
 impl Modules {
     /// Those in `src/`.
-    pub(crate) fn of_this_crate() -> Modules {
+    pub(crate) fn of_the_workspace() -> Modules {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
         let mut files = Vec::new();
         walk(&root, &mut files);
@@ -108,10 +108,14 @@ impl Modules {
         imports
     }
 
-    /// A path from the top of the crate; `None` for one that leads out of it.
+    /// A path from the top of `src/`; `None` for one that leads out of it.
     fn absolute(&self, module: &[String], path: &[String]) -> Option<ItemPath> {
         let ups = path.iter().take_while(|part| *part == "super").count();
+        if let Some(member) = path[0].strip_prefix("tradewind_") {
+            return Some([&[member.to_owned()], &path[1..]].concat());
+        }
         match path[0].as_str() {
+            "crate" if self.is_in_member(module) => Some([&module[..1], &path[1..]].concat()),
             "crate" | "tradewind" => Some(path[1..].to_vec()),
             "self" => Some([module, &path[1..]].concat()),
             "super" => Some([&module[..module.len().checked_sub(ups)?], &path[ups..]].concat()),
@@ -120,6 +124,12 @@ impl Modules {
                 self.0.contains_key(&inside).then(|| [module, path].concat())
             }
         }
+    }
+
+    /// Whether a module belongs to another crate than the root's.
+    fn is_in_member(&self, module: &[String]) -> bool {
+        let top = module.get(..1).and_then(|top| self.0.get(top));
+        top.is_some_and(|top| top.file.ends_with("/lib.rs"))
     }
 
     /// The module that defines an item, behind all re-exports.
@@ -244,7 +254,7 @@ fn is_name(word: &str) -> bool {
     word == "*" || word.starts_with(|c: char| c.is_alphabetic() || c == '_')
 }
 
-/// `node/disk.rs` is `node::disk`, `node/mod.rs` is `node`.
+/// `node/disk.rs` is `node::disk`, `node/lib.rs` is `node`.
 fn module_path(file: &str) -> ItemPath {
     let mut path: ItemPath = file.trim_end_matches(".rs").split('/').map(str::to_string).collect();
     if matches!(path.last().map(String::as_str), Some("mod" | "lib")) {

@@ -6,21 +6,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tradewind::engine::commits::Commits;
-use tradewind::engine::fence::{Fence, HeadVerdict};
-use tradewind::engine::followers::reconnect_spread;
-use tradewind::engine::port::Ticket;
-use tradewind::engine::recovery::{Consent, Offer, RecoverError};
-use tradewind::engine::write::{Intent, Write};
-use tradewind::model::delta::{Changes, Delta};
-use tradewind::model::follow::{Hello, Settled, Welcome};
-use tradewind::model::head::{Beacon, Position, SignedHead};
-use tradewind::model::ids::{NodeId, RuleId};
-use tradewind::model::key::PrivateKey;
-use tradewind::model::ledger::Ledger;
-use tradewind::model::moment::WallTime;
-use tradewind::model::overrides::{AuthorCertificate, Override};
-use tradewind::model::record::Body;
+use tradewind_engine::commits::Commits;
+use tradewind_engine::fence::{Fence, HeadVerdict};
+use tradewind_engine::followers::reconnect_spread;
+use tradewind_engine::port::Ticket;
+use tradewind_engine::recovery::{Consent, Offer, RecoverError};
+use tradewind_engine::write::{Intent, Write};
+use tradewind_model::delta::{Changes, Delta};
+use tradewind_model::follow::{Hello, Settled, Welcome};
+use tradewind_model::head::{Beacon, Position, SignedHead};
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::WallTime;
+use tradewind_model::overrides::{AuthorCertificate, Override};
+use tradewind_model::record::Body;
 
 pub struct Authority {
     pub key: PrivateKey,

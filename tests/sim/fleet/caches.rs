@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use rand::RngExt;
-use tradewind::engine::purges::issuer::Receipt;
-use tradewind::model::ids::RuleId;
-use tradewind::model::moment::Moment;
-use tradewind::model::purge::{Purge, PurgePositions, PurgeScope};
-use tradewind::model::rule::HostPattern;
-use tradewind::routing::cache::resource::Resource;
-use tradewind::routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
-use tradewind::routing::cache::tags::Tags;
+use tradewind_engine::purges::issuer::Receipt;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::{Purge, PurgePositions, PurgeScope};
+use tradewind_model::rule::HostPattern;
+use tradewind_routing::cache::resource::Resource;
+use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
+use tradewind_routing::cache::tags::Tags;
 
 use super::world::{MS, World};
 

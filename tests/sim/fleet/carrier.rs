@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use tradewind::engine::Engine;
-use tradewind::engine::port::{Changed, Effect, Event as Told, Input, Ticket};
-use tradewind::model::overrides::Override;
+use tradewind_engine::Engine;
+use tradewind_engine::port::{Changed, Effect, Event as Told, Input, Ticket};
+use tradewind_model::overrides::Override;
 
 use super::world::{Happening, MS, World, address, index_of};
 

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use tradewind::engine::port::{Changed, Input, Pulled, Ticket};
-use tradewind::model::fingerprint::Fingerprint;
-use tradewind::model::head::{Head, Position};
-use tradewind::model::ids::{RuleId, Version};
-use tradewind::model::ledger::Ledger;
-use tradewind::model::limits;
-use tradewind::model::record::Body;
-use tradewind::model::rule_set::{RuleSet, Serving};
+use tradewind_engine::port::{Changed, Input, Pulled, Ticket};
+use tradewind_model::fingerprint::Fingerprint;
+use tradewind_model::head::{Head, Position};
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::limits;
+use tradewind_model::record::Body;
+use tradewind_model::rule_set::{RuleSet, Serving};
 
 #[derive(Default)]
 pub struct Checks {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tradewind::engine::fence::Fence;
-use tradewind::engine::port::Event;
-use tradewind::model::follow::FeedState;
-use tradewind::model::ids::RuleId;
+use tradewind_engine::fence::Fence;
+use tradewind_engine::port::Event;
+use tradewind_model::follow::FeedState;
+use tradewind_model::ids::RuleId;
 
 use super::authority::Authority;
 use super::seed;

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind::engine::fence::Fence;
-use tradewind::model::ids::RuleId;
-use tradewind::model::ledger::Ledger;
-use tradewind::model::record::Body;
+use tradewind_engine::fence::Fence;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::record::Body;
 
 use super::authority::Authority;
 use super::seed;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tradewind::engine::config::Topology;
-use tradewind::model::peer::NeighbourKind;
+use tradewind_engine::config::Topology;
+use tradewind_model::peer::NeighbourKind;
 
 use super::seed;
 use super::world::{Options, SECOND, World, address, index_of};
@@ -57,7 +57,7 @@ fn a_few_far_neighbours_hold_two_hundred_nodes_together() {
     let mut near_all = 0u32;
     for (index, engine) in world.alive() {
         let neighbours = engine.neighbours();
-        assert!(neighbours.len() <= tradewind::model::limits::NEIGHBOURS, "in-degree is capped");
+        assert!(neighbours.len() <= tradewind_model::limits::NEIGHBOURS, "in-degree is capped");
         for neighbour in neighbours.iter().filter(|n| n.kind == NeighbourKind::Near) {
             near_all += 1;
             let other = index_of(neighbour.card.address);

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind::model::pool::{Pool, PoolName};
-use tradewind::model::rule::{Scheme, Target, TargetAddress};
-use tradewind::model::rule_set::RuleSet;
-use tradewind::routing::pools::Pools;
+use tradewind_model::pool::{Pool, PoolName};
+use tradewind_model::rule::{Scheme, Target, TargetAddress};
+use tradewind_model::rule_set::RuleSet;
+use tradewind_routing::pools::Pools;
 
 use super::seed;
 use super::world::{MS, Options, SECOND, World, override_write};

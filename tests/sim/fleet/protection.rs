@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind::engine::port::OverrideWrite;
-use tradewind::engine::protection::order::order_overrides;
-use tradewind::engine::protection::outline::{Outline, OutlineReader, Protection, ProtectionKind};
-use tradewind::model::record::Body;
-use tradewind::model::rule::HostPattern;
-use tradewind::model::rule_set::RuleSet;
+use tradewind_engine::port::OverrideWrite;
+use tradewind_engine::protection::order::order_overrides;
+use tradewind_model::outline::{Outline, OutlineReader, Protection, ProtectionKind};
+use tradewind_model::record::Body;
+use tradewind_model::rule::HostPattern;
+use tradewind_model::rule_set::RuleSet;
 
 use super::seed;
 use super::world::{MS, Options, SECOND, World, override_write};

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
-use tradewind::engine::port::{Effect, Input, StreamMessage, Ticket};
-use tradewind::engine::purges::cursor::Cursor;
-use tradewind::engine::purges::issuer::{BatchSigner, Issuer, Receipt};
-use tradewind::engine::purges::logs::PurgeLogs;
-use tradewind::engine::purges::port::{PurgeEffect, PurgeInput};
-use tradewind::model::moment::Moment;
-use tradewind::model::purge::{Purge, PurgePositions};
-use tradewind::model::purge_batch::{PurgeBatch, PurgeUpdate};
+use tradewind_engine::port::{Effect, Input, StreamMessage, Ticket};
+use tradewind_engine::purges::cursor::Cursor;
+use tradewind_engine::purges::issuer::{BatchSigner, Issuer, Receipt};
+use tradewind_engine::purges::logs::PurgeLogs;
+use tradewind_engine::purges::port::{PurgeEffect, PurgeInput};
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::{Purge, PurgePositions};
+use tradewind_model::purge_batch::{PurgeBatch, PurgeUpdate};
 
 use super::caches::{Cache, Mechanism, Origin};
 use super::world::{Happening, World, address, index_of};

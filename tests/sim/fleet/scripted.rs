@@ -6,9 +6,10 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-use tradewind::engine::port::{Event, Expected, OverrideWrite};
-use tradewind::model::ids::RuleId;
-use tradewind::model::record::Body;
+use tradewind_engine::port::{Event, Expected, OverrideWrite};
+use tradewind_model::ids::RuleId;
+use tradewind_model::record::Body;
+use tradewind_test_support::repository_path;
 
 use super::world::{MS, Options, World};
 
@@ -109,7 +110,7 @@ fn number(node: &str) -> usize {
     node.strip_prefix('n').unwrap().parse().unwrap()
 }
 
-fn position(at: tradewind::model::head::Position) -> String {
+fn position(at: tradewind_model::head::Position) -> String {
     format!("epoch {} revision {}\n", at.epoch, at.revision)
 }
 
@@ -197,7 +198,7 @@ fn play(path: &Path) {
 
 #[test]
 fn scenarios_unfold_as_written() {
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/data/scenarios");
+    let root = repository_path("tests/data/scenarios");
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind::engine::Engine;
-use tradewind::engine::config::{EngineConfig, Pace, StoredState, Topology};
-use tradewind::engine::port::{
+use tradewind_engine::Engine;
+use tradewind_engine::config::{EngineConfig, Pace, StoredState, Topology};
+use tradewind_engine::port::{
     Event as Told, Expected, Input, OverrideWrite, PullWhat, Pulled, StreamMessage, Ticket,
     WriteRefused, Written,
 };
-use tradewind::model::delta::Changes;
-use tradewind::model::head::Position;
-use tradewind::model::ids::{NodeId, PeerAddr, RuleId};
-use tradewind::model::key::PrivateKey;
-use tradewind::model::moment::{Moment, WallTime};
-use tradewind::model::record::Body;
+use tradewind_model::delta::Changes;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{NodeId, PeerAddr, RuleId};
+use tradewind_model::key::PrivateKey;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::record::Body;
 
 use super::authority::{Authority, Follower, Next};
 use super::checks::Checks;
@@ -117,9 +117,9 @@ pub(super) enum Happening {
     Ask { to: usize, question: Ticket, input: Box<Input> },
     Pulled { to: usize, question: Ticket, ticket: Ticket, what: PullWhat },
     Neighbours { to: usize, question: Ticket },
-    Hello { node: usize, life: u32, ticket: Ticket, hello: Box<tradewind::model::follow::Hello> },
-    HandIn { node: usize, life: u32, overrides: Vec<tradewind::model::overrides::Override> },
-    Offered { node: usize, life: u32, ledger: Box<tradewind::model::ledger::Ledger> },
+    Hello { node: usize, life: u32, ticket: Ticket, hello: Box<tradewind_model::follow::Hello> },
+    HandIn { node: usize, life: u32, overrides: Vec<tradewind_model::overrides::Override> },
+    Offered { node: usize, life: u32, ledger: Box<tradewind_model::ledger::Ledger> },
     Stored { node: usize, life: u32, ticket: Ticket, keep: Box<StoredState> },
     Beacon,
     Purge(PurgeHappening),
@@ -425,7 +425,7 @@ impl World {
         node: usize,
         life: u32,
         ticket: Ticket,
-        hello: &tradewind::model::follow::Hello,
+        hello: &tradewind_model::follow::Hello,
     ) {
         if self.nodes[node].life != life {
             return;
@@ -452,7 +452,7 @@ impl World {
         &mut self,
         node: usize,
         life: u32,
-        overrides: Vec<tradewind::model::overrides::Override>,
+        overrides: Vec<tradewind_model::overrides::Override>,
     ) {
         let ticket = self.authority.followers.get(&node).map(|follower| follower.ticket);
         let (true, Some(ticket)) = (self.authority.up && self.nodes[node].life == life, ticket)
@@ -466,7 +466,7 @@ impl World {
     }
 
     /// A node's ledger arrives at the orchestrator that asked for it.
-    fn offered(&mut self, node: usize, life: u32, ledger: tradewind::model::ledger::Ledger) {
+    fn offered(&mut self, node: usize, life: u32, ledger: tradewind_model::ledger::Ledger) {
         if self.authority.up && self.nodes[node].life == life {
             let wall = self.wall();
             self.authority.merge(node, ledger, wall);

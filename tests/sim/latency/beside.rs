@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tradewind::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 use super::node::Policy;
 use super::world::{Done, World, mean_and_p99};

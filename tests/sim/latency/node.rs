@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use tradewind::model::moment::Moment;
-use tradewind::model::rule::{Balance, Outlier};
-use tradewind::routing::cell::TargetCell;
-use tradewind::routing::pick::{Candidate, Criteria, Picked, pick};
-use tradewind::routing::selector::Selector;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Balance, Outlier};
+use tradewind_routing::cell::TargetCell;
+use tradewind_routing::pick::{Candidate, Criteria, Picked, pick};
+use tradewind_routing::selector::Selector;
 
 /// How a node chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

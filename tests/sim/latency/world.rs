@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind::model::moment::Moment;
-use tradewind::model::rule::Outlier;
-use tradewind::routing::cell::Attempt;
-use tradewind::routing::outcome::Outcome;
-use tradewind::routing::pick::unmeasured;
-use tradewind::routing::prior::{PeerReport, triangulate};
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Outlier;
+use tradewind_routing::cell::Attempt;
+use tradewind_routing::outcome::Outcome;
+use tradewind_routing::pick::unmeasured;
+use tradewind_routing::prior::{PeerReport, triangulate};
 
 use super::node::{Node, Policy};
 use super::traffic::{Request, Traffic};

@@ -2,10 +2,9 @@
 
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
-
-use crate::model::ids::PeerAddr;
-use crate::model::moment::Moment;
-use crate::model::peer::NeighbourKind;
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::moment::Moment;
+use tradewind_model::peer::NeighbourKind;
 
 use super::Neighbourhood;
 

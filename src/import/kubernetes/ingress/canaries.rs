@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::paths::is_protection;
 use super::routes::{Ingress, backends};
 use super::spec::Entry;
-use crate::import::draft::Draft;
-use crate::import::kubernetes::nginx::Canary;
-use crate::import::kubernetes::objects::Cluster;
-use crate::import::missing::Note;
+use crate::draft::Draft;
+use crate::kubernetes::nginx::Canary;
+use crate::kubernetes::objects::Cluster;
+use crate::missing::Note;
 
 /// The drafts of a path that has a canary. `draft` is that of the main Ingress, without targets.
 pub(super) fn split(

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::import::choices::{Choices, Entrance, MissingChoice};
-use crate::import::kubernetes::objects::{Cluster, Object, annotations};
-use crate::import::missing::Note;
-use crate::import::translation::Translation;
+use crate::choices::{Choices, Entrance, MissingChoice};
+use crate::kubernetes::objects::{Cluster, Object, annotations};
+use crate::missing::Note;
+use crate::translation::Translation;
 
 /// Traefik serves an IngressRoute without a class like one of this class.
 const TRAEFIK_CLASS: &str = "traefik";

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use super::paths::uses_expressions;
 use super::routes::Ingress;
 use super::spec::{Entry, PathKind};
-use crate::import::draft::Draft;
-use crate::import::kubernetes::objects::{Object, list};
-use crate::import::missing::Note;
+use crate::draft::Draft;
+use crate::kubernetes::objects::{Object, list};
+use crate::missing::Note;
 
 /// The hosts of the served Ingresses, without canaries. The empty name stands for every host.
 pub(super) struct Hosts<'a>(BTreeMap<&'a str, Host<'a>>);

@@ -3,11 +3,11 @@
 use serde_json::{Map, Value, json};
 
 use super::spec::{Entry, PathKind};
-use crate::import::draft::Draft;
-use crate::import::expression::{literal, literal_start, template, whole, with_named_groups};
-use crate::import::kubernetes::nginx::Annotations;
-use crate::import::missing::Note;
-use crate::import::sticky::allows_path;
+use crate::draft::Draft;
+use crate::expression::{literal, literal_start, template, whole, with_named_groups};
+use crate::kubernetes::nginx::Annotations;
+use crate::missing::Note;
+use crate::sticky::allows_path;
 
 /// Characters that show that a path is meant as a regular expression.
 const OPERATORS: [char; 10] = ['(', '[', '{', '*', '+', '?', '|', '^', '$', '\\'];

@@ -8,14 +8,14 @@ use super::classes::{Admission, Classes};
 use super::hosts::{Hosts, add_https_redirect, specificity};
 use super::spec::{Entry, PathKind, entries};
 use super::{canaries, paths};
-use crate::import::draft::Draft;
-use crate::import::kubernetes::backends::{Backends, Reference};
-use crate::import::kubernetes::nginx::{Annotations, ConfigMaps};
-use crate::import::kubernetes::objects::{Cluster, Object, list};
-use crate::import::kubernetes::other_controllers::protection_of_service;
-use crate::import::missing::Note;
-use crate::import::order::Order;
-use crate::import::translation::Translation;
+use crate::draft::Draft;
+use crate::kubernetes::backends::{Backends, Reference};
+use crate::kubernetes::nginx::{Annotations, ConfigMaps};
+use crate::kubernetes::objects::{Cluster, Object, list};
+use crate::kubernetes::other_controllers::protection_of_service;
+use crate::missing::Note;
+use crate::order::Order;
+use crate::translation::Translation;
 
 const PROXY: &str = "ingress";
 

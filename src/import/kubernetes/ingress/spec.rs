@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::import::kubernetes::objects::{Object, list};
-use crate::import::missing::Note;
+use crate::kubernetes::objects::{Object, list};
+use crate::missing::Note;
 
 /// A path with its backend, and all hosts of the Ingress that have both.
 #[derive(Clone, Debug)]

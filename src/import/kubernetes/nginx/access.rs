@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use serde_json::json;
+use tradewind_rules::filters::kinds::passwords::read_line;
+use tradewind_rules::schema::quantity::show_duration;
 
 use super::settings::Settings;
-use crate::filters::kinds::passwords::read_line;
-use crate::import::draft::Draft;
-use crate::import::kubernetes::objects::{Cluster, Object};
-use crate::import::kubernetes::secrets;
-use crate::import::missing::{Missing, Note};
-use crate::schema::quantity::show_duration;
+use crate::draft::Draft;
+use crate::kubernetes::objects::{Cluster, Object};
+use crate::kubernetes::secrets;
+use crate::missing::{Missing, Note};
 
 /// The largest rate and burst of a rule.
 const MAX_RATE: u64 = 1_000_000;

@@ -5,11 +5,11 @@ use super::config_map::Global;
 use super::external_auth::ExternalAuth;
 use super::settings::Settings;
 use super::{access, proxying, redirects, untranslated};
-use crate::import::draft::Draft;
-use crate::import::kubernetes::objects::{Cluster, Object, annotations};
-use crate::import::kubernetes::other_controllers::{Effect, effect};
-use crate::import::kubernetes::regions;
-use crate::import::missing::Note;
+use crate::draft::Draft;
+use crate::kubernetes::objects::{Cluster, Object, annotations};
+use crate::kubernetes::other_controllers::{Effect, effect};
+use crate::kubernetes::regions;
+use crate::missing::Note;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::settings::{Settings, is_listed, is_off};
 use super::untranslated::no_such_setting;
-use crate::import::draft::Draft;
-use crate::import::kubernetes::objects::{Cluster, Object};
-use crate::import::missing::{Missing, Note};
-use crate::import::translation::Translation;
+use crate::draft::Draft;
+use crate::kubernetes::objects::{Cluster, Object};
+use crate::missing::{Missing, Note};
+use crate::translation::Translation;
 
 /// Keys that only this ConfigMap has. They identify it whatever its name is.
 const DISTINCTIVE: &str = "whitelist-source-range allowlist-source-range denylist-source-range \

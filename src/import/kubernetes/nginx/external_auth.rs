@@ -6,8 +6,8 @@
 use serde_json::json;
 
 use super::settings::Settings;
-use crate::import::draft::Draft;
-use crate::import::missing::{Missing, Note};
+use crate::draft::Draft;
+use crate::missing::{Missing, Note};
 
 /// The paths of Authelia and authentik for nginx, and their paths for forward authentication.
 const EQUIVALENT_PATHS: [(&str, &str); 2] = [

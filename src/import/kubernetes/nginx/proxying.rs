@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use serde_json::json;
+use tradewind_rules::schema::quantity::show_duration;
 
 use super::settings::Settings;
-use crate::import::draft::Draft;
-use crate::import::filters::HeaderEdit;
-use crate::import::missing::Note;
-use crate::import::sticky::Cookie;
-use crate::schema::quantity::show_duration;
+use crate::draft::Draft;
+use crate::filters::HeaderEdit;
+use crate::missing::Note;
+use crate::sticky::Cookie;
 
 /// The scheme of the targets, from `backend-protocol`.
 pub(super) fn scheme(settings: &mut Settings, draft: &mut Draft) -> &'static str {

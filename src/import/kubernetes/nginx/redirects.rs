@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::settings::Settings;
-use crate::import::draft::Draft;
-use crate::import::missing::Note;
+use crate::draft::Draft;
+use crate::missing::Note;
 
 /// `temporal-redirect` and `permanent-redirect`: a URL, often with variables of nginx.
 pub(super) fn fixed(settings: &mut Settings, draft: &mut Draft) {

@@ -1,9 +1,9 @@
 //! The documented annotations that become no part of a rule, and what follows for the route.
 
 use super::settings::{Settings, is_listed, is_off};
-use crate::import::draft::Draft;
-use crate::import::kubernetes::objects::Object;
-use crate::import::missing::{Missing, Note};
+use crate::draft::Draft;
+use crate::kubernetes::objects::Object;
+use crate::missing::{Missing, Note};
 
 /// Annotations that apply to the whole `server` block of a host.
 const OF_HOST: [(&str, Missing); 3] = [

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::import::kubernetes::objects::{Object, list};
+use crate::kubernetes::objects::{Object, list};
 
 /// A router with this priority gets only the requests that no other router matches.
 pub(super) const LOWEST_PRIORITY: u64 = 1;

@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 
 use super::dynamic::LOWEST_PRIORITY;
 use super::services::Services;
-use crate::import::expression::literal;
-use crate::import::fields::{boolean, text_of};
-use crate::import::kubernetes::ingress::spec::{Entry, PathKind, entries};
-use crate::import::kubernetes::objects::{Object, annotations};
-use crate::import::kubernetes::other_controllers::{Effect, effect};
-use crate::import::missing::Note;
-use crate::import::translation::Translation;
+use crate::expression::literal;
+use crate::fields::{boolean, text_of};
+use crate::kubernetes::ingress::spec::{Entry, PathKind, entries};
+use crate::kubernetes::objects::{Object, annotations};
+use crate::kubernetes::other_controllers::{Effect, effect};
+use crate::missing::Note;
+use crate::translation::Translation;
 
 const PREFIX: &str = "traefik.ingress.kubernetes.io/";
 

@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 use super::dynamic::{Dynamic, LOWEST_PRIORITY, name_of, reference, references, without};
 use super::ingresses;
 use super::services::Services;
-use crate::import::fields::Fields;
-use crate::import::kubernetes::ingress::classes::{Admission, Classes};
-use crate::import::kubernetes::objects::{Cluster, Object, TRAEFIK_KINDS, list};
-use crate::import::kubernetes::secrets;
-use crate::import::missing::Note;
-use crate::import::traefik::Configuration;
-use crate::import::translation::Translation;
+use crate::fields::Fields;
+use crate::kubernetes::ingress::classes::{Admission, Classes};
+use crate::kubernetes::objects::{Cluster, Object, TRAEFIK_KINDS, list};
+use crate::kubernetes::secrets;
+use crate::missing::Note;
+use crate::traefik::Configuration;
+use crate::translation::Translation;
 
 /// Adds the objects that Traefik would read to its configuration.
 pub(crate) fn add_traefik_objects(

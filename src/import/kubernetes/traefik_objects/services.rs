@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::dynamic::{Dynamic, reference, references, without};
-use crate::import::kubernetes::objects::{Cluster, list};
+use crate::kubernetes::objects::{Cluster, list};
 
 /// Keys of a reference that select the Service, or the way to its pods.
 const SELECTING: [&str; 9] =

@@ -8,10 +8,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use tradewind_control::port::background;
+
 use super::scenario::{Plan, WARM_UP, load, requests};
 use super::targets::Target;
 use crate::console::http::Http;
-use crate::control_port::background;
 use crate::lab::bench::peers::Peer;
 use crate::lab::bench::statistics::mean;
 use crate::lab::load::{AnyError, Clients, Sample};

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use tradewind_control::port::background;
 
 use super::proxies::{Contender, NodeSetup};
 use super::shares::Shares;
 use super::targets::{self, Fault, Target};
-use crate::control_port::background;
 use crate::lab::bench::certificate::NAME;
 use crate::lab::bench::statistics::{mean, quantile};
 use crate::lab::load::{AnyError, Arrivals, Clients, Load, Requests};

@@ -7,7 +7,8 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -21,12 +22,12 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
+use tradewind_control::port::background;
+use tradewind_platform::http_client::stream::Stream;
+use tradewind_proxy::upstream::distance::Delayed;
 
-use crate::control_port::background;
-use crate::http_client::stream::Stream;
 use crate::lab::load::AnyError;
 use crate::lab::ports::accept;
-use crate::proxy::upstream::distance::Delayed;
 
 /// What is wrong with a target.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -3,16 +3,17 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use h2::client::SendRequest;
 use tokio::sync::Mutex;
+use tradewind_control::port::background;
 
 use super::checks::{self, LogReader};
 use super::content::{PAGE_VIEW, Resource};
-use crate::control_port::background;
 use crate::lab::load::{AnyError, Load, Outcome, PATIENCE, Tls, connect};
 
 /// The flow-control windows of Chrome, in bytes.

@@ -10,6 +10,7 @@ use http::Request;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_control::port::page::assets;
 
 use crate::lab::bench::certificate::NAME;
 
@@ -19,12 +20,14 @@ pub(super) const PREFIX: &str = "/shop/";
 /// What a browser requests for one page, in this order.
 pub(in crate::lab::bench) static PAGE_VIEW: LazyLock<Vec<Resource>> = LazyLock::new(page_view);
 
-const STYLE: &str = include_str!("../../../control_port/page/style.css");
-const SCRIPT: &str = concat!(
-    include_str!("../../../control_port/page/app.js"),
-    include_str!("../../../control_port/page/chart.js"),
-    include_str!("../../../control_port/page/rules.js"),
-);
+/// The site uses files of the dashboard, which compress like those of any web application.
+static STYLE: LazyLock<String> = LazyLock::new(|| dashboard_files(&["style.css"]));
+static SCRIPT: LazyLock<String> =
+    LazyLock::new(|| dashboard_files(&["app.js", "chart.js", "rules.js"]));
+
+fn dashboard_files(names: &[&str]) -> String {
+    names.iter().map(|name| assets::content(name).expect("the dashboard has this file")).collect()
+}
 
 /// What Chrome sends with every request to a site at which its user is signed in.
 const BROWSER_HEADERS: [(&str, &str); 10] = [
@@ -123,8 +126,8 @@ fn page_view() -> Vec<Resource> {
         all.push(Resource { path: format!("{PREFIX}{name}"), kind, body: body.into() });
     };
     add("index.html", Kind::Html, html(&mut rng, 16).into());
-    add("style.css", Kind::Css, STYLE.into());
-    add("app.js", Kind::JavaScript, SCRIPT.into());
+    add("style.css", Kind::Css, STYLE.as_str().into());
+    add("app.js", Kind::JavaScript, SCRIPT.as_str().into());
     add("cart.json", Kind::Json, json(&mut rng, 2).into());
     add("offers.json", Kind::Json, json(&mut rng, 4).into());
     for (number, kib) in [2, 8, 16, 32, 48].into_iter().enumerate() {

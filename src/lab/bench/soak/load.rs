@@ -9,9 +9,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
+use tradewind_control::port::background;
 
 use super::Site;
-use crate::control_port::background;
 use crate::lab::bench::certificate::NAME;
 use crate::lab::bench::changes::{changing, is_at};
 use crate::lab::bench::origin;

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use verdict::Sample;
 
 use super::certificate::{Identity, NAME};
 use super::machine::load as machine_load;
@@ -23,7 +24,6 @@ use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::lab::load::{AnyError, Clients, Requests};
 use crate::lab::ports::free_ports;
-use verdict::Sample;
 
 #[derive(Debug, Args)]
 pub(crate) struct SoakArguments {
@@ -185,8 +185,9 @@ const SETTLED: Duration = Duration::from_secs(25);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+
     use super::*;
-    use crate::wire::rules::document::rules_from_yaml_or_json;
 
     #[test]
     fn the_rules_are_rules() {

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::key::Signature;
+use crate::key::Signature;
 
 type Alteration = (String, Delta);
 

@@ -109,7 +109,7 @@ fn branch_points_beyond_the_limit_are_forgotten_from_the_oldest_on() {
             fingerprint: parent.fingerprint,
             epoch: Epoch(epoch),
             key: history.key.public(),
-            signature: crate::model::key::Signature([0; 64]),
+            signature: crate::key::Signature([0; 64]),
         };
         let signed = *before.signed();
         ledger = ledger.open_epoch(Epoch(epoch), unsigned, |head| SignedHead { head, ..signed });

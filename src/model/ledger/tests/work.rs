@@ -1,7 +1,7 @@
 //! Claims about cost: counted in operations, never in time.
 
 use super::*;
-use crate::model::fingerprint::mixed;
+use crate::fingerprint::mixed;
 
 /// A ledger of so many rules, in commits of a thousand.
 fn large(rules: u64) -> History {

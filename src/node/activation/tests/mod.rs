@@ -6,16 +6,18 @@ mod relayed;
 
 use std::path::Path;
 
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rollout::{Rollout, Scope, Stage};
+use tradewind_model::rule::{Action, Target};
+use tradewind_model::rule_set::FileRule;
+use tradewind_proxy::upstream::resolve::AddressPolicy;
+use tradewind_routing::expression::compiled_bytes;
+use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::wire::rollout_proto;
+use tradewind_rules::wire::rollout_proto::StagedData;
+
 use super::*;
-use crate::model::ids::NodeId;
-use crate::model::moment::WallTime;
-use crate::model::rollout::{Rollout, Scope, Stage};
-use crate::model::rule::{Action, Target};
-use crate::model::rule_set::FileRule;
-use crate::proxy::upstream::resolve::AddressPolicy;
-use crate::routing::expression::compiled_bytes;
-use crate::wire::rules::document::rules_from_yaml_or_json;
-use crate::wire::rules::rollout_proto::{self, StagedData};
 
 fn local_node() -> LocalNode {
     let policy = Arc::new(AddressPolicy::default());
@@ -32,7 +34,7 @@ fn file_rule(set: &mut RuleSet, id: &RuleId, version: u64, data: &Bytes) {
 #[test]
 fn small_changes_are_activated_directly_and_in_order() {
     let directory = tempfile::tempdir().unwrap();
-    let disk = crate::node::disk::open(directory.path(), |_, _| {}).unwrap().disk;
+    let disk = crate::disk::open(directory.path(), |_, _| {}).unwrap().disk;
     let routes = Arc::new(Mutex::new(RoutesState::new(Arc::default())));
     let (active_at, _) = watch::channel(None);
     let (report, reports) = mpsc::channel();
@@ -116,7 +118,7 @@ fn worker(directory: &Path, fallback: BTreeMap<RuleId, (Version, Bytes)>) -> Wor
         active_at: watch::channel(None).0,
         duration: Arc::new(Histogram::new(&FROM_50_MICROSECONDS)),
         node: local_node(),
-        disk: crate::node::disk::open(directory, |_, _| {}).unwrap().disk,
+        disk: crate::disk::open(directory, |_, _| {}).unwrap().disk,
         routes: Arc::new(Mutex::new(RoutesState::new(Arc::default()))),
         states: Arc::default(),
         fallback,
@@ -184,7 +186,7 @@ fn staged_data(old: Option<&str>, new: &str, nodes: &[&str]) -> Bytes {
         scope: Scope { nodes, ..Scope::default() },
         paused: false,
         stage_time: std::time::Duration::from_secs(60),
-        unclear: crate::model::rollout::Unclear::Wait,
+        unclear: tradewind_model::rollout::Unclear::Wait,
         began: WallTime(1),
         author: String::new(),
         message: String::new(),

@@ -3,12 +3,13 @@
 
 use std::time::{Duration, Instant};
 
+use tradewind_model::limits::TARGETS_PER_RULE;
+use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
+use tradewind_proxy::routes::relay_routes::GRACE_PERIOD;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_routing::matcher::MatchInput;
+
 use super::*;
-use crate::model::limits::TARGETS_PER_RULE;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::routes::relay_routes::GRACE_PERIOD;
-use crate::proxy::routes::sites::Routes;
-use crate::routing::matcher::MatchInput;
 
 /// The relay `n1`, and its rules.
 struct Node {

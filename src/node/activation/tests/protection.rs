@@ -5,11 +5,11 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
+use tradewind_proxy::phases::explain::explain;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
 
 use super::*;
-use crate::proxy::phases::explain::explain;
-use crate::proxy::routes::sites::Routes;
-use crate::wire::rules::document::{rule_data_from_json, rule_data_to_json};
 
 /// A target that the node of these tests allows, and one that it refuses.
 const ALLOWED: &str = "http://10.0.0.1";

@@ -2,8 +2,9 @@
 
 use std::time::Instant;
 
+use tradewind_proxy::routes::relay_routes::{GRACE_PERIOD, RelayRoutes};
+
 use super::*;
-use crate::proxy::routes::relay_routes::{GRACE_PERIOD, RelayRoutes};
 
 const OLD: &str = "http://10.0.0.1:80";
 const NEW: &str = "http://10.0.0.2:80";

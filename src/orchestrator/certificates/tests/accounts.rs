@@ -1,12 +1,13 @@
 //! Claims about the account: its key after a rotation of the cluster key, and a change of the CA.
 
+use tradewind_model::certificate::{CertificateRecord, ManagedName};
+
 use super::authority::{Authority, KeyChanges};
 use super::{NAME, add_name, eventually, problem, start, until};
-use crate::model::certificate::{CertificateRecord, ManagedName};
-use crate::orchestrator::Orchestrator;
-use crate::orchestrator::certificates::writing::{put, write};
-use crate::orchestrator::keeping::rotate_keys;
-use crate::orchestrator::store::key_file::KeyFile;
+use crate::Orchestrator;
+use crate::certificates::writing::{put, write};
+use crate::keeping::rotate_keys;
+use crate::store::key_file::KeyFile;
 
 /// The data of a stopped orchestrator that has one certificate.
 async fn with_certificate() -> (tempfile::TempDir, Authority) {
@@ -133,7 +134,7 @@ async fn certificates_are_ordered_anew_at_another_ca_and_only_there() {
         state.issued_by == production.directory()
     })
     .await;
-    eventually("no problem", || crate::orchestrator::problems::problems(shared).is_empty()).await;
+    eventually("no problem", || crate::problems::problems(shared).is_empty()).await;
     assert_eq!((staging.state().orders.len(), production.state().orders.len()), (1, 1));
     orchestrator.shutdown().await;
 }

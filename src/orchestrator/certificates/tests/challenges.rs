@@ -1,11 +1,12 @@
 //! Claims about names that are verified by DNS. `tests/it` has those that need a name server.
 
+use tradewind_model::certificate::{Challenge, NameOrigin};
+
 use super::authority::Authority;
 use super::{NAME, add_name, problem, settings, start, until};
-use crate::model::certificate::{Challenge, NameOrigin};
-use crate::orchestrator::certificates::names::add_with_challenge;
-use crate::orchestrator::shared::Shared;
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
+use crate::certificates::names::add_with_challenge;
+use crate::shared::Shared;
+use crate::{Orchestrator, OrchestratorOptions};
 
 async fn choose(shared: &Shared, challenge: Challenge) {
     let names = [NAME.to_owned()];

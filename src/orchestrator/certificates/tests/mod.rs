@@ -1,7 +1,7 @@
 //! Claims about orders, with a small certificate authority on loopback.
 
 mod accounts;
-pub(in crate::orchestrator) mod authority;
+pub(crate) mod authority;
 mod challenges;
 
 use std::path::Path;
@@ -9,23 +9,23 @@ use std::time::Duration;
 
 use authority::Authority;
 use serde_json::json;
+use tradewind_model::certificate::{CertificateRecord, FleetCertificate, ManagedName, NameOrigin};
+use tradewind_model::moment::WallTime;
 
 use super::names::{add, forget, renew};
 use super::replacement::replace_all;
 use super::writing::{put, write};
-use crate::model::certificate::{CertificateRecord, FleetCertificate, ManagedName, NameOrigin};
-use crate::model::moment::WallTime;
-use crate::orchestrator::acme_settings::{AcmePace, AcmeSettings};
-use crate::orchestrator::indexes::certificate_records::HeldName;
-use crate::orchestrator::shared::Shared;
-use crate::orchestrator::{Orchestrator, OrchestratorOptions};
+use crate::acme_settings::{AcmePace, AcmeSettings};
+use crate::indexes::certificate_records::HeldName;
+use crate::shared::Shared;
+use crate::{Orchestrator, OrchestratorOptions};
 
 /// Long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-pub(in crate::orchestrator) const NAME: &str = "shop.example.com";
+pub(crate) const NAME: &str = "shop.example.com";
 
 /// Orders at this authority, faster than usual.
-pub(in crate::orchestrator) fn settings(authority: &Authority) -> AcmeSettings {
+pub(crate) fn settings(authority: &Authority) -> AcmeSettings {
     let pace = AcmePace {
         order: Duration::from_secs(5),
         retry: Duration::from_millis(50),
@@ -51,7 +51,7 @@ async fn start(home: &Path, authority: &Authority) -> Orchestrator {
 }
 
 /// Waits until a claim about the name holds.
-pub(in crate::orchestrator) async fn until(
+pub(crate) async fn until(
     shared: &Shared,
     name: &str,
     what: &str,
@@ -84,7 +84,7 @@ async fn eventually(what: &str, claim: impl Fn() -> bool) {
 /// Waits until `check` reports a problem of this kind, and returns its text.
 async fn problem(shared: &Shared, kind: &str) -> String {
     let find = || {
-        let mut problems = crate::orchestrator::problems::problems(shared).into_iter();
+        let mut problems = crate::problems::problems(shared).into_iter();
         problems.find(|problem| problem.kind == kind)
     };
     eventually(kind, || find().is_some()).await;
@@ -151,7 +151,7 @@ async fn a_refusal_is_told_and_its_time_respected() {
     assert_eq!(state.failure, "the certificate authority says: too many certificates");
     let wait = state.retry.0 - shared.clock.wall().0;
     assert!((3_500_000..=3_600_000).contains(&wait), "an hour, as Retry-After says: {wait}");
-    let problem = crate::orchestrator::problems::problems(shared).remove(0);
+    let problem = crate::problems::problems(shared).remove(0);
     assert_eq!(problem.kind, "certificate_missing");
     // Who has corrected the cause does not wait.
     renew(&shared.records, NAME, "").await.unwrap();

@@ -3,12 +3,12 @@
 //! This loop runs beside the one that sends the ledger, so a purge does not wait for a large ledger.
 
 use tonic::Status;
+use tradewind_control::wire::stream::follow_proto::follow_frames;
+use tradewind_engine::purges::cursor::Cursor;
+use tradewind_model::exchange::FromOrchestrator;
+use tradewind_model::purge_batch::PurgeUpdate;
 
 use super::{Following, Out, send};
-use crate::engine::purges::cursor::Cursor;
-use crate::model::exchange::FromOrchestrator;
-use crate::model::purge_batch::PurgeUpdate;
-use crate::wire::stream::follow_proto::follow_frames;
 
 impl Following {
     pub(super) async fn exchange_purges(&self, out: &Out) -> Result<(), Status> {

@@ -3,24 +3,24 @@
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
+use tradewind_control::wire::stream::follow_proto::{NodeReader, follow_frames};
+use tradewind_engine::followers::StreamId;
+use tradewind_engine::node_state::longest_silence;
+use tradewind_engine::recovery::{Offer, offered_ledger};
+use tradewind_model::delta::Delta;
+use tradewind_model::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::follow::{Report, Settled, SettledOutcome};
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
+use tradewind_model::overrides::Override;
+use tradewind_proto::v1::FollowRequest;
+use tradewind_proto::v1::follow_request::Kind;
 
 use super::{Following, notify_driver};
-use crate::engine::followers::StreamId;
-use crate::engine::node_state::longest_silence;
-use crate::engine::recovery::{Offer, offered_ledger};
-use crate::model::delta::Delta;
-use crate::model::exchange::{FromNode, FromOrchestrator};
-use crate::model::follow::{Report, Settled, SettledOutcome};
-use crate::model::ids::NodeId;
-use crate::model::limits;
-use crate::model::overrides::Override;
-use crate::orchestrator::command::Command;
-use crate::orchestrator::service::handed_in::{is_allowed_at, no_rule, refused_hosts, says_a_rule};
-use crate::orchestrator::service::status;
-use crate::orchestrator::shared::Shared;
-use crate::wire::proto::FollowRequest;
-use crate::wire::proto::follow_request::Kind;
-use crate::wire::stream::follow_proto::{NodeReader, follow_frames};
+use crate::command::Command;
+use crate::service::handed_in::{is_allowed_at, no_rule, refused_hosts, says_a_rule};
+use crate::service::status;
+use crate::shared::Shared;
 
 impl Following {
     pub(super) async fn listen(
@@ -183,7 +183,7 @@ impl Following {
 }
 
 /// Takes a report, which a node may have sent to another orchestrator.
-pub(in crate::orchestrator::service) fn take_report(
+pub(in crate::service) fn take_report(
     shared: &Shared,
     node: &NodeId,
     stream: StreamId,

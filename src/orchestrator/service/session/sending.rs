@@ -6,15 +6,15 @@
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tonic::Status;
+use tradewind_control::wire::stream::follow_proto::follow_frames;
+use tradewind_engine::fence::{HeadVerdict, judge_head};
+use tradewind_model::exchange::FromOrchestrator;
+use tradewind_model::head::{Position, SignedHead};
 
 use super::{Following, Out, send};
-use crate::engine::fence::{HeadVerdict, judge_head};
-use crate::model::exchange::FromOrchestrator;
-use crate::model::head::{Position, SignedHead};
-use crate::orchestrator::command::Command;
-use crate::orchestrator::fleet::shared_limits::for_node;
-use crate::orchestrator::view::{Frame, Next, View};
-use crate::wire::stream::follow_proto::follow_frames;
+use crate::command::Command;
+use crate::fleet::shared_limits::for_node;
+use crate::view::{Frame, Next, View};
 
 /// How far a follower has come.
 struct Progress {

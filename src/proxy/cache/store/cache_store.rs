@@ -3,10 +3,24 @@
 //! A hit takes two read locks, compares two numbers to rule out purges, and allocates nothing.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use http::HeaderMap;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::Purge;
+use tradewind_model::rule::TargetAddress;
+use tradewind_routing::cache::credentials::Credentials;
+use tradewind_routing::cache::freshness::Freshness;
+use tradewind_routing::cache::resource::Resource;
+use tradewind_routing::cache::stamps::{Stamp, Subject, Verdict};
+use tradewind_routing::cache::tags::Tags;
+use tradewind_routing::cache::terms::{CacheRequest, Terms};
+use tradewind_routing::cache::unstored::Unstored;
+use tradewind_routing::cache::vary::Variant;
+use tradewind_rules::filters::Coding;
 
 use super::contents::{Contents, Member};
 use super::entry::{Entry, NewEntry};
@@ -16,19 +30,6 @@ use super::memory::{Charge, Evict};
 use super::purging::Purging;
 use super::tickets::FetchTicket;
 use super::urls::Urls;
-use crate::filters::Coding;
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::model::purge::Purge;
-use crate::model::rule::TargetAddress;
-use crate::routing::cache::credentials::Credentials;
-use crate::routing::cache::freshness::Freshness;
-use crate::routing::cache::resource::Resource;
-use crate::routing::cache::stamps::{Stamp, Subject, Verdict};
-use crate::routing::cache::tags::Tags;
-use crate::routing::cache::terms::{CacheRequest, Terms};
-use crate::routing::cache::unstored::Unstored;
-use crate::routing::cache::vary::Variant;
 
 /// The largest body that is stored, in bytes.
 const MAX_BODY: usize = 8 << 20;
@@ -40,7 +41,7 @@ const BOOKKEEPING_DIVISOR: u64 = 64;
 const MAX_PARENTS: usize = 16;
 
 /// The responses that a node has stored.
-pub(crate) struct CacheStore {
+pub struct CacheStore {
     contents: Arc<Contents>,
     purging: Purging,
     urls: Arc<Urls>,
@@ -72,21 +73,21 @@ pub(crate) struct Found {
 
 /// The gauges and counters of the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Statistics {
+pub struct Statistics {
     /// The memory of entries, of running fetches, and of evicted bodies that are still being sent.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// `--cache-memory`, or less while the node is short of memory.
-    pub(crate) limit: u64,
-    pub(crate) entries: u64,
-    pub(crate) evictions: u64,
-    pub(crate) purges: u64,
+    pub limit: u64,
+    pub entries: u64,
+    pub evictions: u64,
+    pub purges: u64,
     /// How often the whole cache was dropped because purges were missed or came too fast.
-    pub(crate) emptied: u64,
+    pub emptied: u64,
 }
 
 impl CacheStore {
     /// A store with so many bytes of memory, which it allocates only as it fills.
-    pub(crate) fn new(limit: u64) -> CacheStore {
+    pub fn new(limit: u64) -> CacheStore {
         CacheStore {
             contents: Arc::new(Contents::new(limit - limit / BOOKKEEPING_DIVISOR)),
             purging: Purging::default(),
@@ -99,7 +100,7 @@ impl CacheStore {
     }
 
     /// Whether it has any memory.
-    pub(crate) fn is_enabled(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.limit > 0
     }
 
@@ -311,13 +312,13 @@ impl CacheStore {
     }
 
     /// Keeps the cache below `allowed` bytes too, and evicts what exceeds them.
-    pub(crate) fn restrict(&self, allowed: u64) {
+    pub fn restrict(&self, allowed: u64) {
         let limit = self.limit.min(allowed);
         self.contents.set_limit(limit - limit / BOOKKEEPING_DIVISOR);
         self.allowed.store(limit, Relaxed);
     }
 
-    pub(crate) fn statistics(&self) -> Statistics {
+    pub fn statistics(&self) -> Statistics {
         Statistics {
             bytes: self.contents.memory().used(),
             limit: self.allowed.load(Relaxed),
@@ -372,22 +373,22 @@ impl CacheStore {
 /// Purges. Each takes effect for all requests that begin after the call has returned.
 impl CacheStore {
     /// Applies one batch.
-    pub(crate) fn apply(&self, purges: &[Purge], now: Moment) {
+    pub fn apply(&self, purges: &[Purge], now: Moment) {
         self.purging.apply(purges, now);
     }
 
     /// Drops all entries and running fetches, because the node has missed purges.
-    pub(crate) fn empty(&self) {
+    pub fn empty(&self) {
         self.purging.empty();
     }
 
     /// Drops the entries and the running fetches that came from a parent which has been revoked.
-    pub(crate) fn drop_delivered_by(&self, parent: &NodeId) {
+    pub fn drop_delivered_by(&self, parent: &NodeId) {
         self.purging.revoke(parent);
     }
 
     /// Sets whether the node is cut off from purges, so that it revalidates older entries.
-    pub(crate) fn set_alone(&self, is_alone: bool) {
+    pub fn set_alone(&self, is_alone: bool) {
         self.is_alone.store(is_alone, Relaxed);
     }
 
@@ -411,13 +412,13 @@ impl CacheStore {
 
     /// The memory of the purges that a sweep would let the store forget, in bytes; none if there
     /// has been no purge since the last complete sweep.
-    pub(crate) fn unswept(&self) -> Option<usize> {
+    pub fn unswept(&self) -> Option<usize> {
         self.purging.unswept()
     }
 
     /// Frees the memory of purged entries, and forgets the purges. It takes up to a second for a
     /// million entries, and blocks no request meanwhile.
-    pub(crate) fn sweep(&self) {
+    pub fn sweep(&self) {
         let horizon = self.purging.horizon();
         for entry in self.contents.all() {
             if self.purging.verdict(&entry) == Verdict::Gone {

@@ -7,18 +7,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use tokio::sync::OnceCell;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::TargetAddress;
+use tradewind_routing::cache::resource::Resource;
+use tradewind_routing::cache::stamps::{Stamp, Subject, Verdict};
+use tradewind_routing::cache::terms::Terms;
+use tradewind_rules::filters::Coding;
 
 use super::key::CacheKey;
 use super::memory::{Charge, body_size};
 use super::tickets::FetchTicket;
 use super::urls::UrlVersion;
-use crate::filters::Coding;
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::model::rule::TargetAddress;
-use crate::routing::cache::resource::Resource;
-use crate::routing::cache::stamps::{Stamp, Subject, Verdict};
-use crate::routing::cache::terms::Terms;
 
 /// The memory of an entry apart from its fields, tags, URL and body: its own structures, and its rows
 /// in the index, in the eviction policy and in the table of URLs. In bytes.

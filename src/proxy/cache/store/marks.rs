@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use quick_cache::sync::Cache;
+use tradewind_model::moment::Moment;
+use tradewind_routing::cache::credentials::{Audience, Credentials};
+use tradewind_routing::cache::unstored::Unstored;
 
 use super::key::CacheKey;
-use crate::model::moment::Moment;
-use crate::routing::cache::credentials::{Audience, Credentials};
-use crate::routing::cache::unstored::Unstored;
 
 /// For how long requests do not wait for each other after a response could not be stored.
 const MARK_LIFETIME: Duration = Duration::from_secs(120);

@@ -17,7 +17,8 @@ mod urls;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use cache_store::{CacheStore, Found, Lookup, Statistics};
+pub use cache_store::{CacheStore, Statistics};
+pub(crate) use cache_store::{Found, Lookup};
 pub(crate) use entry::{Entry, NewEntry};
 pub(crate) use key::CacheKey;
 pub(crate) use memory::Charge;

@@ -6,12 +6,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::Purge;
+use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
+
 use super::entry::Entry;
 use super::tickets::{RunningFetch, RunningFetches};
-use crate::model::ids::NodeId;
-use crate::model::moment::Moment;
-use crate::model::purge::Purge;
-use crate::routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
 
 /// If purges come faster than sweeps, the cache is emptied when the table has so many bytes. That is
 /// some 100,000 purges, or five seconds of one issuer at its highest rate.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tradewind_routing::cache::resource::Resource;
+use tradewind_routing::cache::stamps::Stamp;
+
 use super::urls::UrlVersion;
-use crate::routing::cache::resource::Resource;
-use crate::routing::cache::stamps::Stamp;
 
 /// A running fetch or revalidation.
 pub(crate) struct FetchTicket {

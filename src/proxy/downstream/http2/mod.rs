@@ -22,22 +22,22 @@ use h2::server::{Builder, Connection};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use crate::proxy::downstream::client_stream::ClientStream;
-use crate::proxy::downstream::frame_guard::FrameGuard;
-use crate::proxy::downstream::http2::cork::Corkable;
-use crate::proxy::downstream::http2::keep_alive::KeepAlive;
-use crate::proxy::downstream::lingering::linger_http2;
-use crate::proxy::downstream::service::ConnectionService;
-use crate::proxy::downstream::streams::{OpenStream, Streams};
-use crate::proxy::transport::flow_control::io::FlowControlled;
-use crate::proxy::transport::flow_control::streams::{
+use crate::downstream::client_stream::ClientStream;
+use crate::downstream::frame_guard::FrameGuard;
+use crate::downstream::http2::cork::Corkable;
+use crate::downstream::http2::keep_alive::KeepAlive;
+use crate::downstream::lingering::linger_http2;
+use crate::downstream::service::ConnectionService;
+use crate::downstream::streams::{OpenStream, Streams};
+use crate::transport::flow_control::io::FlowControlled;
+use crate::transport::flow_control::streams::{
     CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS,
 };
-use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::headers::REQUEST_HEAD_BYTES;
 
 /// Serves the streams of a client or another node until it closes the connection, or `drain`
 /// resolves and all streams have ended; where it resolves to false, the connection is closed at once.
-pub(in crate::proxy) async fn serve<T>(
+pub(crate) async fn serve<T>(
     mut stream: ClientStream<T>,
     service: ConnectionService,
     mut drain: Pin<&mut impl Future<Output = bool>>,

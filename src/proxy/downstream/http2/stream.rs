@@ -14,21 +14,21 @@ use http::header::{CONTENT_LENGTH, DATE, HeaderValue};
 use http::{Method, Request, Response};
 use http_body::Body;
 use tokio::time::Instant;
+use tradewind_platform::net::stall::WriteTimeout;
 
 use super::tunnel::StreamIo;
 use super::upload::Upload;
-use crate::proxy::downstream::date;
-use crate::proxy::downstream::service::ConnectionService;
-use crate::proxy::downstream::streams::OpenStream;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::body::tunnel::Tunnel;
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::flow_control::receiver::StreamReceiver;
-use crate::proxy::transport::flow_control::streams::FlowControl;
-use crate::proxy::transport::headers;
-use crate::proxy::transport::lent::Lent;
-use crate::proxy::transport::received_stream::{Interim, ReceivedStream};
-use crate::proxy::transport::stall::WriteTimeout;
+use crate::downstream::date;
+use crate::downstream::service::ConnectionService;
+use crate::downstream::streams::OpenStream;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::body::tunnel::Tunnel;
+use crate::transport::client_body::ClientBody;
+use crate::transport::flow_control::receiver::StreamReceiver;
+use crate::transport::flow_control::streams::FlowControl;
+use crate::transport::headers;
+use crate::transport::lent::Lent;
+use crate::transport::received_stream::{Interim, ReceivedStream};
 
 /// Serves a stream of the connection with this flow control. Dropping the task resets the stream.
 pub(super) fn serve(

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use h2::SendStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::proxy::transport::flow_control::receiver::StreamReceiver;
+use crate::transport::flow_control::receiver::StreamReceiver;
 
 /// Both directions of a stream. Dropping it before `shutdown` resets the stream, after what was
 /// written.

@@ -5,12 +5,12 @@ use std::time::Duration;
 use http::StatusCode;
 use http::header::{EXPECT, HeaderMap};
 
-use crate::proxy::downstream::unread_upload::{discard, discard_while};
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::transport::flow_control::receiver::StreamReceiver;
-use crate::proxy::transport::flow_control::window::BASE_WINDOW;
-use crate::proxy::transport::headers;
-use crate::proxy::transport::lent::Returned;
+use crate::downstream::unread_upload::{discard, discard_while};
+use crate::exchange::bounds::Bounds;
+use crate::transport::flow_control::receiver::StreamReceiver;
+use crate::transport::flow_control::window::BASE_WINDOW;
+use crate::transport::headers;
+use crate::transport::lent::Returned;
 
 /// How long an upload is discarded after its response. curl needs only the time to read the status,
 /// and Chromium shows the response when the stream is stopped.

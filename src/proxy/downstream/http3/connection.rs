@@ -13,19 +13,19 @@ use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tradewind_platform::tls::store::Certificates;
 
 use super::control::{self, ClientStreams, Control};
 use super::response_stream::{ResponseStream, SendWindow};
 use super::stream;
-use crate::proxy::downstream::drain::{ACCEPT_GRACE, DrainSignal, Phase};
-use crate::proxy::downstream::gauge::GaugeGuard;
-use crate::proxy::downstream::service::ConnectionService;
-use crate::proxy::downstream::streams::{OpenStream, Streams};
-use crate::proxy::exchange::client::{Client, Gateway};
-use crate::proxy::pipeline::Pipeline;
-use crate::proxy::transport::http3::codes;
-use crate::proxy::transport::http3::request_stream::RequestStream;
-use crate::tls::store::Certificates;
+use crate::downstream::drain::{ACCEPT_GRACE, DrainSignal, Phase};
+use crate::downstream::gauge::GaugeGuard;
+use crate::downstream::service::ConnectionService;
+use crate::downstream::streams::{OpenStream, Streams};
+use crate::exchange::client::{Client, Gateway};
+use crate::pipeline::Pipeline;
+use crate::transport::http3::codes;
+use crate::transport::http3::request_stream::RequestStream;
 
 /// Serves a connection until either side closes it.
 pub(crate) async fn serve(

@@ -8,9 +8,9 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use quinn::{Connection, ReadExactError, RecvStream, SendStream, VarInt};
 
-use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
-use crate::proxy::transport::http3::frames::{DATA, GOAWAY, HEADERS, RESERVED, SETTINGS};
-use crate::proxy::transport::http3::{codes, varint};
+use crate::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::http3::frames::{DATA, GOAWAY, HEADERS, RESERVED, SETTINGS};
+use crate::transport::http3::{codes, varint};
 
 /// The control stream to the client.
 pub(super) struct Control(SendStream);

@@ -7,7 +7,7 @@ use http::header::{CONNECTION, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, U
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, Method, Request, Uri, Version, request};
 
-use crate::proxy::transport::http3::field_lines::{FieldLines, Name, SectionError};
+use crate::transport::http3::field_lines::{FieldLines, Name, SectionError};
 
 /// The fields with a colon.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quinn::{Connection, SendStream, VarInt};
 use tokio::time::Instant;
 
-use crate::proxy::transport::http3::codes;
+use crate::transport::http3::codes;
 
 /// The sending side of one stream. Dropped before `finish`, it resets the stream: a response without a
 /// length would else look complete.

@@ -12,26 +12,25 @@ use http::header::{CONTENT_LENGTH, DATE, HeaderValue};
 use http::{HeaderMap, Method, Response, StatusCode, request};
 use http_body::Body;
 use tokio::time::timeout;
+use tradewind_platform::net::stall::WriteTimeout;
 
 use super::head;
 use super::response_stream::ResponseStream;
 use super::tunnel::StreamIo;
-use crate::proxy::downstream::date;
-use crate::proxy::downstream::service::ConnectionService;
-use crate::proxy::downstream::streams::OpenStream;
-use crate::proxy::downstream::unread_upload::{discard, discard_while};
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::transport::client_body::ClientBody;
-use crate::proxy::transport::headers;
-use crate::proxy::transport::http3::codes;
-use crate::proxy::transport::http3::field_lines::{SectionError, write_section};
-use crate::proxy::transport::http3::frames::{DATA, Frame};
-use crate::proxy::transport::http3::request_stream::{RequestStream, StreamEnd};
-use crate::proxy::transport::http3::upload::Upload;
-use crate::proxy::transport::http3::varint;
-use crate::proxy::transport::lent::{Lent, Returned};
-use crate::proxy::transport::received_stream::Interim;
-use crate::proxy::transport::stall::WriteTimeout;
+use crate::downstream::date;
+use crate::downstream::service::ConnectionService;
+use crate::downstream::streams::OpenStream;
+use crate::downstream::unread_upload::{discard, discard_while};
+use crate::exchange::body::response::ProxyBody;
+use crate::transport::client_body::ClientBody;
+use crate::transport::headers;
+use crate::transport::http3::field_lines::{SectionError, write_section};
+use crate::transport::http3::frames::{DATA, Frame};
+use crate::transport::http3::request_stream::{RequestStream, StreamEnd};
+use crate::transport::http3::upload::Upload;
+use crate::transport::http3::{codes, varint};
+use crate::transport::lent::{Lent, Returned};
+use crate::transport::received_stream::Interim;
 
 /// An unread upload is discarded for this many times as long as over HTTP/1.1, because Chromium
 /// shows the response only after it has sent everything. Closing the connection is no way out: Chromium

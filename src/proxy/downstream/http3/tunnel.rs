@@ -8,10 +8,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::response_stream::ResponseStream;
-use crate::proxy::transport::http3::codes;
-use crate::proxy::transport::http3::frames::{DATA, Frame};
-use crate::proxy::transport::http3::request_stream::RequestStream;
-use crate::proxy::transport::http3::varint;
+use crate::transport::http3::frames::{DATA, Frame};
+use crate::transport::http3::request_stream::RequestStream;
+use crate::transport::http3::{codes, varint};
 
 /// Both directions of a stream. Dropping it before `shutdown` resets the stream.
 pub(super) struct StreamIo {

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use tokio::task::AbortHandle;
 
-use crate::proxy::exchange::body::response::OpenBody;
-use crate::proxy::transport::body::BodyTimeouts;
-use crate::proxy::transport::buffers::{Buffers, Held};
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::upstream::pool::Lease;
+use crate::exchange::body::response::OpenBody;
+use crate::transport::body::BodyTimeouts;
+use crate::transport::buffers::{Buffers, Held};
+use crate::transport::exchange_error::ExchangeError;
+use crate::upstream::pool::Lease;
 
 /// A response body that a task of its own receives; dropping it ends that.
 pub(crate) struct ResponseAhead {

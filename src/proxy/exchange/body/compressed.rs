@@ -12,10 +12,10 @@ use http::Response;
 use http_body::{Body, Frame};
 use tokio::time::Instant;
 
-use crate::proxy::exchange::body::encoder::Encoder;
-use crate::proxy::exchange::body::response::{ProxyBody, ResponseBody};
-use crate::proxy::exchange::recorder::RequestRecorder;
-use crate::proxy::transport::body::BodyError;
+use crate::exchange::body::encoder::Encoder;
+use crate::exchange::body::response::{ProxyBody, ResponseBody};
+use crate::exchange::recorder::RequestRecorder;
+use crate::transport::body::BodyError;
 
 /// A response body that is compressed while it is sent.
 pub(crate) struct CompressedBody {

@@ -5,11 +5,11 @@ use std::io::{self, Write};
 use brotli::CompressorWriter;
 use bytes::Bytes;
 use flate2::{Compress, Crc, FlushCompress, Status};
+use tradewind_rules::filters::Coding;
 use zstd::stream::raw::{self, InBuffer, Operation, OutBuffer};
 
 use super::spare_tables::{self, WINDOW};
-use crate::filters::Coding;
-use crate::proxy::transport::buffers::Held;
+use crate::transport::buffers::Held;
 
 const BROTLI_LEVEL: u32 = 4;
 /// The least free room in the output before each call of an encoder, in bytes.

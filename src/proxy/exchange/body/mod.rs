@@ -1,8 +1,8 @@
 //! The bodies of responses, and tunnels.
 
 mod ahead;
-pub(in crate::proxy) mod compressed;
-pub(in crate::proxy) mod encoder;
-pub(in crate::proxy) mod response;
+pub(crate) mod compressed;
+pub(crate) mod encoder;
+pub(crate) mod response;
 mod spare_tables;
-pub(in crate::proxy) mod tunnel;
+pub(crate) mod tunnel;

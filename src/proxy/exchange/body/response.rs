@@ -9,18 +9,18 @@ use bytes::Bytes;
 use http::header::HeaderName;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
+use tradewind_platform::telemetry::request_record::Outcome;
 
-use crate::proxy::exchange::body::ahead::ResponseAhead;
-use crate::proxy::exchange::body::compressed::CompressedBody;
-use crate::proxy::exchange::body::tunnel::Tunnel;
-use crate::proxy::exchange::recorder::RequestRecorder;
-use crate::proxy::routes::active::TargetState;
-use crate::proxy::transport::body::{BodyError, BodyTimeouts, Progress, Watch, ends};
-use crate::proxy::transport::buffers::Buffers;
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::splice::connection::Splicing;
-use crate::proxy::upstream::pool::Lease;
-use crate::telemetry::request_record::Outcome;
+use crate::exchange::body::ahead::ResponseAhead;
+use crate::exchange::body::compressed::CompressedBody;
+use crate::exchange::body::tunnel::Tunnel;
+use crate::exchange::recorder::RequestRecorder;
+use crate::routes::active::TargetState;
+use crate::transport::body::{BodyError, BodyTimeouts, Progress, Watch, ends};
+use crate::transport::buffers::Buffers;
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::splice::connection::Splicing;
+use crate::upstream::pool::Lease;
 
 /// A response body as the client sees it.
 pub(crate) enum ProxyBody {
@@ -50,7 +50,7 @@ pub(crate) struct ResponseBody {
     /// Its bytes are not those that the client gets.
     pub(crate) is_counted_elsewhere: bool,
     /// Present where its frames go straight to hyper, so that they may be placeholders.
-    pub(in crate::proxy::exchange) splicing: Option<Rc<Splicing>>,
+    pub(in crate::exchange) splicing: Option<Rc<Splicing>>,
 }
 
 /// Where a response body comes from.

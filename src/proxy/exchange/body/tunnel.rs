@@ -13,13 +13,13 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::yield_now;
 use tokio::time::Instant;
+use tradewind_platform::telemetry::request_record::Outcome;
 
-use crate::proxy::exchange::body::response::OpenBody;
-use crate::proxy::exchange::recorder::RequestRecorder;
-use crate::proxy::transport::body::BodyTimeouts;
-use crate::proxy::transport::reused_timer::Timer;
-use crate::proxy::upstream::http1::connection::Stream;
-use crate::telemetry::request_record::Outcome;
+use crate::exchange::body::response::OpenBody;
+use crate::exchange::recorder::RequestRecorder;
+use crate::transport::body::BodyTimeouts;
+use crate::transport::reused_timer::Timer;
+use crate::upstream::http1::connection::Stream;
 
 /// The target's side of a tunnel, waiting for the client's side.
 pub(crate) struct Tunnel {

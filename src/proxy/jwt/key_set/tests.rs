@@ -10,13 +10,14 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::json;
+use tradewind_model::login::KeySource;
+use tradewind_rules::filters::TokenSource;
+use tradewind_test_support::repository_path;
 
 use super::*;
-use crate::filters::TokenSource;
-use crate::model::login::KeySource;
 
 fn rsa_key() -> (RsaKeyPair, RsaPublicKeyComponents<Vec<u8>>) {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/jwt/issuer.pem");
+    let path = repository_path("tests/data/jwt/issuer.pem");
     let der = PrivatePkcs8KeyDer::from_pem_file(path).unwrap();
     let key = RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).unwrap();
     let public = key.public_key().into();

@@ -17,16 +17,17 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
+use tradewind_platform::tls::server;
+use tradewind_platform::tls::server::Port;
+use tradewind_platform::tls::store::Certificates;
 
 use super::steering::{Ids, SteeredSocket, Steering};
-use crate::proxy::downstream::drain::{AcceptGrace, Phase};
-use crate::proxy::downstream::http3::connection;
-use crate::proxy::downstream::http3::response_stream::WINDOW;
-use crate::proxy::exchange::bounds::Bounds;
-use crate::proxy::pipeline::Pipeline;
-use crate::proxy::transport::http3::codes;
-use crate::tls::server::{self, Port};
-use crate::tls::store::Certificates;
+use crate::downstream::drain::{AcceptGrace, Phase};
+use crate::downstream::http3::connection;
+use crate::downstream::http3::response_stream::WINDOW;
+use crate::exchange::bounds::Bounds;
+use crate::pipeline::Pipeline;
+use crate::transport::http3::codes;
 
 /// What the endpoints of all threads have in common.
 pub(crate) struct EndpointSettings {

@@ -5,5 +5,5 @@
 
 pub(crate) mod endpoint;
 mod hand_over;
-pub(crate) mod sockets;
+pub mod sockets;
 pub(crate) mod steering;

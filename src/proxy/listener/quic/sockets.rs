@@ -7,27 +7,27 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, PoisonError};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, ListenError};
 
 use super::hand_over::{self, Bridge};
 use super::steering::{Secret, Steering};
-use crate::proxy::listener::sockets::{BRIDGE_STATE, Datagrams, ListenError};
 
 /// The sockets of all traffic threads.
-pub(crate) struct Http3Sockets {
+pub struct Http3Sockets {
     /// The sockets of each thread, with the number of their endpoint.
     pub(crate) rows: Vec<Vec<(u16, UdpSocket)>>,
     pub(crate) steering: Arc<Steering>,
 }
 
 /// The sockets of a running process, which can be passed on.
-pub(crate) struct RunningSockets {
+pub struct RunningSockets {
     sockets: Vec<UdpSocket>,
     pub(crate) steering: Arc<Steering>,
 }
 
 impl Http3Sockets {
     /// Opens a socket for each address and thread, beside those that another process has passed on.
-    pub(crate) fn open(
+    pub fn open(
         addresses: &[SocketAddr],
         threads: usize,
         inherited: Datagrams,
@@ -82,7 +82,7 @@ impl Http3Sockets {
 impl RunningSockets {
     /// Everything that the next process needs. Both pass on to each other the datagrams of the other's
     /// connections from now on.
-    pub(crate) fn pass_on(&self) -> io::Result<Datagrams> {
+    pub fn pass_on(&self) -> io::Result<Datagrams> {
         let (own, bridge) = hand_over::pair()?;
         let next = Bridge::start(own, &self.steering)?;
         *self.steering.next.lock().unwrap_or_else(PoisonError::into_inner) = Some(next);

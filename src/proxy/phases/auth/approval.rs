@@ -6,17 +6,17 @@
 //! public pages for everybody, also for a client with a made-up cookie.
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use tradewind_model::ids::Version;
+use tradewind_model::moment::Moment;
+use tradewind_rules::filters::header_spelling::is_read_as;
+use tradewind_rules::filters::{ForwardAuth, RememberBy, cookies};
 
 use super::identity::Identity;
 use super::results::{Digest, Key};
 use super::service_request::ServiceRequest;
 use super::state::AuthState;
-use crate::filters::header_spelling::is_read_as;
-use crate::filters::{ForwardAuth, RememberBy, cookies};
-use crate::model::ids::Version;
-use crate::model::moment::Moment;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::routes::active::ActiveRoute;
+use crate::exchange::Exchange;
+use crate::routes::active::ActiveRoute;
 
 /// The keys under which an approval that is valid for a request can be stored.
 pub(super) struct ApprovalKeys {

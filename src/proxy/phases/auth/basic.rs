@@ -1,16 +1,16 @@
 //! Basic authentication (RFC 7617).
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_rules::filters::BasicAuth;
+use tradewind_rules::filters::kinds::passwords;
 
 use super::identity::Identity;
 use super::password::checker::UserList;
 use super::state::AuthState;
-use crate::filters::BasicAuth;
-use crate::filters::kinds::passwords;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::routes::auth_sources::RuleSources;
-use crate::proxy::transport::failure::Failure;
-use crate::telemetry::auth_failure::AuthFailure;
+use crate::exchange::Exchange;
+use crate::routes::auth_sources::RuleSources;
+use crate::transport::failure::Failure;
 
 /// Checks the password, and returns the user's name if the rule has a header for it.
 pub(super) async fn check(

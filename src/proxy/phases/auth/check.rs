@@ -3,14 +3,14 @@
 
 use http::Response;
 use http::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
+use tradewind_rules::filters::AuthMethod;
 
 use super::state::AuthState;
 use super::{basic, forward, identity, jwt, service_cookies, shared_caches, token_source};
-use crate::filters::AuthMethod;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::reply::Reply;
-use crate::proxy::phases::refusal;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::reply::Reply;
+use crate::phases::refusal;
 
 /// Ends the request unless every authentication method of its rule and its sites succeeds.
 pub(crate) async fn authenticate(state: &AuthState, exchange: &mut Exchange) -> Result<(), Reply> {

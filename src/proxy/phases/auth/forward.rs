@@ -6,23 +6,23 @@ use std::sync::Arc;
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, Response, StatusCode};
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_rules::filters::ForwardAuth;
 
 use super::approval::ApprovalKeys;
 use super::identity::Identity;
 use super::service_cookies;
 use super::service_request::ServiceRequest;
 use super::state::AuthState;
-use crate::filters::ForwardAuth;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::exchange::reply::Reply;
-use crate::proxy::forward::attempts;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::routes::auth_sources::RuleSources;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::unused_body;
-use crate::telemetry::auth_failure::AuthFailure;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::reply::Reply;
+use crate::forward::attempts;
+use crate::routes::active::ActiveRoute;
+use crate::routes::auth_sources::RuleSources;
+use crate::routes::sites::Routes;
+use crate::transport::failure::Failure;
+use crate::transport::unused_body;
 
 /// Asks the auth service, unless its approval is remembered. The client gets any response of the
 /// service that is no success.

@@ -5,10 +5,10 @@
 //! `Authorization` is the exception, because it carries credentials: `check` decides about it.
 
 use http::header::{HeaderMap, HeaderName, HeaderValue, TRAILER};
+use tradewind_rules::filters::header_spelling::is_read_as;
+use tradewind_rules::filters::{AuthMethod, Stage};
 
-use crate::filters::header_spelling::is_read_as;
-use crate::filters::{AuthMethod, Stage};
-use crate::proxy::transport::headers;
+use crate::transport::headers;
 
 /// The headers that one authentication method has for the target.
 pub(super) type Identity = Vec<(HeaderName, HeaderValue)>;

@@ -5,16 +5,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use http::StatusCode;
 use http::header::HeaderValue;
 use serde_json::Value;
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_rules::filters::TokenAuth;
 
 use super::identity::Identity;
 use super::token_source;
-use crate::filters::TokenAuth;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::jwt::claims;
-use crate::proxy::jwt::key_set::key_id;
-use crate::proxy::routes::auth_sources::RuleSources;
-use crate::proxy::transport::failure::Failure;
-use crate::telemetry::auth_failure::AuthFailure;
+use crate::exchange::Exchange;
+use crate::jwt::claims;
+use crate::jwt::key_set::key_id;
+use crate::routes::auth_sources::RuleSources;
+use crate::transport::failure::Failure;
 
 /// Verifies the token, and returns the claims that the rule copies.
 pub(super) async fn check(

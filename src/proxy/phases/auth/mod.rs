@@ -21,7 +21,7 @@ mod service_request;
 mod shared_caches;
 pub(crate) mod state;
 mod token_source;
-pub(crate) mod users_file;
+pub mod users_file;
 
 pub(crate) use check::{add_response_headers, authenticate};
 pub(super) use shared_caches::make_private;

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use http::HeaderMap;
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_rules::filters::{AuthMethod, Stage};
 
 use super::{basic, forward, identity, token_source};
-use crate::filters::{AuthMethod, Stage};
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::routes::sites::Routes;
-use crate::telemetry::auth_failure::AuthFailure;
+use crate::routes::active::ActiveRoute;
+use crate::routes::sites::Routes;
 
 /// What is left to decide about a request that a method does not refuse at once.
 pub(crate) enum Pending<'r> {

@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::model::moment::Moment;
+use tradewind_model::moment::Moment;
 
 /// The most results of one kind.
 const MAX_RESULTS: usize = 16_384;

@@ -4,9 +4,9 @@
 //! remembered approval, and shared caches are told not to store the response.
 
 use http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
+use tradewind_rules::filters::{ForwardAuth, cookie_pairs};
 
 use super::shared_caches;
-use crate::filters::{ForwardAuth, cookie_pairs};
 
 /// The values of `Set-Cookie` in the service's response that the client gets.
 pub(super) fn selected<'r>(

@@ -11,14 +11,14 @@ use http::header::{
     SEC_WEBSOCKET_KEY, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{Method, Version, request};
+use tradewind_rules::filters::header_spelling::is_read_as;
 
 use super::identity::{Identity, remove_all};
 use super::service_cookies;
-use crate::filters::header_spelling::is_read_as;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers;
+use crate::exchange::Exchange;
+use crate::routes::active::ActiveRoute;
+use crate::transport::failure::Failure;
+use crate::transport::headers;
 
 /// What an auth service is asked, without the headers that every target gets from the proxy.
 pub(super) struct ServiceRequest {

@@ -1,10 +1,10 @@
 //! Keeps a response that is meant for one user out of shared caches, such as a CDN.
 
 use http::header::{CACHE_CONTROL, HeaderMap, HeaderValue, VARY};
+use tradewind_rules::filters::header_spelling::is_read_as;
 
 use super::identity::Identity;
-use crate::filters::header_spelling::is_read_as;
-use crate::proxy::transport::headers;
+use crate::transport::headers;
 
 /// Headers that take precedence over `Cache-Control` in a CDN (RFC 9213) or in nginx.
 const CDN_HEADERS: [&str; 4] =

@@ -6,7 +6,7 @@ use super::results::{Digest, Results};
 
 /// The state of authentication at a node.
 #[derive(Debug)]
-pub(crate) struct AuthState {
+pub struct AuthState {
     pub(super) passwords: PasswordChecker,
     /// The approvals of auth services. They are far more, and must not displace the passwords.
     pub(super) approvals: Results<Identity>,

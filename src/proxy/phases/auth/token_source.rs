@@ -3,10 +3,10 @@
 //! Invariant: in the places that a rule names, a target finds no token but the verified one.
 
 use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
+use tradewind_rules::filters::header_spelling::is_misread_as;
+use tradewind_rules::filters::{TokenSource, cookie_pairs, cookies};
 
 use super::identity::remove_all;
-use crate::filters::header_spelling::is_misread_as;
-use crate::filters::{TokenSource, cookie_pairs, cookies};
 
 /// The token of a request. The header takes precedence over the cookie.
 pub(super) fn find<'h>(source: &TokenSource, headers: &'h HeaderMap) -> Option<&'h [u8]> {

@@ -1,11 +1,11 @@
 //! The content of a `usersFile`: one user in each line. A bad line affects no other.
 
-use crate::filters::kinds::hash_cost::{HashCost, HashKind};
-use crate::filters::kinds::passwords::read_line;
-use crate::model::login::User;
+use tradewind_model::login::User;
+use tradewind_rules::filters::kinds::hash_cost::{HashCost, HashKind};
+use tradewind_rules::filters::kinds::passwords::read_line;
 
 /// Reads a file of `htpasswd`. Returns its users, and what is wrong with each line that has none.
-pub(crate) fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
+pub fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
     let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
     let (mut users, mut faults) = (Vec::new(), Vec::new());
     for (index, line) in content.split(|byte| *byte == b'\n').enumerate() {

@@ -7,23 +7,24 @@ use std::time::Duration;
 
 use http::Uri;
 use http::header::{COOKIE, HeaderMap, HeaderName, HeaderValue};
+use tradewind_model::moment::Moment;
+use tradewind_model::plural::plural;
+use tradewind_model::rule::TargetAddress;
+use tradewind_routing::cache::credentials::Credentials;
+use tradewind_routing::cache::freshness::Freshness;
+use tradewind_routing::cache::terms::CacheRequest;
+use tradewind_rules::filters::{AuthMethod, FilterSource, ReceivedRequest};
 
 use super::explanation::{Flow, StepResult, Trace};
 use super::parents;
 use super::routed::{NodeState, Routed};
-use crate::filters::{AuthMethod, FilterSource, ReceivedRequest};
-use crate::model::moment::Moment;
-use crate::model::plural::plural;
-use crate::model::rule::TargetAddress;
-use crate::proxy::cache::bypass::Bypass;
-use crate::proxy::cache::key::{self, KeyPart, KeySource};
-use crate::proxy::cache::request::{is_last_resort, member_in_use};
-use crate::proxy::cache::store::{CacheKey, Entry, Found, Lookup};
-use crate::proxy::exchange::OutgoingUrl;
-use crate::proxy::phases::rewrite;
-use crate::routing::cache::credentials::Credentials;
-use crate::routing::cache::freshness::Freshness;
-use crate::routing::cache::terms::CacheRequest;
+use crate::cache::bypass::Bypass;
+use crate::cache::key;
+use crate::cache::key::{KeyPart, KeySource};
+use crate::cache::request::{is_last_resort, member_in_use};
+use crate::cache::store::{CacheKey, Entry, Found, Lookup};
+use crate::exchange::OutgoingUrl;
+use crate::phases::rewrite;
 
 /// How many tags of an entry are named.
 const MAX_TAGS: usize = 20;

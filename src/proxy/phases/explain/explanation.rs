@@ -2,30 +2,30 @@
 
 use http::header::LOCATION;
 use http::{Response, StatusCode};
+use tradewind_model::ids::{RuleId, Version};
 
 use super::targets::ExplainedTarget;
-use crate::model::ids::{RuleId, Version};
-use crate::proxy::exchange::body::response::ProxyBody;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::transport::failure::Failure;
+use crate::exchange::body::response::ProxyBody;
+use crate::routes::active::ActiveRoute;
+use crate::transport::failure::Failure;
 
 /// What a node does with a request, and why.
-pub(crate) struct Explanation {
+pub struct Explanation {
     /// The rule that matches. It is a site if that answers a request which no rule matches, or the
     /// rejected rule or site that would protect the request.
-    pub(crate) rule: Option<RuleId>,
+    pub rule: Option<RuleId>,
     pub(crate) version: Option<Version>,
     pub(crate) alternative: usize,
     /// The sites of the host, the most specific one first.
-    pub(crate) sites: Vec<RuleId>,
+    pub sites: Vec<RuleId>,
     /// Further sites and rules, of which only the protecting filters apply.
-    pub(crate) protecting: Vec<RuleId>,
+    pub protecting: Vec<RuleId>,
     /// The other rules of the host, each with the reason why it does not take the request.
     pub(crate) other_rules: Vec<(RuleId, String)>,
     pub(crate) trace: Trace,
-    pub(crate) verdict: Verdict,
+    pub verdict: Verdict,
     /// The targets of the rule, whether or not the request reaches them. Only a node knows them.
-    pub(crate) targets: Vec<ExplainedTarget>,
+    pub targets: Vec<ExplainedTarget>,
 }
 
 /// What is found on the way through the phases.
@@ -74,13 +74,13 @@ pub(crate) enum StepResult {
 
 /// What becomes of a request.
 #[derive(Clone, Debug)]
-pub(crate) struct Verdict {
+pub struct Verdict {
     /// `targets`, or what ends the request before them; the protocol's manual lists the words.
     pub(crate) action: &'static str,
     /// The step that decides.
     pub(crate) step: Step,
     /// The status of the node's own response; `None` if a target responds.
-    pub(crate) status: Option<StatusCode>,
+    pub status: Option<StatusCode>,
     pub(super) failure: Option<Failure>,
     pub(crate) location: Option<String>,
     /// How to find out more.
@@ -114,7 +114,7 @@ impl Explanation {
     }
 
     /// Records that the request cannot reach any target, because their relays are not usable.
-    pub(crate) fn block_by_relays(&mut self) {
+    pub fn block_by_relays(&mut self) {
         if self.verdict.status.is_some() {
             return;
         }

@@ -3,22 +3,23 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use http::StatusCode;
+use tradewind_model::moment::Moment;
+use tradewind_model::plural::plural;
+use tradewind_model::pool::PoolName;
+use tradewind_model::readiness::NotReady;
+use tradewind_model::rule::{Action, Balance, Respond};
+use tradewind_rules::schema::quantity::show_size;
 
 use super::explanation::{Flow, Step, TARGETS, Trace, Verdict};
 use super::response::edit_headers;
 use super::routed::Routed;
 use super::targets::{self, ExplainedTarget};
-use crate::model::moment::Moment;
-use crate::model::plural::plural;
-use crate::model::pool::PoolName;
-use crate::model::readiness::NotReady;
-use crate::model::rule::{Action, Balance, Respond};
-use crate::proxy::exchange::OutgoingUrl;
-use crate::proxy::phases::rewrite::{Rewriting, rewritten_within_protection};
-use crate::proxy::phases::{redirect, rewrite_protection};
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::headers;
-use crate::schema::quantity::show_size;
+use crate::exchange::OutgoingUrl;
+use crate::phases::rewrite::{Rewriting, rewritten_within_protection};
+use crate::phases::{redirect, rewrite_protection};
+use crate::routes::active::RouteTraffic;
+use crate::transport::failure::Failure;
+use crate::transport::headers;
 
 /// The first `rewrite` that applies, and the URL that it makes.
 pub(super) fn rewrite(

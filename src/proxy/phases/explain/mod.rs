@@ -10,15 +10,17 @@
 //! - `response` has the filters that change the response, and `targets` the state of the targets.
 
 mod cache;
-pub(crate) mod explanation;
+pub mod described_request;
+pub mod explanation;
 mod forwarding;
+pub mod json;
 mod parents;
 mod protection;
-pub(crate) mod request;
+pub mod request;
 mod response;
 mod routed;
-pub(crate) mod targets;
+pub mod targets;
 mod walk;
 
-pub(crate) use routed::NodeState;
-pub(crate) use walk::explain;
+pub use routed::NodeState;
+pub use walk::explain;

@@ -1,12 +1,13 @@
 //! Explains which parent would get a miss of the cache, or why it would go to the target.
 
+use tradewind_routing::cache::settings::ParentChoice;
+use tradewind_routing::hash;
+use tradewind_routing::parents::NoParent;
+
 use super::routed::NodeState;
-use crate::proxy::cache::store::CacheKey;
-use crate::proxy::forward::parent_choice::TargetParents;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::routing::cache::settings::ParentChoice;
-use crate::routing::hash;
-use crate::routing::parents::NoParent;
+use crate::cache::store::CacheKey;
+use crate::forward::parent_choice::TargetParents;
+use crate::routes::active::ActiveRoute;
 
 /// Different ways of a rule's targets that are described.
 const MAX_WAYS: usize = 8;

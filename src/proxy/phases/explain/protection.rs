@@ -2,17 +2,18 @@
 
 use http::StatusCode;
 use http::header::{AUTHORIZATION, HeaderValue, LOCATION};
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_rules::filters::{
+    AuthMethod, FilterSource, ReceivedRequest, TokenSource, access_reason,
+};
 
 use super::explanation::{Flow, Step, StepResult, Trace, Verdict};
 use super::routed::Routed;
 use super::targets;
-use crate::filters::{AuthMethod, FilterSource, ReceivedRequest, TokenSource, access_reason};
-use crate::proxy::exchange::reply::Reply;
-use crate::proxy::phases::access;
-use crate::proxy::phases::auth::preview::{Pending, preview};
-use crate::proxy::phases::rate_limit;
-use crate::proxy::transport::failure::Failure;
-use crate::telemetry::auth_failure::AuthFailure;
+use crate::exchange::reply::Reply;
+use crate::phases::auth::preview::{Pending, preview};
+use crate::phases::{access, rate_limit};
+use crate::transport::failure::Failure;
 
 /// The action of a request that authentication ends.
 const AUTHENTICATION: &str = "authentication";

@@ -4,12 +4,13 @@ use std::net::IpAddr;
 
 use http::header::{HeaderName, HeaderValue};
 use http::{HeaderMap, Request, request, uri};
+use tradewind_routing::matcher::MatchInput;
+use tradewind_rules::filters::{AuthMethod, Stage, TemplateHeaders};
 
-use crate::filters::{AuthMethod, Stage, TemplateHeaders};
-use crate::proxy::exchange::template_headers::HeaderSources;
-use crate::proxy::exchange::url::{self, BadRequest, RequestUrl};
-use crate::proxy::transport::headers::REQUEST_ID;
-use crate::routing::matcher::MatchInput;
+use crate::exchange::template_headers::HeaderSources;
+use crate::exchange::url;
+use crate::exchange::url::{BadRequest, RequestUrl};
+use crate::transport::headers::REQUEST_ID;
 
 /// The address of the client, as an extension of a described request.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +26,7 @@ pub(super) struct DescribedHeaders<'r> {
 }
 
 /// The host of a described request as rules see it; `None` if the request is malformed.
-pub(crate) fn host_of(request: &Request<()>) -> Option<String> {
+pub fn host_of(request: &Request<()>) -> Option<String> {
     let authority = url::authority(request.uri(), request.headers(), request.version());
     authority.ok().map(|authority| authority.host.into_owned())
 }

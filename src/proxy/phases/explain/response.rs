@@ -1,10 +1,11 @@
 //! Explains the filters that change a response, in the order of `Pipeline::after_target`.
 
+use tradewind_model::rule::Filter;
+use tradewind_rules::filters::{AcceptEncoding, EditHead, ErrorResponse, Stage};
+
 use super::explanation::{Step, Trace, Verdict};
 use super::routed::Routed;
-use crate::filters::{AcceptEncoding, EditHead, ErrorResponse, Stage};
-use crate::model::rule::Filter;
-use crate::proxy::transport::failure::Failure;
+use crate::transport::failure::Failure;
 
 /// Adds the steps for the response that this verdict leads to.
 pub(super) fn edit_response(request: &Routed<'_>, verdict: &Verdict, trace: &mut Trace) {

@@ -3,33 +3,37 @@
 use std::sync::Arc;
 
 use http::request;
+use tradewind_model::rule::Filter;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::protection::evidence;
+use tradewind_routing::protection::evidence::Evidence;
+use tradewind_rules::filters;
+use tradewind_rules::filters::{
+    ActiveFilters, FilterInput, FilterSource, SourcedStep, condition_text,
+};
 
 use super::explanation::{Step, StepResult, Trace};
 use super::request::DescribedHeaders;
-use crate::filters::{self, ActiveFilters, FilterInput, FilterSource, SourcedStep, condition_text};
-use crate::model::rule::Filter;
-use crate::proxy::cache::store::CacheStore;
-use crate::proxy::exchange::url::RequestUrl;
-use crate::proxy::phases::rate_limit::limiter::RateLimiter;
-use crate::proxy::phases::url_template::Filler;
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::upstream::parents::Parents;
-use crate::routing::matcher::MatchInput;
-use crate::routing::protection::evidence::{self, Evidence};
-use crate::telemetry::clock::Clock;
+use crate::cache::store::CacheStore;
+use crate::exchange::url::RequestUrl;
+use crate::phases::rate_limit::limiter::RateLimiter;
+use crate::phases::url_template::Filler;
+use crate::routes::active::ActiveRoute;
+use crate::routes::sites::Routes;
+use crate::upstream::parents::Parents;
 
 /// What only a node knows. Without it, an explanation follows from the rules alone.
 #[derive(Clone, Copy)]
-pub(crate) struct NodeState<'n> {
-    pub(crate) limiter: &'n RateLimiter,
-    pub(crate) cache: &'n CacheStore,
-    pub(crate) parents: &'n Parents,
-    pub(crate) region: &'n str,
-    pub(crate) is_provisional: bool,
-    pub(crate) clock: Clock,
+pub struct NodeState<'n> {
+    pub limiter: &'n RateLimiter,
+    pub cache: &'n CacheStore,
+    pub parents: &'n Parents,
+    pub region: &'n str,
+    pub is_provisional: bool,
+    pub clock: Clock,
     /// The port of `--redirect-https`.
-    pub(crate) https_port: Option<u16>,
+    pub https_port: Option<u16>,
 }
 
 /// A request for which a rule or a site was found.

@@ -2,40 +2,42 @@
 
 use std::sync::Arc;
 
-use crate::model::ids::RuleId;
-use crate::model::latency::AddressLatency;
-use crate::model::moment::Moment;
-use crate::model::pool::PoolName;
-use crate::model::rule::{Balance, TargetAddress};
-use crate::proxy::routes::active::{ActiveRoute, Upstream};
-use crate::routing::explain::{self, Explained};
-use crate::routing::handicap::Handicap;
-use crate::routing::levels::{LeftOut, Level};
-use crate::routing::pick::{Candidate, Criteria};
-use crate::routing::sets::SetName;
+use tradewind_model::ids::RuleId;
+use tradewind_model::latency::AddressLatency;
+use tradewind_model::moment::Moment;
+use tradewind_model::pool::PoolName;
+use tradewind_model::rule::{Balance, TargetAddress};
+use tradewind_routing::explain;
+use tradewind_routing::explain::Explained;
+use tradewind_routing::handicap::Handicap;
+use tradewind_routing::levels::{LeftOut, Level};
+use tradewind_routing::pick::{Candidate, Criteria};
+use tradewind_routing::sets::SetName;
+
+use crate::routes::active::{ActiveRoute, Upstream};
 
 /// One target in an explanation.
-pub(crate) struct ExplainedTarget {
-    pub(crate) address: Arc<TargetAddress>,
-    pub(crate) weight: u32,
+pub struct ExplainedTarget {
+    pub address: Arc<TargetAddress>,
+    pub weight: u32,
     /// The name of its set, where the rule has several.
-    pub(crate) set: Option<String>,
-    pub(crate) region: String,
+    pub set: Option<String>,
+    pub region: String,
     /// Its pool and the rule that added it, if it is from a pool.
-    pub(crate) added_by: Option<(PoolName, RuleId)>,
+    pub added_by: Option<(PoolName, RuleId)>,
     /// Its level, or why it is left out; none where the rule treats all of its targets alike.
-    pub(crate) level: Option<Result<Level, LeftOut>>,
-    pub(crate) now: Explained,
+    pub level: Option<Result<Level, LeftOut>>,
+    pub now: Explained,
     /// Why its traffic goes to a farther target.
-    pub(crate) handicap: Option<Handicap>,
+    pub handicap: Option<Handicap>,
     /// For how long relays waited for it lately, in milliseconds; none where it is reached directly.
-    pub(crate) behind_relay_ms: Option<f64>,
+    pub behind_relay_ms: Option<f64>,
     /// Whether reachable relays did not forward a recent request for it.
-    pub(crate) is_refused_by_relays: bool,
+    pub is_refused_by_relays: bool,
     /// The addresses of the relays at which its health check fails.
-    pub(crate) failing_at_relays: Vec<String>,
+    pub failing_at_relays: Vec<String>,
     /// Those that the target's name has, where they differ.
-    pub(crate) addresses: Vec<AddressLatency>,
+    pub addresses: Vec<AddressLatency>,
 }
 
 /// The targets of a rule, in the rule's order.

@@ -6,33 +6,31 @@
 use std::sync::Arc;
 
 use http::{Request, StatusCode, request};
+use tradewind_model::acme;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::Alternative;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::protection::evidence;
+use tradewind_routing::protection::evidence::Evidence;
+use tradewind_routing::rejected::{is_for_host, rejected};
+use tradewind_rules::filters::condition_text;
 
 use super::explanation::{Explanation, Flow, Step, StepResult, Trace, Verdict};
 use super::request::{match_input, url_of};
 use super::routed::{NodeState, Routed};
 use super::targets::{self, ExplainedTarget};
 use super::{cache, forwarding, protection, response};
-use crate::filters::condition_text;
-use crate::model::ids::RuleId;
-use crate::model::rule::Alternative;
-use crate::proxy::exchange::url::RequestUrl;
-use crate::proxy::phases::{acme, admission, local, redirect, route};
-use crate::proxy::routes::active::ActiveRoute;
-use crate::proxy::routes::sites::Routes;
-use crate::proxy::transport::failure::Failure;
-use crate::routing::matcher::MatchInput;
-use crate::routing::protection::evidence::{self, Evidence};
-use crate::routing::rejected::{is_for_host, rejected};
+use crate::exchange::url::RequestUrl;
+use crate::phases::{admission, local, redirect, route};
+use crate::routes::active::ActiveRoute;
+use crate::routes::sites::Routes;
+use crate::transport::failure::Failure;
 
 /// How many rules are named beside the one that matches.
 const MAX_OTHER_RULES: usize = 20;
 
 /// What a node with these rules does with a request. This looks at every rule, so it takes a while.
-pub(crate) fn explain(
-    routes: &Routes,
-    request: &Request<()>,
-    node: Option<NodeState<'_>>,
-) -> Explanation {
+pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_>>) -> Explanation {
     let (parts, ()) = request.clone().into_parts();
     let url = match url_of(&parts) {
         Ok(url) => url,

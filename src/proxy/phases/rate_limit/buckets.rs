@@ -6,10 +6,10 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::model::limits::NODE_BUCKETS;
-use crate::model::moment::Moment;
-use crate::model::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
-use crate::routing::rate_limit::Bucket;
+use tradewind_model::limits::NODE_BUCKETS;
+use tradewind_model::moment::Moment;
+use tradewind_model::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
+use tradewind_routing::rate_limit::Bucket;
 
 /// All buckets of a node.
 #[derive(Debug)]

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use tradewind_model::clients::ClientSample;
+use tradewind_model::rate_limit::RateLimit;
+
 use super::limiter::RateLimiter;
-use crate::model::clients::ClientSample;
-use crate::model::rate_limit::RateLimit;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::phases::refusal;
-use crate::proxy::transport::failure::{Failure, Quota};
+use crate::exchange::Exchange;
+use crate::phases::refusal;
+use crate::transport::failure::{Failure, Quota};
 
 /// Counts a request for the limits of its rule; fails, and uses none of them, if one is reached.
 pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), Failure> {

@@ -2,31 +2,32 @@
 //!
 //! Invariant: a request uses either all of its limits or none of them.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tradewind_model::limits::REPORT_BUCKETS;
+use tradewind_model::moment::Moment;
+use tradewind_model::rate_limit::{BucketId, BucketLevel, Usage};
+use tradewind_model::traffic::RefusedClient;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::rate_limit::Bucket;
+use tradewind_rules::filters::{ActiveLimit, ClientBuckets, LimitClient};
 
 use super::buckets::{Buckets, LockedBuckets, Shard};
 use super::refusals::Refusals;
-use crate::filters::{ActiveLimit, ClientBuckets, LimitClient};
-use crate::model::limits::REPORT_BUCKETS;
-use crate::model::moment::Moment;
-use crate::model::rate_limit::{BucketId, BucketLevel, Usage};
-use crate::model::traffic::RefusedClient;
-use crate::routing::rate_limit::Bucket;
-use crate::telemetry::clock::Clock;
 
 /// Decides whether requests are within the limits of their rules.
 #[derive(Debug, Default)]
-pub(crate) struct RateLimiter {
+pub struct RateLimiter {
     buckets: Buckets,
     refusals: Mutex<Refusals>,
     /// Notified when there is something to report.
-    pub(crate) used: Notify,
+    pub used: Notify,
     /// Admitted requests that did not fit into a report.
-    pub(crate) dropped: AtomicU64,
+    pub dropped: AtomicU64,
 }
 
 /// One limit of one request.
@@ -139,7 +140,7 @@ impl RateLimiter {
 
     /// What was used of shared limits since the last call. If it does not fit into one report, clients with
     /// admitted requests come first, and among them those that have used the largest part of their limit.
-    pub(crate) fn report(&self, now: Moment) -> Vec<Usage> {
+    pub fn report(&self, now: Moment) -> Vec<Usage> {
         let mut usage = self.buckets.take_usage(now);
         if usage.len() > REPORT_BUCKETS {
             usage.select_nth_unstable_by(REPORT_BUCKETS, |(a, a_part), (b, b_part)| {
@@ -152,7 +153,7 @@ impl RateLimiter {
     }
 
     /// Counts what other nodes have used of shared limits.
-    pub(crate) fn learn(&self, usage: &[Usage], now: Moment) {
+    pub fn learn(&self, usage: &[Usage], now: Moment) {
         for &Usage { bucket, limit, passed, tried } in usage {
             let mut shard = self.buckets.shard(bucket);
             shard.get_or_create(bucket, limit, true, now).learn(passed, tried, now, rand::random());
@@ -160,12 +161,12 @@ impl RateLimiter {
     }
 
     /// The levels of the buckets that are worth keeping across a restart.
-    pub(crate) fn levels(&self, now: Moment) -> Vec<BucketLevel> {
+    pub fn levels(&self, now: Moment) -> Vec<BucketLevel> {
         self.buckets.levels(now, |level| level.remaining >= KEPT_REMAINING_MIN)
     }
 
     /// Takes over levels that were read `age` ago, where they are higher than those of this node.
-    pub(crate) fn restore(&self, levels: &[BucketLevel], age: Duration, now: Moment) {
+    pub fn restore(&self, levels: &[BucketLevel], age: Duration, now: Moment) {
         for level in levels.iter().filter(|level| level.remaining > age) {
             let mut shard = self.buckets.shard(level.bucket);
             let bucket = shard.get_or_create(level.bucket, level.limit, level.is_shared, now);
@@ -174,12 +175,12 @@ impl RateLimiter {
     }
 
     /// The clients that were refused since the last call, the most frequent first.
-    pub(crate) fn refused(&self) -> Vec<RefusedClient> {
+    pub fn refused(&self) -> Vec<RefusedClient> {
         self.refusals().take_clients()
     }
 
     /// Writes the refusals by rule as Prometheus text.
-    pub(crate) fn write_metrics(&self, out: &mut String) {
+    pub fn write_metrics(&self, out: &mut String) {
         self.refusals().write_metrics(out);
     }
 
@@ -263,9 +264,10 @@ const KEPT_REMAINING_MIN: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::limits::NODE_BUCKETS;
+    use tradewind_model::rate_limit::RateLimit;
+
     use super::*;
-    use crate::model::limits::NODE_BUCKETS;
-    use crate::model::rate_limit::RateLimit;
 
     #[test]
     fn a_full_report_has_the_heaviest_clients_and_counts_the_others() {

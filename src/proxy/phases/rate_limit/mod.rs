@@ -2,7 +2,7 @@
 
 mod buckets;
 mod check;
-pub(crate) mod limiter;
+pub mod limiter;
 mod refusals;
 
 pub(crate) use check::{count, quota};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::filters::ActiveLimit;
-use crate::model::ids::RuleId;
-use crate::model::traffic::RefusedClient;
-use crate::telemetry::metric_text;
+use tradewind_model::ids::RuleId;
+use tradewind_model::traffic::RefusedClient;
+use tradewind_platform::telemetry::metric_text;
+use tradewind_rules::filters::ActiveLimit;
 
 /// The refusals of one node.
 #[derive(Debug, Default)]

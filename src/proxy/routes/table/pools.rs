@@ -7,14 +7,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::pool::Pool;
+use tradewind_model::rule::{Action, Rule};
+use tradewind_model::traffic::Figures;
+use tradewind_routing::distance_hints::expect_distances;
+use tradewind_routing::pools::{PoolUsers, Pools};
+
 use super::{RouteChange, RoutesState};
-use crate::model::ids::{RuleId, Version};
-use crate::model::pool::Pool;
-use crate::model::rule::{Action, Rule};
-use crate::model::traffic::Figures;
-use crate::proxy::routes::active::{ActiveRoute, ActiveRule};
-use crate::routing::distance_hints::expect_distances;
-use crate::routing::pools::{PoolUsers, Pools};
+use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 
 /// The pools of a node, and the rules that use them as they were written.
 #[derive(Default)]
@@ -98,7 +99,7 @@ impl PoolState {
 
 impl RoutesState {
     /// Whether any rule uses a pool, so that a small change may compile many rules.
-    pub(crate) fn has_pool_users(&self) -> bool {
+    pub fn has_pool_users(&self) -> bool {
         !self.pools.active.is_empty() || !self.pools.relayed.is_empty()
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::scripted::{Asked, CacheBed, Client, FRESH};
-use crate::proxy::cache::store::CacheStore;
-use crate::proxy::tests::bed::{Setup, eventually};
+use crate::cache::store::CacheStore;
+use crate::tests::bed::{Setup, eventually};
 
 const LIMIT: u64 = 1 << 20;
 

@@ -4,8 +4,8 @@ use http::{Request, Version};
 use serde_json::json;
 
 use super::scripted::{CacheBed, FRESH, STALE};
-use crate::proxy::phases::explain::{NodeState, explain};
-use crate::proxy::phases::rate_limit::limiter::RateLimiter;
+use crate::phases::explain::{NodeState, explain};
+use crate::phases::rate_limit::limiter::RateLimiter;
 
 /// The action of a request, and the texts of the steps of its cache.
 fn explained(bed: &CacheBed, method: &str, path: &str, language: &str) -> (&'static str, String) {

@@ -4,10 +4,10 @@ use std::io::Read;
 use std::time::Duration;
 
 use serde_json::json;
+use tradewind_model::purge::{Purge, PurgeScope};
 
 use super::scripted::{Asked, CacheBed, Client, FRESH, Reply, STALE};
-use crate::model::purge::{Purge, PurgeScope};
-use crate::proxy::tests::bed::{PATIENCE, Setup};
+use crate::tests::bed::{PATIENCE, Setup};
 
 /// Begins a fetch, and then lets requests with these headers wait for it.
 fn wait_for_fetch(bed: &CacheBed, first: &str, others: &[&str]) -> (Client, Asked, Vec<Client>) {

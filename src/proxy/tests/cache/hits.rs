@@ -3,12 +3,12 @@
 use std::io::{Read, Write};
 
 use serde_json::json;
+use tradewind_model::traffic::Requests;
 
 use super::scripted::{CacheBed, Client, FRESH};
-use crate::model::traffic::Requests;
-use crate::proxy::tests::bed::{Setup, block_on};
-use crate::proxy::tests::draining::long_hand_over_grace;
-use crate::proxy::tests::http2;
+use crate::tests::bed::{Setup, block_on};
+use crate::tests::draining::long_hand_over_grace;
+use crate::tests::http2;
 
 const TAGGED: &str = "cache-control: max-age=60\r\netag: \"1\"\r\n\
                       last-modified: Tue, 15 Nov 1994 08:12:31 GMT\r\n";

@@ -1,10 +1,10 @@
 //! Which requests share an entry.
 
 use serde_json::{Value, json};
+use tradewind_model::network::Network;
 
 use super::scripted::{CacheBed, FRESH, Target};
-use crate::model::network::Network;
-use crate::proxy::tests::bed::{Origin, Setup, field};
+use crate::tests::bed::{Origin, Setup, field};
 
 /// Asserts that each of these requests has an entry of its own.
 fn assert_apart(bed: &CacheBed, fields: &str, requests: &[(&str, &str)]) {

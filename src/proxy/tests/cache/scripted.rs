@@ -7,13 +7,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, channel};
 
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::Rule;
+use tradewind_model::traffic::Requests;
+use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::model::ids::RuleId;
-use crate::model::rule::Rule;
-use crate::model::traffic::Requests;
-use crate::proxy::cache::store::CacheStore;
-use crate::proxy::tests::bed::{Bed, PATIENCE, Setup, eventually, field, read_until, status};
-use crate::wire::rules::document::rule_data_from_json;
+use crate::cache::store::CacheStore;
+use crate::tests::bed::{Bed, PATIENCE, Setup, eventually, field, read_until, status};
 
 /// The fields of a response that is fresh for a minute.
 pub(super) const FRESH: &str = "cache-control: max-age=60\r\n";

@@ -1,9 +1,9 @@
 //! Stale entries: revalidation, and their use while it runs or when targets fail.
 
 use serde_json::json;
+use tradewind_model::traffic::Requests;
 
 use super::scripted::{CacheBed, FRESH, STALE};
-use crate::model::traffic::Requests;
 
 #[test]
 fn one_revalidation_renews_an_entry_for_all_who_wait() {

@@ -1,10 +1,10 @@
 //! The cache and the choice of a target: sticky cookies, standbys, hashes and empty pools.
 
 use serde_json::{Value, json};
+use tradewind_model::traffic::Requests;
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::scripted::{CacheBed, FRESH, STALE, Target};
-use crate::model::traffic::Requests;
-use crate::wire::rules::document::rule_data_from_json;
 
 /// A rule with a sticky cookie and a `ttl`, and the cookie that it sets.
 fn sticky() -> (CacheBed, String) {

@@ -7,8 +7,8 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use crate::proxy::tests::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth};
-use crate::proxy::tests::bed::{Origin, field, status};
+use crate::tests::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth};
+use crate::tests::bed::{Origin, field, status};
 
 /// What a target may state without marking its response as shared.
 const UNSHARED: [&str; 7] = [
@@ -49,7 +49,7 @@ fn assert_users_stay_apart(auth: Option<Value>, users: &[&str]) {
         let mut client = TcpStream::connect(address).unwrap();
         write!(client, "GET /{path} HTTP/1.0\r\nhost: shop\r\nx-who: {user}\r\n{headers}\r\n")
             .unwrap();
-        let response = crate::proxy::tests::bed::read_all(&mut client);
+        let response = crate::tests::bed::read_all(&mut client);
         assert_eq!(status(&response), 200, "{response}");
         let owner: usize = field(&response, "x-for").unwrap().parse().unwrap();
         let may_be_anonymous = users[owner].is_empty() && headers.starts_with("cookie");

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::output::Output;
 use super::streams::FlowControl;
-use crate::proxy::transport::http2_frames::{FrameScanner, PREFACE};
+use crate::transport::http2_frames::{FrameScanner, PREFACE};
 
 /// Buffered bytes from which on a write waits for the connection.
 const MAX_BUFFERED: usize = 16 << 10;

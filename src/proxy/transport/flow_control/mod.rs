@@ -11,11 +11,11 @@
 //! `output` replaces the frames with which h2 announces stream windows. `receiver` reads the stream
 //! of a request.
 
-pub(in crate::proxy) mod io;
+pub(crate) mod io;
 mod output;
-pub(in crate::proxy) mod receiver;
-pub(in crate::proxy) mod streams;
-pub(in crate::proxy) mod window;
+pub(crate) mod receiver;
+pub(crate) mod streams;
+pub(crate) mod window;
 
 #[cfg(test)]
 mod tests;

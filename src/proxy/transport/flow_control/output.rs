@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, BytesMut};
 
 use super::streams::FlowControl;
 use super::window::BASE_WINDOW;
-use crate::proxy::transport::http2_frames::{
+use crate::transport::http2_frames::{
     CONTINUATION, DATA, END_HEADERS, HEAD, HEADERS, SETTINGS, WINDOW_UPDATE,
 };
 

@@ -13,9 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::window::{BASE_WINDOW, BUDGET, ClientShare, Window};
-use crate::proxy::transport::http2_frames::{
-    ACK, DATA, END_STREAM, Frame, HEADERS, RESET, SETTINGS,
-};
+use crate::transport::http2_frames::{ACK, DATA, END_STREAM, Frame, HEADERS, RESET, SETTINGS};
 
 /// The stream window with which h2 is configured, in bytes. The peer never learns it. It is far
 /// above the real windows, and only limits a target or a node that ignores them.

@@ -13,7 +13,7 @@ use super::streams::{FlowControl, StreamWindow};
 use super::window::{
     ADVANCE_DIVISOR, BASE_WINDOW, BUDGET, CLIENT_DIVISOR, COMMON_DIVISOR, Window, limit_budget,
 };
-use crate::proxy::transport::http2_frames::{
+use crate::transport::http2_frames::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, RESET, SETTINGS, WINDOW_UPDATE,
 };
 

@@ -7,7 +7,7 @@ use http::header::{HeaderMap, HeaderName};
 
 use super::static_table::{self, Number};
 use super::{huffman, varint};
-use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::headers::REQUEST_HEAD_BYTES;
 
 /// The fields of a section, in their order.
 pub(crate) struct FieldLines {
@@ -202,7 +202,7 @@ mod tests {
     use http::header::HeaderValue;
 
     use super::*;
-    use crate::proxy::transport::http3::frames::{Frame, FrameDecoder};
+    use crate::transport::http3::frames::{Frame, FrameDecoder};
 
     fn read(coded: &[u8]) -> Result<Vec<(String, String)>, SectionError> {
         let mut lines = FieldLines::new(Bytes::copy_from_slice(coded))?;

@@ -4,7 +4,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::varint;
-use crate::proxy::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::headers::REQUEST_HEAD_BYTES;
 
 /// Takes the bytes of one stream apart.
 #[derive(Default)]

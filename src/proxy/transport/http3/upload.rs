@@ -12,10 +12,10 @@ use super::codes;
 use super::field_lines::{FieldLines, Name, SectionError};
 use super::frames::Frame;
 use super::request_stream::{RequestStream, StreamEnd};
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::headers;
-use crate::proxy::transport::lent::Lent;
-use crate::proxy::transport::received_stream::Interim;
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::headers;
+use crate::transport::lent::Lent;
+use crate::transport::received_stream::Interim;
 
 /// A request body on its way from a client of HTTP/3.
 pub(crate) struct Upload {

@@ -7,10 +7,10 @@
 //! Whenever a piece cannot be spliced it is copied as usual.
 //! docs/internals/decisions/0022-splicing.md gives the reasons.
 
-pub(in crate::proxy) mod connection;
-pub(in crate::proxy) mod download;
-pub(in crate::proxy) mod pipe;
-pub(in crate::proxy) mod upload;
+pub(crate) mod connection;
+pub(crate) mod download;
+pub(crate) mod pipe;
+pub(crate) mod upload;
 
 #[cfg(test)]
 #[cfg(target_os = "linux")]

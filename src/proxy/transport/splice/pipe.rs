@@ -15,8 +15,7 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
-
-use crate::telemetry::request_metrics::RequestMetrics;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 
 /// Bytes that a pipe holds at the most. The kernel's default of 64 KiB takes a tenth more CPU time.
 pub(super) const PIPE_BYTES: usize = 256 << 10;

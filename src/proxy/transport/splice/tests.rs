@@ -8,11 +8,11 @@ use std::task::Poll;
 use tokio::io::ReadBuf;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::pipe::{MIN_SPLICED_BYTES, Pipes};
 use super::upload::{SplicedUpload, Uploads};
-use crate::proxy::transport::body::Progress;
-use crate::telemetry::clock::Clock;
+use crate::transport::body::Progress;
 
 /// A socket that has received so many bytes, and then its end.
 async fn received(bytes: usize) -> TcpStream {

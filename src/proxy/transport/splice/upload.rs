@@ -18,8 +18,8 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::pipe::{MIN_SPLICED_BYTES, Pipe, Pipes};
-use crate::proxy::transport::body::Progress;
-use crate::proxy::transport::exchange_error::ExchangeError;
+use crate::transport::body::Progress;
+use crate::transport::exchange_error::ExchangeError;
 
 /// After a smaller frame the next one is copied: for a client that sends a few packets at a time,
 /// splicing only adds system calls.

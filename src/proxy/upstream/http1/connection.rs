@@ -21,16 +21,16 @@ use super::decoder::{Decoder, Step};
 use super::keep_alive::ReuseLimits;
 use super::request::{BodyFraming, Outgoing};
 use super::response::{self, Parsed};
-use crate::proxy::transport::body::RequestBody;
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::headers::RESPONSE_HEAD_BYTES;
-use crate::proxy::transport::splice::download::Downloads;
-use crate::proxy::transport::splice::pipe::MIN_SPLICED_BYTES;
-use crate::proxy::transport::splice::upload::SplicedUpload;
-use crate::proxy::upstream::addresses::Remote;
-use crate::proxy::upstream::idle_limit::RoundTrip;
-pub(crate) use crate::proxy::upstream::stream::Stream;
+use crate::transport::body::RequestBody;
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers::RESPONSE_HEAD_BYTES;
+use crate::transport::splice::download::Downloads;
+use crate::transport::splice::pipe::MIN_SPLICED_BYTES;
+use crate::transport::splice::upload::SplicedUpload;
+use crate::upstream::addresses::Remote;
+use crate::upstream::idle_limit::RoundTrip;
+pub(crate) use crate::upstream::stream::Stream;
 
 /// An HTTP/1.1 connection to a target.
 pub(crate) struct Connection<B = RequestBody> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use httparse::{Header, Status};
 
-use crate::proxy::transport::headers::MOST_FIELDS;
+use crate::transport::headers::MOST_FIELDS;
 
 /// Parses trailers with the empty line behind them; `None` where they are malformed.
 pub(super) fn fields(bytes: &Bytes) -> Option<HeaderMap> {

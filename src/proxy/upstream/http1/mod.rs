@@ -5,9 +5,9 @@
 //! `upload` sends the rest of a request while the response is not read.
 //! docs/internals/decisions/0009-http1-to-targets.md says why this is not hyper's client.
 
-pub(in crate::proxy) mod connection;
-pub(in crate::proxy) mod request;
-pub(in crate::proxy) mod upload;
+pub(crate) mod connection;
+pub(crate) mod request;
+pub(crate) mod upload;
 
 mod decoder;
 mod fields;

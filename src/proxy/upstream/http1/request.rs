@@ -10,11 +10,12 @@ use http::header::{CONTENT_LENGTH, HeaderMap, HeaderName, TRAILER, TRANSFER_ENCO
 use http::{Method, Uri};
 use http_body::{Body, Frame};
 
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::headers::{self, Fields};
-use crate::proxy::transport::splice::upload::SplicedUpload;
-use crate::proxy::upstream::stream::Stream;
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers;
+use crate::transport::headers::Fields;
+use crate::transport::splice::upload::SplicedUpload;
+use crate::upstream::stream::Stream;
 
 /// The framing of a request's body.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,8 +14,8 @@ use hyper::ext::ReasonPhrase;
 use super::decoder::Decoder;
 use super::fields::{map, room_for_fields};
 use super::keep_alive::KeepAlive;
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::headers;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers;
 
 /// A parsed head.
 pub(super) struct Head {
@@ -126,7 +126,7 @@ const USUAL_FIELDS: usize = 100;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::transport::headers::MOST_FIELDS;
+    use crate::transport::headers::MOST_FIELDS;
 
     fn parsed(text: &str, to_head: bool) -> Option<(Parsed, usize)> {
         let mut bytes = Bytes::copy_from_slice(text.as_bytes());

@@ -16,7 +16,7 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
 
 use super::connection::Connection;
-use crate::proxy::transport::body::BodyTimeouts;
+use crate::transport::body::BodyTimeouts;
 
 /// A connection whose request is sent by a task.
 pub(crate) struct Upload {

@@ -25,19 +25,20 @@ use super::observed::Observed;
 use super::settings::PeerSettings;
 use super::streams::Streams;
 use super::upload::{Outgoing, Tasks, Upload};
-use crate::proxy::transport::body::{BodyTimeouts, RequestBody};
-use crate::proxy::transport::exchange_error::ExchangeError;
-use crate::proxy::transport::failure::Failure;
-use crate::proxy::transport::flow_control::io::FlowControlled;
-use crate::proxy::transport::flow_control::streams::{
+use crate::transport::body::{BodyTimeouts, RequestBody};
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::failure::Failure;
+use crate::transport::flow_control::io::FlowControlled;
+use crate::transport::flow_control::streams::{
     CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS, StreamWindow,
 };
-use crate::proxy::transport::header_presence::HeaderPresence;
-use crate::proxy::transport::headers::{self, RESPONSE_HEAD_BYTES};
-use crate::proxy::transport::relay_headers::RelayFailure;
-use crate::proxy::upstream::addresses::Remote;
-use crate::proxy::upstream::idle_budget::{IdleBudget, IdleGuard};
-use crate::proxy::upstream::stream::Stream;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers;
+use crate::transport::headers::RESPONSE_HEAD_BYTES;
+use crate::transport::relay_headers::RelayFailure;
+use crate::upstream::addresses::Remote;
+use crate::upstream::idle_budget::{IdleBudget, IdleGuard};
+use crate::upstream::stream::Stream;
 
 /// An HTTP/2 connection.
 pub(crate) struct Multiplexed {
@@ -164,12 +165,12 @@ impl Multiplexed {
     }
 
     /// Counts the connection in this budget whenever its last exchange has ended.
-    pub(in crate::proxy::upstream) fn count_in(&mut self, budget: Rc<IdleBudget>) {
+    pub(in crate::upstream) fn count_in(&mut self, budget: Rc<IdleBudget>) {
         self.budget = Some(budget);
     }
 
     /// Whether a budget counts the connection now.
-    pub(in crate::proxy::upstream) fn counts_as_idle(&self) -> bool {
+    pub(in crate::upstream) fn counts_as_idle(&self) -> bool {
         self.counted.borrow().is_some()
     }
 

@@ -3,7 +3,7 @@
 //! The pool keeps each `connection`. `upload` sends the body of a request, `writer` keeps the order
 //! of requests, `observed`, `settings` and `streams` provide what hyper and h2 do not report.
 
-pub(in crate::proxy) mod connection;
+pub(crate) mod connection;
 mod observed;
 mod settings;
 mod streams;
@@ -13,9 +13,9 @@ mod writer;
 use http::header::{HOST, HeaderMap, HeaderValue, TE, TRANSFER_ENCODING};
 use http::uri::{self, Authority};
 use http::{Request, Uri, Version};
+use tradewind_model::rule::Scheme;
 
-use crate::model::rule::Scheme;
-use crate::proxy::transport::headers;
+use crate::transport::headers;
 
 /// Converts a request from HTTP/1.1 to HTTP/2 (RFC 9113, section 8.3.1): Host becomes the
 /// authority, and there is no Transfer-Encoding. TE may only accept trailers, and does so if the

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::settings::PeerSettings;
 use super::streams::Streams;
-use crate::proxy::transport::http2_frames::FrameScanner;
+use crate::transport::http2_frames::FrameScanner;
 
 /// A connection over which nothing was sent before.
 pub(super) struct Observed<T> {

@@ -5,7 +5,7 @@
 
 use tokio::time::Instant;
 
-use crate::proxy::transport::http2_frames::{DATA, END_STREAM, Frame, GOAWAY, HEADERS, RESET};
+use crate::transport::http2_frames::{DATA, END_STREAM, Frame, GOAWAY, HEADERS, RESET};
 
 /// The streams that are open in at least one direction.
 #[derive(Debug, Default)]

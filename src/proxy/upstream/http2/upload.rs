@@ -17,10 +17,10 @@ use tokio::task::{AbortHandle, JoinHandle, spawn_local};
 use tokio::time::Instant;
 
 use super::writer::{Corked, Writer};
-use crate::proxy::transport::body::{BodyError, BodyTimeouts, Progress, RequestBody};
-use crate::proxy::transport::flow_control::streams::StreamWindow;
-use crate::proxy::transport::replay::Replay;
-use crate::proxy::transport::reused_timer::Timer;
+use crate::transport::body::{BodyError, BodyTimeouts, Progress, RequestBody};
+use crate::transport::flow_control::streams::StreamWindow;
+use crate::transport::replay::Replay;
+use crate::transport::reused_timer::Timer;
 
 /// A request's body while it is sent. Its last piece, once h2 has it, cannot be cancelled:
 /// `Multiplexed` stops reusing a connection that does not send it.

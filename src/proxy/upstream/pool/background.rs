@@ -11,7 +11,7 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::task::spawn_local;
 
 use super::{Endpoint, Lease, Pool};
-use crate::proxy::transport::failure::Failure;
+use crate::transport::failure::Failure;
 
 /// How long a handshake continues while no request waits for its result.
 const ABANDONED_TIMEOUT: Duration = Duration::from_secs(3);

@@ -5,8 +5,8 @@ use std::task::Context;
 use bytes::Bytes;
 
 use super::{Carrier, Lease};
-use crate::proxy::transport::splice::download::Downloads;
-use crate::proxy::transport::splice::upload::SplicedUpload;
+use crate::transport::splice::download::Downloads;
+use crate::transport::splice::upload::SplicedUpload;
 
 impl Lease {
     /// Lets the body of the request that has just begun be spliced.

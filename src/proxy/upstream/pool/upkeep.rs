@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use super::Pool;
-use crate::proxy::upstream::idle_budget::Candidate;
-use crate::proxy::upstream::idle_connection::IDLE_AGE;
+use crate::upstream::idle_budget::Candidate;
+use crate::upstream::idle_connection::IDLE_AGE;
 
 /// Time between checks of the idle connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ impl Pool {
     }
 
     /// Closes what `keep` closes, once.
-    pub(in crate::proxy) fn sweep(&self, now: Instant) {
+    pub(crate) fn sweep(&self, now: Instant) {
         self.idle.borrow_mut().retain(|to, kept| {
             kept.retain_mut(|idle| idle.check(&to.learned.idle_limit, now));
             let unused = kept.partition_point(|idle| idle.idle_time(now) > SWEEP_INTERVAL);

@@ -1,7 +1,7 @@
 //! Conditional requests, and the update of a head by a 304.
 
 use super::*;
-use crate::routing::cache::{conditions, stored_head};
+use crate::cache::{conditions, stored_head};
 
 #[test]
 fn a_client_gets_a_304_only_for_the_response_that_it_has() {

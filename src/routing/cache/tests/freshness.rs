@@ -1,7 +1,7 @@
 //! Lifetimes, ages, and the use of stale responses.
 
 use super::*;
-use crate::routing::cache::freshness::{Freshness, MAX_UNCONFIRMED};
+use crate::cache::freshness::{Freshness, MAX_UNCONFIRMED};
 
 fn freshness(response: &str) -> Freshness {
     terms_of(&format!("etag: \"a\" | {response}")).unwrap().freshness

@@ -9,12 +9,12 @@ mod vary;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, StatusCode};
+use tradewind_model::moment::{Moment, WallTime};
 
 use super::credentials::Credentials;
 use super::freshness::Timing;
 use super::terms::{CacheRequest, Terms};
 use super::unstored::Unstored;
-use crate::model::moment::{Moment, WallTime};
 
 /// `WALL` as a date.
 const NOW: &str = "Sun, 09 Sep 2001 01:46:40 GMT";

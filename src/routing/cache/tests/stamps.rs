@@ -2,14 +2,14 @@
 
 use prop::sample::select;
 use proptest::prelude::*;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::purge::{Purge, PurgeScope, PurgeSubject};
+use tradewind_model::rule::HostPattern;
 
 use super::*;
-use crate::model::ids::{NodeId, RuleId};
-use crate::model::purge::{Purge, PurgeScope, PurgeSubject};
-use crate::model::rule::HostPattern;
-use crate::routing::cache::resource::Resource;
-use crate::routing::cache::stamps::{MAX_COMPARED_QUERIES, Stamp, Stamps, Subject, Verdict};
-use crate::routing::cache::tags::Tags;
+use crate::cache::resource::Resource;
+use crate::cache::stamps::{MAX_COMPARED_QUERIES, Stamp, Stamps, Subject, Verdict};
+use crate::cache::tags::Tags;
 
 fn purge_of(scope: PurgeScope) -> Purge {
     let author = String::new();

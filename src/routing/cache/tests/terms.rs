@@ -3,8 +3,9 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::routing::cache::credentials::Audience;
-use crate::routing::cache::tags::{self, MAX_TAGS};
+use crate::cache::credentials::Audience;
+use crate::cache::tags;
+use crate::cache::tags::MAX_TAGS;
 
 #[test]
 fn each_response_that_must_not_be_stored_has_its_reason() {

@@ -1,7 +1,7 @@
 //! Which requests share a variant.
 
 use super::*;
-use crate::routing::cache::vary::reduce_accept_encoding;
+use crate::cache::vary::reduce_accept_encoding;
 
 #[test]
 fn a_variant_answers_only_requests_with_the_same_values() {

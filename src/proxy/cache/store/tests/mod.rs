@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, StatusCode};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_routing::cache::credentials::Credentials;
+use tradewind_routing::cache::freshness::Timing;
+use tradewind_routing::cache::resource::Resource;
+use tradewind_routing::cache::terms::{CacheRequest, Terms};
+use tradewind_routing::cache::unstored::Unstored;
 
 use super::{CacheKey, CacheStore, Entry, FetchTicket, Found, Lookup, NewEntry};
-use crate::model::ids::RuleId;
-use crate::model::moment::{Moment, WallTime};
-use crate::model::rule::{Scheme, TargetAddress};
-use crate::routing::cache::credentials::Credentials;
-use crate::routing::cache::freshness::Timing;
-use crate::routing::cache::resource::Resource;
-use crate::routing::cache::terms::{CacheRequest, Terms};
-use crate::routing::cache::unstored::Unstored;
 
 const HOST: &str = "shop.example";
 

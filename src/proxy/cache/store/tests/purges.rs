@@ -1,12 +1,14 @@
 //! Purges, writes and sweeps, also while fetches run.
 
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+
+use tradewind_model::ids::NodeId;
+use tradewind_model::purge::{Purge, PurgeScope};
+use tradewind_routing::cache::tags::Tags;
 
 use super::*;
-use crate::model::ids::NodeId;
-use crate::model::purge::{Purge, PurgeScope};
-use crate::proxy::cache::store::purging::{MAX_RETAINED_BYTES, MAX_TABLE_BYTES};
-use crate::routing::cache::tags::Tags;
+use crate::cache::store::purging::{MAX_RETAINED_BYTES, MAX_TABLE_BYTES};
 
 fn tag(name: &str) -> Purge {
     let scope = PurgeScope::Tag(name.to_owned());

@@ -1,8 +1,9 @@
 //! The entries of one key, their codings, and the marks of keys without entries.
 
+use tradewind_rules::filters::Coding;
+
 use super::*;
-use crate::filters::Coding;
-use crate::proxy::cache::store::contents::MAX_VARIANTS;
+use crate::cache::store::contents::MAX_VARIANTS;
 
 #[test]
 fn a_key_has_at_most_32_variants_and_keeps_those_in_use() {

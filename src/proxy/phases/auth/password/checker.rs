@@ -4,13 +4,14 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::login::User;
+use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
+
 use super::equal_time;
 use super::pool::{Check, HashPool, Requester};
-use crate::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
-use crate::model::login::User;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::phases::auth::results::{Digest, Key, Results};
-use crate::telemetry::auth_failure::AuthFailure;
+use crate::exchange::Exchange;
+use crate::phases::auth::results::{Digest, Key, Results};
 
 /// How long a right password is remembered after its last use. Users who are active therefore never
 /// wait in the queue again. A changed hash takes effect at once, because it is part of the key.

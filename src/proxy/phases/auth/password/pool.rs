@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 use super::fair_queue::FairQueue;
-use crate::proxy::phases::auth::results::Key;
+use crate::phases::auth::results::Key;
 
 /// The most checks that wait. With bcrypt's usual cost, one thread needs half a minute for them.
 const MAX_WAITING: usize = 512;
@@ -162,7 +162,7 @@ mod tests {
     use std::sync::mpsc::{Receiver, Sender, channel};
 
     use super::*;
-    use crate::proxy::phases::auth::results::Digest;
+    use crate::phases::auth::results::Digest;
 
     /// A pool with one thread per host, in which a check of the host `blog` runs until `release`.
     struct BusyPool {

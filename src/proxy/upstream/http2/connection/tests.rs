@@ -1,10 +1,10 @@
 //! The number of exchanges over a connection, and when it is not reused.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::*;
-use crate::proxy::transport::body::Progress;
-use crate::telemetry::clock::Clock;
+use crate::transport::body::Progress;
 
 #[tokio::test(start_paused = true)]
 async fn an_unused_connection_ends_even_if_frames_are_left() {

@@ -1,0 +1,480 @@
+//! Checks the head of a request to a control port: its host, its origin, and the cluster's token.
+//!
+//! A web page can make a browser send requests to loopback ports, with a host name of its own that
+//! resolves to them (DNS rebinding). So a port on loopback accepts only hosts that nobody else
+//! controls. A port beyond loopback always requires the token, and accepts any host name.
+
+use std::net::{IpAddr, SocketAddr};
+
+use http::header::{
+    AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, ORIGIN, VIA, WWW_AUTHENTICATE,
+};
+use http::{Method, Request, StatusCode, Version};
+use http_body::Body;
+use tradewind_model::ids::PeerAddr;
+use tradewind_platform::identity::tls::Peer;
+
+use super::caller::{Caller, Right, required};
+use super::connections::Addresses;
+use super::lasting::Lasting;
+use super::problem;
+use super::signature::{ACCEPT_SIGNATURE, ContentDigest, PeerAuth, SIGNATURE, names_own};
+use super::token::Token;
+use crate::wire::problem_document::ProblemDocument;
+
+/// The requests that a port accepts.
+#[derive(Clone)]
+pub struct Access {
+    token: Token,
+    /// Accepted in Host besides address literals and localhost; none means any.
+    names: Option<Vec<String>>,
+    /// How other nodes prove that they have the token.
+    peer_auth: PeerAuth,
+    /// The address under which other nodes reach this port, where it was configured.
+    advertised: Option<SocketAddr>,
+}
+
+impl Access {
+    /// Of a port that listens at this address and has these names.
+    pub fn new(token: Token, listen: IpAddr, names: Vec<String>) -> Access {
+        let names = listen.is_loopback().then_some(names);
+        Access { token, names, peer_auth: PeerAuth::default(), advertised: None }
+    }
+
+    /// The same for other nodes that reach it there.
+    pub fn for_peers(self, peer_auth: PeerAuth, advertised: Option<PeerAddr>) -> Access {
+        Access { peer_auth, advertised: advertised.map(|peer| peer.0), ..self }
+    }
+
+    /// Refuses a request for a host that is not this port's, one that was forwarded by a node, and one
+    /// to change something that another web page made a browser send.
+    pub fn check_host<B>(&self, request: &Request<B>) -> Result<(), Box<ProblemDocument>> {
+        if is_proxied(request.headers()) {
+            let detail = "control ports refuse requests that a node forwarded";
+            return problem::refusal(StatusCode::FORBIDDEN, "proxied", detail);
+        }
+        if !request.method().is_safe() {
+            Access::check_origin(request)?;
+        }
+        let bad = |detail| problem::refusal(StatusCode::BAD_REQUEST, "bad_host", detail);
+        let mut hosts = request.headers().get_all(HOST).iter();
+        // Over HTTP/2 it is the authority of the URI.
+        let in_uri = request.uri().authority().map(|authority| authority.as_str());
+        let host = match (hosts.next(), hosts.next(), in_uri) {
+            (Some(_), Some(_), _) => return bad("there is more than one Host"),
+            (Some(host), None, None) => host.to_str().unwrap_or_default(),
+            (Some(host), None, Some(in_uri)) if host.as_bytes() != in_uri.as_bytes() => {
+                return bad("the Host and the URL name different hosts");
+            }
+            (_, _, Some(in_uri)) => in_uri,
+            // HTTP/1.0 needs none (RFC 9112, section 3.2), and HAProxy and gdnsd check health so.
+            (None, _, None) if request.version() == Version::HTTP_10 && is_health(request) => {
+                return Ok(());
+            }
+            (None, _, None) => return bad("there is no Host"),
+        };
+        match &self.names {
+            Some(names) if !is_own(host, names) => problem::refusal(
+                StatusCode::MISDIRECTED_REQUEST,
+                "unknown_host",
+                "on loopback this port accepts only addresses, localhost and its own names as Host",
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses a POST that is not JSON: a web page can make a browser send that to any address
+    /// without a preflight request (Fetch, section 4.9). One without content and without an origin
+    /// comes from a program.
+    pub fn check_post<B: Body>(request: &Request<B>) -> Result<(), Box<ProblemDocument>> {
+        let headers = request.headers();
+        let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+        let is_data = kind.is_some_and(|kind| {
+            let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default();
+            let kind = kind.trim_ascii().to_ascii_lowercase();
+            // Neither can be sent by a form of another site.
+            kind.ends_with(b"json") || kind == b"application/x-protobuf"
+        });
+        let is_bare =
+            kind.is_none() && !headers.contains_key(ORIGIN) && request.body().is_end_stream();
+        if request.method() != Method::POST || is_data || is_bare {
+            return Ok(());
+        }
+        let detail = "the content type must be application/json";
+        problem::refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not_json", detail)
+    }
+
+    /// Refuses a request that proves knowledge of the cluster's token neither by a signature nor by
+    /// the token itself. The body of a signed one must have the digest that is returned. Only nodes
+    /// send a `digest`: the token itself may be refused there.
+    pub fn check_signature_or_token<B>(
+        &self,
+        request: &Request<B>,
+        digest: bool,
+    ) -> Result<(Caller, Option<ContentDigest>), Box<ProblemDocument>> {
+        let caller = || self.check_token(request).map(|caller| (caller, None));
+        let Some(verifier) = self.token.verifier() else { return caller() };
+        let unauthorized =
+            |detail| Err(Box::new(problem::of(StatusCode::UNAUTHORIZED, "unauthorized", detail)));
+        if request.headers().contains_key(SIGNATURE) {
+            return match verifier.verify(request, &self.own_addresses(request)) {
+                Some(digest) => Ok((Caller::Trusted, Some(digest))),
+                None => unauthorized(
+                    "the signature was made with another token, for another address, or before \
+                     this node started",
+                ),
+            };
+        }
+        let is_known = request.extensions().get::<Peer>().is_some();
+        if digest && !is_known && self.peer_auth == PeerAuth::Signed {
+            return unauthorized("nodes have to sign this request (--peer-auth signed)");
+        }
+        caller()
+    }
+
+    /// What a response tells the sender about signatures: after a refusal, and after a signature
+    /// for an old challenge. Nothing where the request was sent to an address that is not known to
+    /// be this port's: a signature for that would not count.
+    pub fn accept_signature<B>(&self, request: &Request<B>) -> AcceptSignature {
+        let Some(verifier) = self.token.verifier() else { return AcceptSignature::default() };
+        let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+        let is_own = host.is_some_and(|host| names_own(host, &self.own_addresses(request)));
+        AcceptSignature {
+            refused: is_own.then(|| verifier.accept_signature()).flatten(),
+            accepted: verifier.next_challenge(request.headers()),
+        }
+    }
+
+    fn own_addresses<B>(&self, request: &Request<B>) -> Vec<SocketAddr> {
+        let local = request.extensions().get::<Addresses>().map(|ends| ends.local);
+        local.into_iter().chain(self.advertised).collect()
+    }
+
+    /// The same for a port that nodes send no signed requests to; logs the refusal.
+    pub fn require_token<B>(&self, request: &Request<B>) -> Result<Caller, Box<ProblemDocument>> {
+        self.check_token(request).inspect_err(|_| self.log_refusal(request))
+    }
+
+    fn log_refusal<B>(&self, request: &Request<B>) {
+        self.token.log_refusal(request.extensions().get().map(|ends: &Addresses| ends.remote));
+    }
+
+    /// Refuses a request without the cluster's token, where there is one. On the endpoints of the
+    /// page a login counts, too.
+    fn check_token<B>(&self, request: &Request<B>) -> Result<Caller, Box<ProblemDocument>> {
+        let (method, path) = (request.method(), request.uri().path());
+        // A browser sends the cookie with requests of other pages of the same host, too.
+        let is_trusted = method.is_safe() || has_own_origin(request) == Some(true);
+        let counts = is_trusted && is_of_page(method, path);
+        let logged_in = || counts.then(|| self.token.logged_in(request.headers())).flatten();
+        let caller = self.caller(request).or_else(|why| logged_in().ok_or(why));
+        let caller = caller
+            .map_err(|why| Box::new(problem::of(StatusCode::UNAUTHORIZED, "unauthorized", why)))?;
+        let right = required(method, path);
+        if caller.has(right) {
+            return Ok(caller);
+        }
+        Err(Box::new(problem::of(StatusCode::FORBIDDEN, "forbidden", &caller.refusal(right))))
+    }
+
+    /// Whether a node with a certificate that counts has sent this, whatever token it has besides.
+    pub fn is_certified_node<B>(&self, request: &Request<B>) -> bool {
+        self.token.is_certified_node(request.extensions().get())
+    }
+
+    fn caller<B>(&self, request: &Request<B>) -> Result<Caller, &'static str> {
+        let authorization = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
+        let peer = request.extensions().get::<Peer>();
+        self.token.caller(authorization, peer, is_exposed(request))
+    }
+
+    /// Where the page is served with TLS, for somebody who asked for it without and would send a
+    /// token so that others can read it.
+    pub(super) fn page_with_tls<B>(&self, request: &Request<B>) -> Option<String> {
+        let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+        let host = host.filter(|_| self.token.has_tls() && is_exposed(request))?;
+        Some(format!("https://{host}/"))
+    }
+
+    /// Ends a response that lasts once its reader's credential does not count any more. `request` is the
+    /// head of the one that it answers.
+    pub fn end_with_credential(
+        &self,
+        request: Request<()>,
+        response: axum::response::Response,
+    ) -> axum::response::Response {
+        // What was proved otherwise, by a signature, counts until the response ends.
+        let is_short = response.body().size_hint().exact().is_some();
+        if is_short || self.check_token(&request).is_err() {
+            return response;
+        }
+        let access = self.clone();
+        response.map(|body| {
+            let may_read = Box::new(move || access.check_token(&request).is_ok());
+            axum::body::Body::new(Lasting::new(body, may_read, None))
+        })
+    }
+
+    /// To whom the page shows the fleet; nobody gets the form that asks for a token.
+    pub(super) fn reader<B>(&self, request: &Request<B>) -> Option<Caller> {
+        let caller = self.caller(request).ok();
+        let caller = caller.or_else(|| self.token.logged_in(request.headers()));
+        caller.filter(|caller| caller.has(Right::Read))
+    }
+
+    /// The cookie for somebody who offers this token, or why it does not count.
+    pub(super) fn log_in<B>(
+        &self,
+        request: &Request<B>,
+        token: &str,
+    ) -> Result<String, &'static str> {
+        let is_tls = request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_tls);
+        let origin = request.headers().get(ORIGIN).map(HeaderValue::as_bytes);
+        // The port itself may have no TLS, and what is in front of it may.
+        let is_secure = is_tls || origin.is_some_and(|origin| origin.starts_with(b"https://"));
+        self.token.log_in(token, is_secure).inspect_err(|_| self.log_refusal(request))
+    }
+
+    /// Refuses a request that another web page made a browser send.
+    pub(crate) fn check_origin<B>(request: &Request<B>) -> Result<(), Box<ProblemDocument>> {
+        // Browsers say so themselves (Fetch Metadata), also where there is no Origin.
+        let site = request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes);
+        let is_foreign = matches!(site, Some(b"cross-site" | b"same-site"));
+        if has_own_origin(request) != Some(false) && !is_foreign {
+            return Ok(());
+        }
+        let detail =
+            "the Origin is not this port's: a reverse proxy in front of it has to keep Host";
+        problem::refusal(StatusCode::FORBIDDEN, "other_origin", detail)
+    }
+}
+
+/// The head of a request, for `Access::end_with_credential`.
+pub fn head_of<B>(request: &Request<B>) -> Request<()> {
+    let mut head = Request::new(());
+    *head.method_mut() = request.method().clone();
+    *head.uri_mut() = request.uri().clone();
+    *head.headers_mut() = request.headers().clone();
+    *head.extensions_mut() = request.extensions().clone();
+    head
+}
+
+/// The value of `Accept-Signature`, by the outcome of the request.
+#[derive(Default)]
+pub struct AcceptSignature {
+    refused: Option<HeaderValue>,
+    accepted: Option<HeaderValue>,
+}
+
+impl AcceptSignature {
+    /// Adds it to the response.
+    pub fn apply(self, response: &mut axum::response::Response) {
+        let refused = response.status() == StatusCode::UNAUTHORIZED;
+        if let Some(value) = if refused { self.refused } else { self.accepted } {
+            response.headers_mut().insert(ACCEPT_SIGNATURE, value);
+        }
+    }
+}
+
+/// Whether the Origin names the host that the request was sent to; none where there is no Origin.
+fn has_own_origin<B>(request: &Request<B>) -> Option<bool> {
+    let origin = request.headers().get(ORIGIN)?.as_bytes();
+    let origin = [b"http://".as_slice(), b"https://"]
+        .into_iter()
+        .find_map(|scheme| origin.strip_prefix(scheme));
+    let host = request.headers().get(HOST).map(HeaderValue::as_bytes);
+    let host = host.or_else(|| request.uri().authority().map(|host| host.as_str().as_bytes()));
+    Some(origin.zip(host).is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host)))
+}
+
+fn is_health<B>(request: &Request<B>) -> bool {
+    matches!(request.uri().path(), "/livez" | "/readyz" | "/healthz")
+}
+
+fn is_exposed<B>(request: &Request<B>) -> bool {
+    request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_exposed)
+}
+
+/// The endpoints that a login opens.
+fn is_of_page(method: &Method, path: &str) -> bool {
+    match *method {
+        Method::GET => PAGE_READS.contains(&path),
+        Method::POST => PAGE_WRITES.iter().any(|(start, ends)| {
+            path.starts_with(start) && ends.iter().any(|end| path.ends_with(end))
+        }),
+        _ => false,
+    }
+}
+
+const PAGE_READS: [&str; 4] = ["/v1/fleet", "/v1/fleet/events", "/v1/history", "/v1/explain"];
+const PAGE_WRITES: [(&str, &[&str]); 2] =
+    [("/v1/nodes/", &["/drain", "/undrain"]), ("/v1/rules/", &["/rollback"])];
+
+/// Whether a node forwarded this request, as its Via says: a rule must not lead clients to a control
+/// port.
+pub fn is_proxied(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all(VIA).iter().map(HeaderValue::as_bytes);
+    let mut words = lines.flat_map(|line| line.split(|byte| matches!(byte, b',' | b' ' | b'\t')));
+    words.any(|word| word.starts_with(b"tradewind-"))
+}
+
+/// The response to a request that was refused.
+pub fn refused(problem: &ProblemDocument) -> axum::response::Response {
+    let mut response = problem::answer(problem);
+    if response.status() == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    response
+}
+
+fn is_own(host: &str, names: &[String]) -> bool {
+    if host.parse::<SocketAddr>().is_ok() || host.parse::<IpAddr>().is_ok() {
+        return true;
+    }
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let literal = name.trim_start_matches('[').trim_end_matches(']');
+    literal.parse::<IpAddr>().is_ok()
+        || name.eq_ignore_ascii_case("localhost")
+        || names.iter().any(|own| own.eq_ignore_ascii_case(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn access(listen: [u8; 4]) -> Access {
+        Access::new(Token::new(Some("secret")), listen.into(), vec!["fra1".to_owned()])
+    }
+
+    fn status(access: &Access, uri: &str, hosts: &[&str]) -> u16 {
+        let mut request = Request::builder().uri(uri);
+        for host in hosts {
+            request = request.header(HOST, *host);
+        }
+        access
+            .check_host(&request.body(()).unwrap())
+            .map_or_else(|problem| problem.status(), |()| 200)
+    }
+
+    #[test]
+    fn on_loopback_a_name_that_points_here_is_refused() {
+        let local = access([127, 0, 0, 1]);
+        for host in
+            ["127.0.0.1", "127.0.0.1:7401", "10.0.0.1", "[::1]:7401", "LOCALHOST:1", "Fra1:7500"]
+        {
+            assert_eq!(status(&local, "/", &[host]), 200, "{host}");
+            assert_eq!(status(&local, &format!("http://{host}/"), &[]), 200, "{host} over HTTP/2");
+        }
+        for host in ["evil.example", "evil.example:7401", "localhost.evil.example", "", "é"] {
+            assert_eq!(status(&local, "/", &[host]), 421, "{host}");
+        }
+        assert_eq!(status(&local, "http://evil.example/", &[]), 421);
+        assert_eq!(status(&access([0, 0, 0, 0]), "/", &["fra1.prod.example:7500"]), 200);
+    }
+
+    #[test]
+    fn what_a_node_has_passed_on_is_refused() {
+        let ask = |via: &str| {
+            let request = Request::get("/").header(HOST, "localhost").header(VIA, via);
+            let request = request.body(()).unwrap();
+            access([127, 0, 0, 1]).check_host(&request).is_ok()
+        };
+        assert!(ask("1.1 balancer, 1.1 google"));
+        assert!(!ask("1.1 tradewind-fra1") && !ask("2 other, 1.1 tradewind-fra1"));
+    }
+
+    #[test]
+    fn a_web_page_can_post_nothing() {
+        let post = |fields: &[(&str, &str)], body: &'static str| {
+            let mut request = Request::post("/v1/drain");
+            for (name, value) in fields {
+                request = request.header(*name, *value);
+            }
+            let body = http_body_util::Full::new(bytes::Bytes::from_static(body.as_bytes()));
+            Access::check_post(&request.body(body).unwrap()).is_ok()
+        };
+        assert!(post(&[("content-type", "application/json; charset=utf-8")], "{}"));
+        assert!(post(&[], ""), "curl -X POST");
+        for kind in ["text/plain", "application/x-www-form-urlencoded", "text/plain;json"] {
+            assert!(!post(&[("content-type", kind)], ""), "{kind}");
+        }
+        assert!(!post(&[("origin", "https://evil.example")], "") && !post(&[], "{}"));
+    }
+
+    #[test]
+    fn a_login_opens_only_what_the_page_uses() {
+        let access = access([0, 0, 0, 0]);
+        let form =
+            Request::post("/login").header(ORIGIN, "https://fleet.example").body(()).unwrap();
+        assert!(access.log_in(&form, "other").is_err());
+        let cookie = access.log_in(&form, "secret").unwrap();
+        assert!(cookie.ends_with("; Secure") && !cookie.contains("secret"), "{cookie}");
+        let cookie = cookie.split(';').next().unwrap();
+        let is_open = |method: &str, path: &str, origin: Option<&str>| {
+            let mut request = Request::builder().method(method).uri(path);
+            request = request.header(HOST, "fleet.example").header(http::header::COOKIE, cookie);
+            if let Some(origin) = origin {
+                request = request.header(ORIGIN, origin);
+            }
+            let request = request.body(()).unwrap();
+            let is_open = access.require_token(&request).is_ok();
+            assert_eq!(access.check_signature_or_token(&request, false).is_ok(), is_open);
+            is_open
+        };
+        assert!(is_open("GET", "/v1/fleet", None) && is_open("GET", "/v1/history?rule=a", None));
+        for path in ["/metrics", "/v1/rules", "/v1/configuration", "/v1/fleets", "/v1/status"] {
+            assert!(!is_open("GET", path, None), "{path}");
+        }
+        let own = Some("https://fleet.example");
+        assert!(is_open("POST", "/v1/nodes/fra1/drain", own));
+        assert!(is_open("POST", "/v1/rules/shop/rollback?to=2", own));
+        for path in ["/v1/configuration", "/v1/drain", "/v1/nodes/fra1", "/v1/fleet"] {
+            assert!(!is_open("POST", path, own), "{path}");
+        }
+        assert!(!is_open("DELETE", "/v1/configuration/shop", own));
+        for other in
+            [None, Some("https://evil.example"), Some("https://fleet.example:8443"), Some("null")]
+        {
+            assert!(!is_open("POST", "/v1/nodes/fra1/drain", other), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn pages_of_other_origins_are_refused() {
+        let check = |origin: &str, host: &str| {
+            let request = Request::post("/login").header(ORIGIN, origin).header(HOST, host);
+            Access::check_origin(&request.body(()).unwrap()).is_ok()
+        };
+        assert!(check("http://localhost:7401", "LOCALHOST:7401"));
+        assert!(check("https://fleet.example", "fleet.example"));
+        for origin in ["http://localhost:7402", "http://evil.example", "null", "localhost:7401"] {
+            assert!(!check(origin, "localhost:7401"), "{origin}");
+        }
+        assert!(Access::check_origin(&Request::post("/login").body(()).unwrap()).is_ok(), "curl");
+    }
+
+    #[test]
+    fn there_is_exactly_one_host() {
+        let local = access([127, 0, 0, 1]);
+        assert_eq!(status(&local, "/", &[]), 400);
+        assert_eq!(status(&local, "/", &["localhost", "localhost"]), 400);
+        assert_eq!(status(&local, "http://localhost/", &["127.0.0.1"]), 400);
+        assert_eq!(status(&local, "http://localhost/", &["localhost"]), 200);
+    }
+
+    #[test]
+    fn only_health_checks_over_http_1_0_need_no_host() {
+        let is_served = |version, path: &str| {
+            let request = Request::get(path).version(version).body(()).unwrap();
+            access([127, 0, 0, 1]).check_host(&request).is_ok()
+        };
+        for path in ["/livez", "/readyz", "/healthz", "/readyz?verbose"] {
+            assert!(is_served(Version::HTTP_10, path), "{path}");
+            assert!(!is_served(Version::HTTP_11, path), "{path}");
+        }
+        assert!(!is_served(Version::HTTP_10, "/v1/configuration"));
+    }
+}

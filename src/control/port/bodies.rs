@@ -1,0 +1,149 @@
+//! Bodies of requests in memory: bounded in total, and one large document processed at a time.
+//!
+//! Reading a document takes several times the memory of its text. Small ones never wait for a
+//! large one. Invariant: memory is taken as a body arrives, so a slow sender holds what it sent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http_body::Body;
+use http_body_util::BodyExt;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+/// The memory that the bodies of a port's requests may take.
+#[derive(Clone)]
+pub struct BodyMemory {
+    /// Permits are KiB.
+    free: Arc<Semaphore>,
+    /// One permit: for the large document that is being processed.
+    large: Arc<Semaphore>,
+}
+
+/// A body's share of the memory, until the last copy is dropped.
+#[derive(Clone, Debug)]
+pub struct HeldBody {
+    _memory: Arc<[Option<OwnedSemaphorePermit>; 2]>,
+}
+
+/// Why a body was not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BodyError {
+    /// Longer than the limit in bytes.
+    #[error("a request has at most {0} bytes")]
+    TooLarge(usize),
+    /// The connection ended before the body did.
+    #[error("the connection ended before the request did")]
+    Incomplete,
+    /// The memory for bodies is taken.
+    #[error("too many requests are being read; try again")]
+    Full,
+    /// Another large document was processed for too long.
+    #[error("another large document is being processed; try again")]
+    Busy,
+}
+
+impl BodyMemory {
+    /// Room for so many bodies of this length.
+    pub fn new(bodies: usize, bytes: usize) -> BodyMemory {
+        let kib = (bodies * bytes).div_ceil(1 << 10);
+        BodyMemory { free: Arc::new(Semaphore::new(kib)), large: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// Reads a body of at most `most` bytes. Returns a large one when it is its turn: it is to be
+    /// processed while `HeldBody` lives.
+    pub async fn read<B>(&self, mut body: B, most: usize) -> Result<(Bytes, HeldBody), BodyError>
+    where
+        B: Body<Data = Bytes> + Unpin,
+    {
+        let declared = body.size_hint().exact().and_then(|length| usize::try_from(length).ok());
+        // Pages that nothing was written to take no memory.
+        let mut bytes = BytesMut::with_capacity(declared.unwrap_or_default().min(most));
+        let mut held: Option<OwnedSemaphorePermit> = None;
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|_| BodyError::Incomplete)?;
+            let Ok(data) = frame.into_data() else { continue };
+            if bytes.len() + data.len() > most {
+                return Err(BodyError::TooLarge(most));
+            }
+            bytes.extend_from_slice(&data);
+            let has = held.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+            let wanted = u32::try_from(bytes.len().div_ceil(1 << 10) - has).unwrap_or(u32::MAX);
+            if wanted == 0 {
+                continue;
+            }
+            let more = self.free.clone().try_acquire_many_owned(wanted);
+            let more = more.map_err(|_| BodyError::Full)?;
+            match &mut held {
+                Some(held) => held.merge(more),
+                None => held = Some(more),
+            }
+        }
+        let turn = if bytes.len() > SMALL { Some(self.turn().await?) } else { None };
+        Ok((bytes.freeze(), HeldBody { _memory: Arc::new([held, turn]) }))
+    }
+
+    async fn turn(&self) -> Result<OwnedSemaphorePermit, BodyError> {
+        let turn = timeout(TURN, self.large.clone().acquire_owned()).await;
+        turn.ok().and_then(Result::ok).ok_or(BodyError::Busy)
+    }
+}
+
+/// Documents up to this length are read within milliseconds and a few MiB.
+const SMALL: usize = 256 << 10;
+/// How long a large document waits for those before it.
+const TURN: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use http_body::Frame;
+    use http_body_util::{Full, StreamBody};
+    use tokio::sync::mpsc;
+    use tokio_stream::wrappers::ReceiverStream;
+
+    use super::*;
+
+    fn body(bytes: usize) -> Full<Bytes> {
+        Full::new(Bytes::from(vec![1; bytes]))
+    }
+
+    #[tokio::test]
+    async fn bodies_share_the_memory_and_give_it_back() {
+        let memory = BodyMemory::new(1, 3 << 10);
+        let (sender, frames) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
+        let first = tokio::spawn({
+            let memory = memory.clone();
+            let body = StreamBody::new(ReceiverStream::new(frames));
+            async move { memory.read(body, 4_000).await }
+        });
+        for _ in 0..2 {
+            sender.send(Ok(Frame::data(Bytes::from(vec![1; 1_000])))).await.unwrap();
+        }
+        drop(sender);
+        let (bytes, held) = first.await.unwrap().unwrap();
+        assert_eq!((bytes.len(), memory.free.available_permits()), (2_000, 1));
+        assert_eq!(memory.read(body(1_025), 4_000).await.unwrap_err(), BodyError::Full);
+        assert_eq!(memory.read(body(4_001), 4_000).await.unwrap_err(), BodyError::TooLarge(4_000));
+        drop(held);
+        assert_eq!(memory.free.available_permits(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_documents_take_turns_and_small_ones_do_not_wait() {
+        let memory = BodyMemory::new(4, 1 << 20);
+        let first = memory.read(body(SMALL + 1), 1 << 20).await.unwrap();
+        memory.read(body(SMALL), 1 << 20).await.unwrap();
+        assert_eq!(memory.read(body(SMALL + 1), 1 << 20).await.unwrap_err(), BodyError::Busy);
+        let second = tokio::spawn({
+            let memory = memory.clone();
+            async move { memory.read(body(SMALL + 1), 1 << 20).await.map(|_| ()) }
+        });
+        tokio::task::yield_now().await;
+        assert!(!second.is_finished());
+        drop(first);
+        second.await.unwrap().unwrap();
+    }
+}

@@ -1,0 +1,429 @@
+//! Who sent a request to a control port, and what that allows.
+//!
+//! One table lists what each endpoint and each RPC requires; what is not in it requires an operator
+//! without limits. docs/reference/permissions.md shows it, and a test compares it with what is served.
+
+use bytes::Bytes;
+use http::Method;
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_model::record_kind::RecordKind;
+use tradewind_platform::identity::name::{Identity, Role};
+
+use super::host_rights::has_hosts_of;
+
+/// Who sent a request.
+#[derive(Clone, Debug)]
+pub enum Caller {
+    /// Somebody with the cluster's token, or at a port that requires none: may do everything.
+    Trusted,
+    /// Somebody with a certificate or a token of their own.
+    Known(Identity),
+    /// A node whose certificate has expired: may renew it.
+    Expired(Identity),
+    /// Somebody without credentials.
+    Nobody,
+}
+
+/// What an endpoint requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Right {
+    /// Nothing.
+    Open,
+    /// To read the definitions of the gRPC services, which every role needs for a generic client.
+    Describe,
+    /// To read the state of the fleet.
+    Read,
+    /// To purge the cache. The endpoint adds the prefixes and hosts of the token to each purge.
+    Purge,
+    /// To write rules.
+    Write,
+    /// To be an operator. The endpoint compares what is asked for with the prefixes and hosts of the
+    /// token.
+    OperateOwn,
+    /// To change what all hosts depend on: for operators that are not limited to prefixes or hosts.
+    Operate,
+    /// To be a node.
+    Node,
+    /// To be a node, also with an expired certificate.
+    Renew,
+    /// To have the token of a group, which is no credential elsewhere. The endpoint checks it.
+    GroupToken,
+}
+
+/// A control port that speaks HTTP.
+#[derive(Clone, Copy, Debug)]
+pub enum Port {
+    /// The HTTP port of an orchestrator.
+    Orchestrator,
+    /// The peer port of a node.
+    Peer,
+}
+
+impl Caller {
+    /// Whether this caller has a right. Whether a writer may write a certain rule is for `may_write`.
+    pub fn has(&self, right: Right) -> bool {
+        match self {
+            _ if right == Right::Open => true,
+            Caller::Trusted => true,
+            Caller::Expired(_) => right == Right::Renew,
+            Caller::Nobody => false,
+            Caller::Known(identity @ Identity { role, .. }) => match right {
+                Right::Open | Right::Describe => true,
+                Right::Read => *role != Role::Purger,
+                Right::Purge => *role != Role::Reader,
+                // Nodes pass on what is written at their peer ports.
+                Right::Write => !matches!(role, Role::Purger | Role::Reader),
+                Right::OperateOwn => matches!(role, Role::Operator | Role::Orchestrator),
+                Right::Operate => self.has(Right::OperateOwn) && !identity.is_limited(),
+                Right::Node | Right::Renew => *role == Role::Node,
+                Right::GroupToken => false,
+            },
+        }
+    }
+
+    /// Why this caller is refused something that requires a right which it lacks.
+    pub fn refusal(&self, right: Right) -> String {
+        if right == Right::Operate && self.has(Right::OperateOwn) {
+            return format!(
+                "{self} may not do this, because it affects all hosts: use an operator's token \
+                 without --prefix and --host"
+            );
+        }
+        format!("{self} may not do this")
+    }
+
+    /// Whether this caller may write a rule with this id.
+    pub fn may_write(&self, id: &str) -> bool {
+        match self {
+            _ if RecordKind::of(id) != RecordKind::Rule => false,
+            Caller::Trusted => true,
+            // A node passes on the drains of operators, whose right it has checked.
+            _ if is_drain_rule_id(id) && !self.has(Right::Operate) && !self.has(Right::Node) => {
+                false
+            }
+            Caller::Known(identity) => self.has(Right::Write) && identity.may_write(id),
+            Caller::Expired(_) | Caller::Nobody => false,
+        }
+    }
+
+    /// What its token says, if that limits its hosts or its pools. Prefixes limit the pools of all but
+    /// nodes, which serve all hosts and pools anyway.
+    pub fn limited_to_hosts(&self) -> Option<&Identity> {
+        match self {
+            Caller::Known(identity) if !identity.hosts.is_empty() => Some(identity),
+            Caller::Known(identity) if identity.is_limited() && identity.role != Role::Node => {
+                Some(identity)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether this caller sees the password hashes in this data of a rule. Nodes need them to check
+    /// passwords, and those who may write the rule need them to edit it.
+    pub fn sees(&self, id: &str, data: &Bytes) -> bool {
+        let has_hosts = || self.limited_to_hosts().is_none_or(|own| has_hosts_of(own, data));
+        self.certificate().is_some() || self.may_write(id) && has_hosts()
+    }
+
+    /// The name of a person or a program, for the history of rules.
+    pub fn author(&self) -> Option<&str> {
+        match self {
+            Caller::Known(identity) if identity.role < Role::Node => Some(&identity.name),
+            _ => None,
+        }
+    }
+
+    /// The note of a write by this caller: the name in a credential replaces the one that it says.
+    pub fn sign(&self, said: CommitNote) -> CommitNote {
+        match self.author() {
+            Some(author) => CommitNote::new(author, said.message()).forced(said.is_forced()),
+            None => said,
+        }
+    }
+
+    /// The same at the port of a node: another node writes in its own name there, and in nobody else's.
+    pub fn sign_at_node(&self, said: CommitNote) -> CommitNote {
+        match self {
+            Caller::Known(identity) => {
+                CommitNote::new(&identity.name, said.message()).forced(said.is_forced())
+            }
+            _ => said,
+        }
+    }
+
+    /// What the certificate of a node says.
+    pub fn certificate(&self) -> Option<&Identity> {
+        match self {
+            Caller::Known(identity) if identity.role == Role::Node => Some(identity),
+            _ => None,
+        }
+    }
+}
+
+impl std::fmt::Display for Caller {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Caller::Trusted => f.write_str("somebody with the cluster's token"),
+            Caller::Known(identity) => identity.fmt(f),
+            Caller::Expired(identity) => write!(f, "{identity}, whose certificate has expired,"),
+            Caller::Nobody => f.write_str("somebody without credentials"),
+        }
+    }
+}
+
+impl Port {
+    /// Its endpoints, such as `GET /v1/configuration/{}`.
+    pub(crate) fn endpoints(self) -> Vec<String> {
+        let own = match self {
+            Port::Orchestrator => ORCHESTRATOR,
+            Port::Peer => PEER,
+        };
+        own.iter().chain(BOTH).map(|(method, path, _)| format!("{method} {path}")).collect()
+    }
+}
+
+/// What a request requires. `{}` in the table stands for one part of a path.
+pub fn required(method: &Method, path: &str) -> Right {
+    let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
+    let fits = |pattern: &str| {
+        let (mut parts, mut found) = (pattern.split('/'), path.split('/'));
+        loop {
+            match (parts.next(), found.next()) {
+                (None, None) => return true,
+                (Some("{}"), Some(part)) if !part.is_empty() => {}
+                (Some(part), Some(found)) if part == found => {}
+                _ => return false,
+            }
+        }
+    };
+    let entry = rights().find(|(known, pattern, _)| *known == method && fits(pattern));
+    entry.map_or(Right::Operate, |(_, _, right)| *right)
+}
+
+/// The whole table.
+fn rights() -> impl Iterator<Item = &'static Endpoint> {
+    [BOTH, ORCHESTRATOR, PEER, GRPC].into_iter().flatten()
+}
+
+/// A method, a path, and the right that they require.
+type Endpoint = (&'static str, &'static str, Right);
+
+/// The endpoints that both HTTP ports have.
+const BOTH: &[Endpoint] = &[
+    ("GET", "/", Right::Open),
+    ("GET", "/page/{}", Right::Open),
+    ("GET", "/login", Right::Open),
+    ("POST", "/login", Right::Open),
+    ("GET", "/livez", Right::Open),
+    ("GET", "/readyz", Right::Open),
+    ("GET", "/healthz", Right::Open),
+    ("GET", "/version", Right::Open),
+    ("GET", "/metrics", Right::Read),
+    ("GET", "/v1/fleet", Right::Read),
+    ("GET", "/v1/fleet/events", Right::Read),
+    ("GET", "/v1/explain", Right::Read),
+    ("POST", "/v1/purge", Right::Purge),
+    ("GET", "/v1/purges", Right::Read),
+];
+
+const ORCHESTRATOR: &[Endpoint] = &[
+    ("GET", "/v1/rules", Right::Read),
+    ("GET", "/v1/nodes", Right::Read),
+    ("GET", "/v1/propagation", Right::Read),
+    ("GET", "/v1/history", Right::Read),
+    ("POST", "/v1/nodes/{}/drain", Right::Operate),
+    ("POST", "/v1/nodes/{}/undrain", Right::Operate),
+    ("POST", "/v1/rules/{}/rollback", Right::Write),
+];
+
+const PEER: &[Endpoint] = &[
+    ("GET", "/v1/configuration", Right::Read),
+    ("POST", "/v1/configuration", Right::Write),
+    ("GET", "/v1/configuration/{}", Right::Read),
+    ("POST", "/v1/configuration/{}", Right::Write),
+    ("DELETE", "/v1/configuration/{}", Right::Write),
+    ("POST", "/v1/configuration-update", Right::Node),
+    ("GET", "/v1/usage", Right::Node),
+    ("POST", "/v1/usage", Right::Node),
+    ("GET", "/v1/neighbours", Right::Read),
+    ("GET", "/v1/relays", Right::Read),
+    ("GET", "/v1/parents", Right::Read),
+    ("GET", "/v1/latency-info", Right::Read),
+    ("GET", "/v1/status", Right::Read),
+    ("GET", "/v1/events", Right::Read),
+    ("GET", "/v1/requests", Right::Read),
+    ("GET", "/v1/traffic", Right::Read),
+    ("GET", "/v1/sealing-keys", Right::Node),
+    ("GET", "/v1/seed/status", Right::GroupToken),
+    ("GET", "/v1/seed/ledger", Right::GroupToken),
+    ("GET", "/v1/seed/overrides", Right::GroupToken),
+    ("GET", "/v1/seed/sealing-keys", Right::GroupToken),
+    ("POST", "/v1/drain", Right::Operate),
+    ("POST", "/v1/undrain", Right::Operate),
+];
+
+const GRPC: &[Endpoint] = &[
+    ("POST", "/grpc.health.v1.Health/Check", Right::Open),
+    ("POST", "/grpc.health.v1.Health/List", Right::Open),
+    ("POST", "/grpc.health.v1.Health/Watch", Right::Open),
+    ("POST", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Right::Describe),
+    ("POST", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Right::Describe),
+    ("POST", "/tradewind.v1.CertificateService/AddCertificates", Right::OperateOwn),
+    ("POST", "/tradewind.v1.CertificateService/GetSealingKeys", Right::Node),
+    ("POST", "/tradewind.v1.CertificateService/ListCertificates", Right::Read),
+    ("POST", "/tradewind.v1.CertificateService/PutCertificate", Right::Write),
+    ("POST", "/tradewind.v1.CertificateService/RemoveCertificate", Right::OperateOwn),
+    ("POST", "/tradewind.v1.CertificateService/RemoveUploads", Right::Write),
+    ("POST", "/tradewind.v1.CertificateService/RenewCertificate", Right::OperateOwn),
+    ("POST", "/tradewind.v1.CertificateService/RequestCertificate", Right::Node),
+    ("POST", "/tradewind.v1.ControlService/DiscardArchived", Right::OperateOwn),
+    ("POST", "/tradewind.v1.ControlService/ListArchived", Right::Read),
+    ("POST", "/tradewind.v1.ControlService/Recover", Right::Operate),
+    ("POST", "/tradewind.v1.ControlService/RestoreArchived", Right::OperateOwn),
+    ("POST", "/tradewind.v1.FleetService/ForgetGroup", Right::Operate),
+    ("POST", "/tradewind.v1.FleetService/ForgetNode", Right::Operate),
+    ("POST", "/tradewind.v1.FleetService/GetFleet", Right::Read),
+    ("POST", "/tradewind.v1.FleetService/GetPropagation", Right::Read),
+    ("POST", "/tradewind.v1.FleetService/ListNodes", Right::Read),
+    ("POST", "/tradewind.v1.FleetService/SetDraining", Right::Operate),
+    ("POST", "/tradewind.v1.FollowService/Follow", Right::Node),
+    ("POST", "/tradewind.v1.IdentityService/CreateGroupToken", Right::Operate),
+    ("POST", "/tradewind.v1.IdentityService/CreateToken", Right::OperateOwn),
+    ("POST", "/tradewind.v1.IdentityService/Join", Right::Open),
+    ("POST", "/tradewind.v1.IdentityService/ListKeys", Right::Read),
+    ("POST", "/tradewind.v1.IdentityService/Renew", Right::Renew),
+    ("POST", "/tradewind.v1.IdentityService/RetireKeys", Right::Operate),
+    ("POST", "/tradewind.v1.IdentityService/Revoke", Right::Operate),
+    ("POST", "/tradewind.v1.IdentityService/RevokeGroup", Right::Operate),
+    ("POST", "/tradewind.v1.PurgeService/ListPurges", Right::Read),
+    ("POST", "/tradewind.v1.PurgeService/Purge", Right::Purge),
+    ("POST", "/tradewind.v1.RelayService/Relay", Right::Operate),
+    ("POST", "/tradewind.v1.RolloutService/ControlRollout", Right::Write),
+    ("POST", "/tradewind.v1.RolloutService/ListRollouts", Right::Read),
+    ("POST", "/tradewind.v1.RolloutService/StageRules", Right::Write),
+    ("POST", "/tradewind.v1.RuleService/ApplyRules", Right::Write),
+    ("POST", "/tradewind.v1.RuleService/DeleteRule", Right::Write),
+    ("POST", "/tradewind.v1.RuleService/FindNeverMatching", Right::Read),
+    ("POST", "/tradewind.v1.RuleService/GetRule", Right::Read),
+    ("POST", "/tradewind.v1.RuleService/GetRuleHistory", Right::Read),
+    ("POST", "/tradewind.v1.RuleService/ListRecentChanges", Right::Read),
+    ("POST", "/tradewind.v1.RuleService/ListRules", Right::Read),
+    ("POST", "/tradewind.v1.RuleService/ListRulesChangedSince", Right::Read),
+    ("POST", "/tradewind.v1.RuleService/PutRule", Right::Write),
+    ("POST", "/tradewind.v1.RuleService/ValidateRules", Right::Read),
+    ("POST", "/tradewind.v1.RuleService/WatchRules", Right::Read),
+    ("POST", "/tradewind.v1.SyncService/SendHeartbeat", Right::Write),
+];
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use prost::Message;
+    use prost_types::FileDescriptorSet;
+    use tradewind_model::ids::ClusterId;
+    use tradewind_model::moment::WallTime;
+    use tradewind_test_support::repository_path;
+
+    use super::*;
+
+    fn with_prefixes(role: Role, writes: Vec<String>) -> Caller {
+        let (name, region) = ("a".to_owned(), String::new());
+        let (cluster, issued) = (ClusterId([0; 32]), WallTime(0));
+        let hosts = Vec::new();
+        Caller::Known(Identity { cluster, role, name, region, writes, hosts, issued })
+    }
+
+    fn known(role: Role) -> Caller {
+        with_prefixes(role, Vec::new())
+    }
+
+    fn limited(role: Role) -> Caller {
+        with_prefixes(role, vec!["shop-".to_owned()])
+    }
+
+    /// Each RPC and each route is in the table, and the table has no other.
+    #[test]
+    fn everything_that_is_served_is_in_the_table() {
+        let mut served: BTreeSet<String> = BTreeSet::new();
+        let ours = FileDescriptorSet::decode(tradewind_proto::v1::DESCRIPTORS).unwrap();
+        for file in &ours.file {
+            for service in &file.service {
+                for method in &service.method {
+                    let (package, service) = (file.package(), service.name());
+                    served.insert(format!("/{package}.{service}/{}", method.name()));
+                }
+            }
+        }
+        let sources = [
+            "src/control/port/page/mod.rs",
+            "src/orchestrator/http/router.rs",
+            "src/orchestrator/http/dashboard_actions.rs",
+            "src/node/peer_server/mod.rs",
+        ];
+        for file in sources {
+            let source = std::fs::read_to_string(repository_path(file)).unwrap();
+            for part in source.split(".route(").skip(1) {
+                let path = part.split('"').nth(1).unwrap();
+                let parts = path.split('/').map(|it| if it.starts_with('{') { "{}" } else { it });
+                served.insert(parts.collect::<Vec<_>>().join("/"));
+            }
+        }
+        let listed = rights().map(|(_, path, _)| (*path).to_owned());
+        let listed: BTreeSet<String> = listed.filter(|path| !path.starts_with("/grpc.")).collect();
+        assert_eq!(listed, served);
+    }
+
+    /// `UPDATE_EXPECT=1 cargo test -p tradewind-control caller` rewrites the table.
+    #[test]
+    fn the_manual_shows_what_each_role_may_do() {
+        let callers = [
+            Caller::Nobody,
+            known(Role::Reader),
+            known(Role::Writer),
+            limited(Role::Operator),
+            known(Role::Operator),
+            known(Role::Node),
+            known(Role::Purger),
+        ];
+        let mut table = String::from(
+            "| request | no credentials | reader | writer | limited operator | operator | \
+             node | purger |\n|---|---|---|---|---|---|---|---|\n",
+        );
+        for (method, path, right) in rights() {
+            let yes = |caller: &Caller| if caller.has(*right) { "yes" } else { "" };
+            let cells: Vec<&str> = callers.iter().map(yes).collect();
+            table.push_str(&format!("| `{method} {path}` | {} |\n", cells.join(" | ")));
+        }
+        let path = repository_path("docs/reference/permissions.md");
+        let manual = std::fs::read_to_string(&path).unwrap();
+        let from = manual.find("| request |").unwrap();
+        let shown = manual[from..].split_inclusive('\n').take_while(|line| line.starts_with('|'));
+        let shown: String = shown.collect();
+        if std::env::var_os("UPDATE_EXPECT").is_some() {
+            std::fs::write(path, manual.replace(&shown, &table)).unwrap();
+        } else {
+            assert_eq!(shown, table);
+        }
+    }
+
+    #[test]
+    fn only_operators_without_limits_drain_regions() {
+        let id = "tradewind.drain.sin";
+        assert!(known(Role::Operator).may_write(id) && known(Role::Node).may_write(id));
+        let limited = with_prefixes(Role::Operator, vec!["tradewind.".to_owned()]);
+        assert!(!known(Role::Writer).may_write(id) && !limited.may_write(id));
+    }
+
+    #[test]
+    fn what_is_not_listed_is_for_operators() {
+        assert_eq!(required(&Method::HEAD, "/v1/configuration/shop"), Right::Read);
+        assert_eq!(required(&Method::GET, "/v1/configuration/"), Right::Operate);
+        assert_eq!(required(&Method::PUT, "/v1/configuration"), Right::Operate);
+        assert!(!Caller::Trusted.may_write("tradewind.revoked.node.fra1"), "it would revoke");
+        let writer = limited(Role::Writer);
+        assert!(!writer.may_write("blog") && writer.may_write("shop-a"));
+        assert!(!known(Role::Reader).may_write("blog"));
+    }
+}

@@ -1,0 +1,435 @@
+//! The connections of a control port: limits on their number, and on how long they may be idle.
+//!
+//! A connection is closed when its peer sends no request, sends one too slowly, or doesn't read. No
+//! source can hold all connections.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::body::Body;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tower::ServiceExt;
+use tradewind_platform::identity::stream;
+use tradewind_platform::identity::tls::ControlTls;
+use tradewind_platform::net::stall::WriteTimeout;
+
+/// Limits on the connections of a port.
+#[derive(Clone, Copy, Debug)]
+pub struct PortBounds {
+    /// Connections at once; beyond them a new one is closed at once.
+    pub connections: usize,
+    /// The same from one IPv4 address or one /64 of IPv6.
+    pub per_source: usize,
+    /// From the accept, or the end of a request, to the next complete request head.
+    pub head: Duration,
+    /// How long a peer may read nothing of what is sent to it.
+    pub stalled: Duration,
+    /// Descriptors of the process that this port leaves to others.
+    pub spare: u64,
+}
+
+impl Default for PortBounds {
+    fn default() -> Self {
+        PortBounds {
+            connections: 2_048,
+            // Several nodes may share an address, behind NAT or on one machine.
+            per_source: 256,
+            // Longer than between two comparisons of neighbours.
+            head: Duration::from_secs(60),
+            stalled: Duration::from_secs(30),
+            spare: 0,
+        }
+    }
+}
+
+/// The two ends of a request's connection; an extension of each request.
+#[derive(Clone, Copy, Debug)]
+pub struct Addresses {
+    pub(crate) local: SocketAddr,
+    pub remote: SocketAddr,
+    /// See `ServerStream::is_exposed`.
+    pub(crate) is_exposed: bool,
+    pub is_tls: bool,
+}
+
+/// Serves `router` until `ended` says so.
+pub async fn serve(
+    listener: TcpListener,
+    router: Router,
+    bounds: PortBounds,
+    tls: Option<Arc<ControlTls>>,
+    ended: watch::Receiver<bool>,
+) {
+    let mut accepted = accept(listener, bounds);
+    let mut over = ended.clone();
+    loop {
+        let next = tokio::select! {
+            next = accepted.recv() => next,
+            _ = over.wait_for(|over| *over) => return,
+        };
+        let Some((stream, permit)) = next else { return };
+        let (router, tls, mut over) = (router.clone(), tls.clone(), ended.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = connection(stream, router, bounds, tls) => {}
+                _ = over.wait_for(|over| *over) => {}
+            }
+            drop(permit);
+        });
+    }
+}
+
+/// Accepts connections until the receiver is dropped. Those beyond the bounds are closed at once;
+/// running out of descriptors delays new ones and ends none.
+pub fn accept(
+    listener: TcpListener,
+    bounds: PortBounds,
+) -> mpsc::Receiver<(TcpStream, ConnectionPermit)> {
+    let (sender, receiver) = mpsc::channel(WAITING);
+    tokio::spawn(async move {
+        let limiter = ConnectionLimiter::new(bounds);
+        let at = listener.local_addr().map_or_else(|_| String::new(), |at| at.to_string());
+        let mut reached = Reached { at, logged: None };
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                () = sender.closed() => return,
+            };
+            let (stream, peer) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    reached.log(&error.to_string());
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            let permit = match limiter.admit(stream.as_raw_fd(), peer) {
+                Ok(permit) => permit,
+                Err(limit) => {
+                    reached.log(limit);
+                    continue;
+                }
+            };
+            // A lost option costs latency, not correctness.
+            let _ = stream.set_nodelay(true);
+            if sender.send((stream, permit)).await.is_err() {
+                return;
+            }
+        }
+    });
+    receiver
+}
+
+async fn connection(
+    stream: TcpStream,
+    router: Router,
+    bounds: PortBounds,
+    tls: Option<Arc<ControlTls>>,
+) {
+    let Ok((stream, peer)) = stream::accept(stream, tls.as_deref()).await else { return };
+    let first_request = Arc::new(Notify::new());
+    let received = first_request.clone();
+    let (tcp, is_exposed, is_tls) = (stream.tcp(), stream.is_exposed(), stream.is_tls());
+    let ends = tcp.local_addr().and_then(|local| Ok((local, tcp.peer_addr()?)));
+    let addresses =
+        ends.ok().map(|(local, remote)| Addresses { local, remote, is_exposed, is_tls });
+    let service = hyper::service::service_fn(move |mut request: http::Request<_>| {
+        received.notify_one();
+        if let Some(addresses) = addresses {
+            request.extensions_mut().insert(addresses);
+        }
+        if let Some(peer) = peer.clone() {
+            request.extensions_mut().insert(peer);
+        }
+        router.clone().oneshot(request.map(Body::new))
+    });
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(bounds.head)
+        .max_buf_size(HEAD_BYTES)
+        .half_close(false);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(STREAMS)
+        .max_header_list_size(HEAD_BYTES as u32)
+        .keep_alive_interval(bounds.head)
+        .keep_alive_timeout(bounds.stalled);
+    let stream = TokioIo::new(WriteTimeout::new(stream, bounds.stalled));
+    let mut serving = std::pin::pin!(builder.serve_connection(stream, service));
+    // Hyper applies no deadline until it knows the protocol.
+    tokio::select! {
+        // How the connection ended changes nothing here.
+        _ = serving.as_mut() => return,
+        first = tokio::time::timeout(bounds.head, first_request.notified()) => {
+            if first.is_err() {
+                return;
+            }
+        }
+    }
+    let _ = serving.await;
+}
+
+/// Logs which limit keeps connections out; at most once a minute.
+struct Reached {
+    at: String,
+    logged: Option<Instant>,
+}
+
+impl Reached {
+    fn log(&mut self, limit: &str) {
+        if self.logged.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL) {
+            self.logged = Some(Instant::now());
+            tracing::warn!(port = %self.at, limit, "connections to a control port are refused");
+        }
+    }
+}
+
+/// Counts connections, in all and by source.
+struct ConnectionLimiter {
+    room: Arc<Semaphore>,
+    per_source: usize,
+    /// Descriptors from here on are for others.
+    descriptors: u64,
+    /// Invariant: no entry is zero; as many at most as there are connections.
+    sources: Arc<Mutex<HashMap<IpAddr, usize>>>,
+}
+
+/// Counts one connection for as long as it lives.
+pub struct ConnectionPermit {
+    /// None once it is known who is there.
+    source: Mutex<Option<IpAddr>>,
+    sources: Arc<Mutex<HashMap<IpAddr, usize>>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl ConnectionLimiter {
+    fn new(bounds: PortBounds) -> ConnectionLimiter {
+        let limit = rlimit::getrlimit(rlimit::Resource::NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+        ConnectionLimiter {
+            descriptors: limit.saturating_sub(bounds.spare),
+            room: Arc::new(Semaphore::new(bounds.connections)),
+            per_source: bounds.per_source,
+            sources: Arc::default(),
+        }
+    }
+
+    /// Fails with the limit that is reached.
+    fn admit(&self, descriptor: i32, peer: SocketAddr) -> Result<ConnectionPermit, &'static str> {
+        let source = source_of(peer.ip());
+        if u64::try_from(descriptor).is_ok_and(|it| it >= self.descriptors) {
+            return Err("open files of the process (ulimit -n)");
+        }
+        let permit = self.room.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| "connections to this port")?;
+        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        if sources.get(&source).is_some_and(|held| *held >= self.per_source) {
+            return Err("connections from one address without credentials");
+        }
+        *sources.entry(source).or_default() += 1;
+        drop(sources);
+        let source = Mutex::new(Some(source));
+        Ok(ConnectionPermit { source, sources: self.sources.clone(), _permit: permit })
+    }
+}
+
+impl ConnectionPermit {
+    /// Somebody with credentials is there, who no longer counts towards the limit of its address:
+    /// thousands of nodes may share one behind NAT.
+    pub fn proved(&self) {
+        let source = self.source.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Some(source) = source else { return };
+        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(held) = sources.get_mut(&source) {
+            *held -= 1;
+            if *held == 0 {
+                sources.remove(&source);
+            }
+        }
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        self.proved();
+    }
+}
+
+/// What counts as one source: a host with one address of IPv6 has all of its /64 (RFC 6177).
+fn source_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => {
+            let [a, b, c, d, ..] = address.segments();
+            IpAddr::from([a, b, c, d, 0, 0, 0, 0])
+        }
+        address => address,
+    }
+}
+
+/// Accepted and not yet served.
+const WAITING: usize = 64;
+/// Between two log messages about a limit.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// After an accept that failed.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The largest request head; peers send small ones.
+const HEAD_BYTES: usize = 32 << 10;
+/// Requests at a time on one HTTP/2 connection.
+const STREAMS: u32 = 64;
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpStream;
+
+    use axum::routing::get;
+
+    use super::*;
+
+    const QUICK: Duration = Duration::from_millis(200);
+    const PATIENCE: Duration = Duration::from_secs(10);
+    const GET: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n";
+
+    struct Bed {
+        at: SocketAddr,
+        runtime: tokio::runtime::Runtime,
+        _ended: watch::Sender<bool>,
+    }
+
+    impl Bed {
+        fn start(bounds: PortBounds) -> Bed {
+            let runtime = tokio::runtime::Runtime::new().unwrap();
+            let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+            let at = listener.local_addr().unwrap();
+            let (ended, over) = watch::channel(false);
+            let router = Router::new()
+                .route("/", get(|| async { "here" }))
+                .route("/large", get(|| async { vec![b'x'; 64 << 20] }));
+            runtime.spawn(serve(listener, router, bounds, None, over));
+            Bed { at, runtime, _ended: ended }
+        }
+
+        fn client(&self) -> TcpStream {
+            let stream = TcpStream::connect(self.at).unwrap();
+            stream.set_read_timeout(Some(PATIENCE)).unwrap();
+            stream
+        }
+
+        fn answers(&self) -> bool {
+            is_answered(&mut self.client())
+        }
+    }
+
+    fn is_answered(stream: &mut TcpStream) -> bool {
+        let mut answer = [0; 15];
+        stream.write_all(GET).is_ok()
+            && stream.read_exact(&mut answer).is_ok()
+            && answer.starts_with(b"HTTP/1.1 200 OK")
+    }
+
+    /// How long until the other side ends the connection, whatever it says before.
+    fn ends(stream: &mut TcpStream) -> Duration {
+        let begun = Instant::now();
+        let mut rest = Vec::new();
+        match stream.read_to_end(&mut rest) {
+            Ok(_) => {}
+            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
+        }
+        begun.elapsed()
+    }
+
+    #[test]
+    fn connections_without_a_complete_request_are_closed() {
+        let bed = Bed::start(PortBounds { head: QUICK, ..PortBounds::default() });
+        // Nothing; what could be either protocol; half a head; half a preface; a whole preface.
+        let beginnings: [&[u8]; 5] = [
+            b"",
+            b"P",
+            b"GET / HTTP/1.1\r\nhost:",
+            b"PRI * HTTP/2.0\r\n",
+            b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+        ];
+        for beginning in beginnings {
+            let mut client = bed.client();
+            client.write_all(beginning).unwrap();
+            let took = ends(&mut client);
+            assert!(took >= QUICK / 2 && took < PATIENCE, "{beginning:?}: {took:?}");
+        }
+        let mut drip = bed.client();
+        let begun = Instant::now();
+        for byte in b"GET / HTTP/1.1\r\nx-slow: ".iter().chain(std::iter::repeat(&b'x')) {
+            if drip.write_all(&[*byte]).is_err() {
+                break;
+            }
+            assert!(begun.elapsed() < PATIENCE, "a byte now and then holds a connection");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let mut kept = bed.client();
+        assert!(is_answered(&mut kept));
+        assert!(ends(&mut kept) < PATIENCE, "an idle connection ends too");
+    }
+
+    #[test]
+    fn connections_whose_peer_does_not_read_are_closed() {
+        let bounds = PortBounds { stalled: QUICK, connections: 1, ..PortBounds::default() };
+        let bed = Bed::start(bounds);
+        let mut client = bed.client();
+        client.write_all(b"GET /large HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+        let mut first = [0; 1];
+        client.read_exact(&mut first).unwrap();
+        let begun = Instant::now();
+        while !bed.answers() {
+            assert!(begun.elapsed() < PATIENCE, "its permit is never returned");
+        }
+    }
+
+    #[test]
+    fn no_source_holds_all_connections_and_permits_are_returned() {
+        let bounds = PortBounds { connections: 8, per_source: 4, ..PortBounds::default() };
+        let bed = Bed::start(bounds);
+        let mut held: Vec<TcpStream> = (0..4).map(|_| bed.client()).collect();
+        assert!(held.iter_mut().all(is_answered));
+        assert_eq!(ends(&mut bed.client()).as_secs(), 0, "one too many is closed at once");
+        let limiter = ConnectionLimiter::new(bounds);
+        let at = |host: u8| SocketAddr::from(([10, 0, 0, host], 1));
+        let permits: Vec<_> = (0..8).filter_map(|_| limiter.admit(3, at(1)).ok()).collect();
+        assert_eq!(permits.len(), 4);
+        let mapped: SocketAddr = "[::ffff:10.0.0.1]:1".parse().unwrap();
+        assert!(limiter.admit(3, mapped).is_err(), "the same source as an IPv6 address");
+        let [one, other, far] = ["2001:db8::1", "2001:db8::ffff:2", "2001:db8:0:1::1"]
+            .map(|address| source_of(address.parse().unwrap()));
+        assert!(one == other && one != far, "a /64 is one source");
+        let others: Vec<_> = (2..9).filter_map(|host| limiter.admit(3, at(host)).ok()).collect();
+        assert_eq!(others.len(), 4, "and all together are bounded");
+        drop((permits, others));
+        assert!(limiter.sources.lock().unwrap().is_empty());
+        held.pop();
+        let begun = Instant::now();
+        while !bed.answers() {
+            assert!(begun.elapsed() < PATIENCE, "a returned permit is used again");
+        }
+        drop(bed.runtime);
+    }
+
+    #[test]
+    fn a_head_that_never_ends_is_refused() {
+        let bed = Bed::start(PortBounds::default());
+        let mut client = bed.client();
+        client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n").unwrap();
+        let line = [b"x-more: ".as_slice(), &[b'x'; 1_000], b"\r\n"].concat();
+        let sent = (0..1_000).take_while(|_| client.write_all(&line).is_ok()).count();
+        let mut answer = String::new();
+        let _ = client.read_to_string(&mut answer);
+        assert!(sent < 1_000 || answer.starts_with("HTTP/1.1 431"), "{sent}: {answer}");
+        assert!(bed.answers());
+    }
+}

@@ -1,0 +1,29 @@
+//! How an orchestrator has a request explained by the code of a node, without depending on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde_json::Value;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::rule::Rule;
+use tradewind_routing::pools::Pools;
+
+/// Explains what a ledger's rules do with the request that a query of `GET /v1/explain` describes.
+/// An error says what is wrong with the query.
+pub type Explain = fn(query: &str, &Ledger, &Pools) -> Result<Explained, String>;
+
+/// An explanation, and the rules behind it.
+pub struct Explained {
+    /// The part of the response that nodes and orchestrators have in common.
+    pub json: Value,
+    /// The rule that takes the request.
+    pub rule: Option<RuleId>,
+    /// That rule, its sites and the rules that protect the request.
+    pub involved: BTreeSet<RuleId>,
+    /// The activated rules of the request's host, with the targets of their pools.
+    pub active: ActiveRules,
+}
+
+/// Rules as a node activates them.
+pub type ActiveRules = BTreeMap<RuleId, Arc<Rule>>;

@@ -1,0 +1,120 @@
+//! Metrics in the format that a scraper asks for: as they are, in Prometheus text, or as OpenMetrics.
+//!
+//! The two differ in the names of counters in comments and in the last line; samples are the same.
+
+use std::collections::BTreeSet;
+
+use axum::response::{IntoResponse, Response};
+use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, VARY};
+
+/// What a port answers where the scraper has no preference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usual {
+    /// Prometheus text, at nodes.
+    Text,
+    /// OpenMetrics, at orchestrators.
+    OpenMetrics,
+}
+
+/// The response to a scrape, from `metrics` as Prometheus text.
+pub fn response(request: &HeaderMap, usual: Usual, metrics: String) -> Response {
+    let (kind, body) = match prefers_openmetrics(request, usual) {
+        true => ("application/openmetrics-text; version=1.0.0", to_openmetrics(&metrics)),
+        false => ("text/plain; version=0.0.4", metrics),
+    };
+    let headers = [(CONTENT_TYPE, format!("{kind}; charset=utf-8")), (VARY, "accept".to_owned())];
+    (headers, body).into_response()
+}
+
+fn prefers_openmetrics(request: &HeaderMap, usual: Usual) -> bool {
+    let (mut text, mut openmetrics) = (0, 0);
+    let ranges = request.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    for range in ranges.flat_map(|value| value.split(',')) {
+        let mut parts = range.split(';').map(str::trim);
+        let best = match parts.next().unwrap_or_default().to_ascii_lowercase().as_str() {
+            "application/openmetrics-text" => &mut openmetrics,
+            "*/*" if usual == Usual::OpenMetrics => &mut openmetrics,
+            "text/plain" | "*/*" => &mut text,
+            _ => continue,
+        };
+        let quality = parts.find_map(|part| part.strip_prefix("q=")?.parse::<f32>().ok());
+        // In thousandths, which is as fine as it gets (RFC 9110, section 12.4.2).
+        *best = (*best).max((quality.unwrap_or(1.0).clamp(0.0, 1.0) * 1e3) as u32);
+    }
+    openmetrics > text || (openmetrics == text && usual == Usual::OpenMetrics)
+}
+
+/// Prometheus text as OpenMetrics: counters are declared without `_total`.
+fn to_openmetrics(metrics: &str) -> String {
+    let counters = counters(metrics);
+    let mut text = String::with_capacity(metrics.len() + 1_024);
+    for line in metrics.lines() {
+        match comment(line) {
+            Some((kind, name, rest)) if counters.contains(name) => {
+                match (name.strip_suffix("_total"), kind) {
+                    (Some(family), _) => text.push_str(&format!("# {kind} {family} {rest}\n")),
+                    // A counter has to end in _total there.
+                    (None, "TYPE") => text.push_str(&format!("# TYPE {name} unknown\n")),
+                    (None, _) => text.extend([line, "\n"]),
+                }
+            }
+            _ => text.extend([line, "\n"]),
+        }
+    }
+    text.push_str("# EOF\n");
+    text
+}
+
+/// The names that are declared as counters.
+fn counters(metrics: &str) -> BTreeSet<&str> {
+    let declared = metrics.lines().filter_map(comment);
+    declared
+        .filter(|(kind, _, rest)| (*kind, *rest) == ("TYPE", "counter"))
+        .map(|it| it.1)
+        .collect()
+}
+
+/// `# KIND NAME REST`.
+fn comment(line: &str) -> Option<(&str, &str, &str)> {
+    let mut words = line.strip_prefix("# ")?.splitn(3, ' ');
+    Some((words.next()?, words.next().unwrap_or_default(), words.next().unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "# HELP a_total Help.\n# TYPE a_total counter\na_total{b=\"c\"} 1\n\
+                        # TYPE d gauge\nd 2\n";
+    const OPEN_METRICS: &str = "# HELP a Help.\n# TYPE a counter\na_total{b=\"c\"} 1\n\
+                                # TYPE d gauge\nd 2\n# EOF\n";
+
+    #[test]
+    fn text_becomes_openmetrics() {
+        assert_eq!(to_openmetrics(TEXT), OPEN_METRICS);
+    }
+
+    #[test]
+    fn scrapers_get_what_they_ask_for() {
+        let prometheus = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,\
+                          application/openmetrics-text;version=0.0.1;q=0.5,\
+                          text/plain;version=1.0.0;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2";
+        let both = [Usual::Text, Usual::OpenMetrics];
+        for (accept, expected) in [
+            (prometheus, [true, true]),
+            ("text/plain;version=0.0.4;q=1,*/*;q=0.1", [false, false]),
+            ("text/plain, application/openmetrics-text", [false, true]),
+            ("text/plain;q=0, */*;q=0.1", [false, true]),
+            ("application/openmetrics-text", [true, true]),
+            ("application/json", [false, true]),
+        ] {
+            let headers = HeaderMap::from_iter([(ACCEPT, accept.parse().unwrap())]);
+            assert_eq!(
+                both.map(|usual| prefers_openmetrics(&headers, usual)),
+                expected,
+                "{accept}"
+            );
+        }
+        assert_eq!(both.map(|it| prefers_openmetrics(&HeaderMap::new(), it)), [false, true]);
+    }
+}

@@ -1,0 +1,240 @@
+//! What a token that is limited to hosts may do to rules and certificates.
+//!
+//! A prefix of rule ids alone protects nobody: a rule with another id can take the traffic of any host.
+//! So a token either lists its hosts, or has those that no rule beyond its prefixes names. Orchestrators
+//! and nodes decide with the same functions, each from the rules that it has. These functions may read
+//! all rules: call them where blocking is allowed.
+//!
+//! A rule that adds to a pool gets its traffic, and one that uses a pool reaches its targets. So a token
+//! with any limit needs the pool for both.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::HostPattern;
+use tradewind_platform::identity::host_expression::matches_any;
+use tradewind_platform::identity::hosts::{covers, overlap};
+use tradewind_platform::identity::name::Identity;
+use tradewind_rules::wire::named_hosts::NamedHosts;
+use tradewind_rules::wire::pools::{is_pool, named_pools};
+use tradewind_rules::wire::protection::newest;
+use tradewind_rules::wire::rollout_proto::versions;
+
+/// The id of a rule and its new data; without data the rule is deleted, or its rollout is controlled.
+pub type RuleChange = (RuleId, Option<Bytes>);
+
+/// Why a token may not make these changes to these rules, if it may not.
+pub fn refuse_changes(
+    identity: &Identity,
+    changes: &[RuleChange],
+    mut rules: impl Iterator<Item = (RuleId, Bytes)>,
+) -> Option<String> {
+    let written = changes.iter().filter_map(|(_, data)| data.as_ref());
+    let mut pools = written.clone().flat_map(|data| named_pools(&newest(data)));
+    if let Some(pool) = pools.find(|pool| !identity.has_pool(pool)) {
+        return Some(format!(
+            "{identity} may neither add to the pool {pool} nor use it: a token with --pool {pool} \
+             allows that"
+        ));
+    }
+    if identity.has_all_hosts() {
+        return None;
+    }
+    let mut hosts = Vec::new();
+    for data in written.filter(|data| !is_pool(&newest(data))) {
+        // The old version of a rollout is in force already.
+        let newest = NamedHosts::of_versions(data).pop().unwrap_or_default();
+        if newest.patterns.is_empty() || newest.takes_precedence {
+            return Some(format!(
+                "{identity} may write no maintenance or ready rule, and no rule without hosts: a \
+                 token with --host '*' allows that"
+            ));
+        }
+        hosts.extend(newest.patterns);
+    }
+    if !identity.has_unclaimed_hosts() {
+        let changed: BTreeSet<&RuleId> = changes.iter().map(|(id, _)| id).collect();
+        let foreign =
+            rules.find(|(id, data)| changed.contains(id) && !has_hosts_of(identity, data));
+        if let Some((id, _)) = foreign {
+            let own = identity.own_hosts().join(", ");
+            return Some(format!(
+                "{identity} may not change rule {id}, which is for another pool or other hosts than {own}: use \
+                 another id, or a token with its hosts"
+            ));
+        }
+    }
+    refuse_hosts(identity, &hosts, "write rules", rules)
+}
+
+/// Why a token may not use all of these hosts, if it may not. `action` is what it wants to do for them,
+/// such as "write rules".
+pub fn refuse_hosts(
+    identity: &Identity,
+    hosts: &[HostPattern],
+    action: &str,
+    rules: impl Iterator<Item = (RuleId, Bytes)>,
+) -> Option<String> {
+    let unlisted = hosts.iter().filter(|host| !identity.lists_host(host));
+    let unlisted: Vec<HostPattern> = unlisted.cloned().collect();
+    if identity.has_all_hosts() || unlisted.is_empty() {
+        return None;
+    }
+    if !identity.has_unclaimed_hosts() {
+        return Some(format!(
+            "{identity} may {action} for {} only",
+            identity.own_hosts().join(", ")
+        ));
+    }
+    let (own, foreign): (Vec<_>, Vec<_>) =
+        rules.partition(|(id, _)| identity.may_write(id.as_str()));
+    let own = own.iter().flat_map(|(_, data)| NamedHosts::of_versions(data));
+    let own: Vec<HostPattern> = own.flat_map(|named| named.patterns).collect();
+    let mut new = unlisted.clone();
+    new.retain(|host| !own.iter().any(|own| covers(own, host)));
+    let (id, _) = foreign.iter().find(|(_, data)| names_any(data, &unlisted, &new))?;
+    Some(format!("{identity} may not {action} for hosts of {id}: a token with --host allows that"))
+}
+
+/// Whether the hosts of an existing rule allow a token to change it. A token that lists no hosts owns
+/// its rules by their ids alone.
+pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
+    if identity.has_all_hosts() || identity.has_unclaimed_hosts() {
+        return true;
+    }
+    if versions(data).iter().all(|version| is_pool(version)) {
+        return named_pools(&newest(data)).iter().all(|pool| identity.has_pool(pool));
+    }
+    NamedHosts::of_versions(data).iter().all(|NamedHosts { patterns, .. }| {
+        !patterns.is_empty() && patterns.iter().all(|host| identity.lists_host(host))
+    })
+}
+
+/// Whether a rule names one of these hosts in `hosts`, or one of the `new` ones by `hostRegex`. An
+/// expression such as `www[.].+` is often for the whole fleet, and takes no host from those who have it.
+fn names_any(data: &Bytes, hosts: &[HostPattern], new: &[HostPattern]) -> bool {
+    NamedHosts::of_versions(data).iter().any(|NamedHosts { patterns, expressions, .. }| {
+        patterns.iter().any(|named| hosts.iter().any(|host| overlap(named, host)))
+            || !new.is_empty() && expressions.iter().any(|expression| matches_any(expression, new))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::ids::ClusterId;
+    use tradewind_model::moment::WallTime;
+    use tradewind_platform::identity::hosts::UNCLAIMED;
+    use tradewind_platform::identity::name::Role;
+    use tradewind_platform::identity::pools::with_pools;
+    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+
+    use super::*;
+
+    fn rule(id: &str, data: &str) -> (RuleId, Bytes) {
+        let text = format!("id: {id}\ndata: {{ {data} }}\n");
+        let rule = rules_from_yaml_or_json(&text).unwrap().remove(0);
+        (rule.id, rule.data)
+    }
+
+    fn for_host(host: &str) -> String {
+        format!("match: {{ hosts: ['{host}'] }}, respond: {{}}")
+    }
+
+    /// Whether a token for the prefix `shop-` and these hosts may not write or delete a rule.
+    fn is_refused(hosts: &[&str], id: &str, data: Option<&str>) -> bool {
+        let identity = Identity {
+            cluster: ClusterId([0; 32]),
+            role: Role::Writer,
+            name: "shop".to_owned(),
+            region: String::new(),
+            writes: vec!["shop-".to_owned()],
+            hosts: hosts.iter().map(ToString::to_string).collect(),
+            issued: WallTime(0),
+        };
+        let rules = [
+            rule("bank", &for_host("bank.example")),
+            rule("mail", "match: { any: [{ hostRegex: 'mail[0-9]+[.]test' }] }, respond: {}"),
+            rule("news", "match: { hosts: [news.test], any: [{ hostRegex: '.+' }] }, respond: {}"),
+            rule("rest", "match: { any: [{ not: [{ hostRegex: 'shop.+' }] }] }, respond: {}"),
+            rule("shop-eu", &for_host("eu.shop.example")),
+            rule("shop-mail", &for_host("mail2.test")),
+            rule("shop-all", "respond: {}"),
+            rule("shop-pool", "pool: { name: bank/web }"),
+        ];
+        let change = (RuleId::parse(id).unwrap(), data.map(|data| rule(id, data).1));
+        refuse_changes(&identity, &[change], rules.into_iter()).is_some()
+    }
+
+    #[test]
+    fn rules_take_only_the_hosts_that_their_author_may_have() {
+        let ready = "ready: {}, match: { hosts: [a.example], any: [{ path: { exact: /ready } }] }";
+        for (hosts, rule, expected) in [
+            (&[][..], for_host("bank.example"), false),
+            (&[], "respond: {}".to_owned(), false),
+            (&["*.shop.example"], for_host("a.shop.example"), false),
+            (&["*.shop.example"], for_host("*.a.shop.example"), false),
+            (&["*.shop.example"], for_host("shop.example"), true),
+            (&["a.shop.example"], for_host("*.shop.example"), true),
+            (&["*.shop.example"], "respond: {}".to_owned(), true),
+            (&["mail1.test"], for_host("mail1.test"), false),
+            (&[UNCLAIMED], for_host("shop.example"), false),
+            (&[UNCLAIMED], for_host("*.shop.example"), false),
+            (&[UNCLAIMED], for_host("bank.example"), true),
+            (&[UNCLAIMED], for_host("*.example"), true),
+            (&[UNCLAIMED], for_host("mail1.test"), true),
+            (&[UNCLAIMED], for_host("mail2.test"), false),
+            (&[UNCLAIMED], for_host("mail.test"), false),
+            (&[UNCLAIMED], "maintenance: {}, match: { hosts: [a.example] }".to_owned(), true),
+            (&["a.example"], ready.to_owned(), true),
+            (&[UNCLAIMED, "bank.example"], for_host("bank.example"), false),
+        ] {
+            assert_eq!(is_refused(hosts, "shop-a", Some(&rule)), expected, "{hosts:?}: {rule}");
+        }
+    }
+
+    #[test]
+    fn a_limited_token_needs_a_pool_to_add_to_it_and_to_use_it() {
+        let adding = "pool: { name: prod/shop }, targets: [{ url: 'http://10.0.0.1' }]";
+        let using = "match: { hosts: [shop.example] }, targets: [{ pool: prod/shop }]";
+        for hosts in [&[][..], &[UNCLAIMED], &["shop.example"]] {
+            for (pools, expected) in [
+                (&[][..], true),
+                (&["prod/shop-next", "prod", "test/*"], true),
+                (&["prod/shop"], false),
+                (&["test/*", "prod/*"], false),
+                (&["*"], false),
+            ] {
+                let texts = |all: &[&str]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
+                let stored = with_pools(texts(hosts), &texts(pools));
+                let stored: Vec<&str> = stored.iter().map(String::as_str).collect();
+                for rule in [adding, using] {
+                    assert_eq!(
+                        is_refused(&stored, "shop-a", Some(rule)),
+                        expected,
+                        "{stored:?}: {rule}"
+                    );
+                }
+            }
+        }
+        let other_host = "match: { hosts: [bank.example] }, targets: [{ pool: prod/shop }]";
+        assert!(is_refused(&["shop.example", "pool:*"], "shop-a", Some(other_host)));
+        assert!(is_refused(&["shop.example", "pool:prod/*"], "shop-pool", None));
+        assert!(!is_refused(&["shop.example", "pool:bank/*"], "shop-pool", None));
+    }
+
+    #[test]
+    fn a_token_with_hosts_neither_replaces_nor_deletes_a_rule_of_other_hosts() {
+        let own = for_host("us.shop.example");
+        for (hosts, id, expected) in [
+            (&["us.shop.example"][..], "shop-eu", true),
+            (&["*.shop.example"], "shop-eu", false),
+            (&["*.shop.example"], "shop-all", true),
+            (&[UNCLAIMED], "shop-eu", false),
+            (&[], "shop-all", false),
+        ] {
+            assert_eq!(is_refused(hosts, id, Some(&own)), expected, "{hosts:?} replaces {id}");
+            assert_eq!(is_refused(hosts, id, None), expected, "{hosts:?} deletes {id}");
+        }
+    }
+}

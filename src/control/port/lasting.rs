@@ -1,0 +1,123 @@
+//! Ends responses that last, such as streams of events, once their reader has lost the right to them:
+//! the credential was revoked or has expired.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use http::HeaderMap;
+use http_body::{Body, Frame, SizeHint};
+use tokio::time::{Instant, Sleep};
+
+/// Whether the reader may still read.
+pub type MayRead = Box<dyn Fn() -> bool + Send>;
+
+/// A response body that ends when its reader loses the right to it.
+pub struct Lasting<B> {
+    inner: B,
+    may_read: MayRead,
+    /// What the body ends with then.
+    trailers: Option<HeaderMap>,
+    /// Only a response that takes longer needs it.
+    timer: Option<Pin<Box<Sleep>>>,
+    checked: Instant,
+    ended: bool,
+}
+
+impl<B> Lasting<B> {
+    /// The reader has just been checked.
+    pub fn new(inner: B, may_read: MayRead, trailers: Option<HeaderMap>) -> Lasting<B> {
+        let (timer, checked, ended) = (None, Instant::now(), false);
+        Lasting { inner, may_read, trailers, timer, checked, ended }
+    }
+
+    /// Whether the reader has lost the right, as far as that is due to be checked.
+    fn is_over(&mut self) -> bool {
+        if !self.ended && self.checked.elapsed() >= INTERVAL {
+            self.checked = Instant::now();
+            self.ended = !(self.may_read)();
+        }
+        self.ended
+    }
+}
+
+impl<B: Body + Unpin> Body for Lasting<B> {
+    type Data = B::Data;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
+        loop {
+            if self.is_over() {
+                return Poll::Ready(self.trailers.take().map(|end| Ok(Frame::trailers(end))));
+            }
+            if let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(cx) {
+                return Poll::Ready(frame);
+            }
+            let next = self.checked + INTERVAL;
+            let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(next)));
+            if timer.deadline() < next {
+                timer.as_mut().reset(next);
+            }
+            ready!(timer.as_mut().poll(cx));
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        !self.ended && self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.inner.size_hint()
+    }
+}
+
+/// From one check to the next.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicBool;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use bytes::Bytes;
+    use http_body_util::{BodyExt, StreamBody};
+    use tokio::sync::mpsc;
+    use tokio_stream::wrappers::ReceiverStream;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_ends_with_the_right_to_it_whether_or_not_anything_is_sent() {
+        for is_busy in [false, true] {
+            let (sender, frames) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
+            tokio::spawn(async move {
+                while is_busy
+                    && sender.send(Ok(Frame::data(Bytes::from_static(b"x")))).await.is_ok()
+                {
+                    tokio::time::sleep(INTERVAL / 10).await;
+                }
+                sender.closed().await;
+            });
+            let may_read = Arc::new(AtomicBool::new(true));
+            let asked = may_read.clone();
+            let end = HeaderMap::from_iter([(http::header::ETAG, "end".parse().unwrap())]);
+            let inner = StreamBody::new(ReceiverStream::new(frames));
+            let body = Lasting::new(inner, Box::new(move || asked.load(Relaxed)), Some(end));
+            let begun = Instant::now();
+            tokio::spawn(async move {
+                tokio::time::sleep(INTERVAL * 5).await;
+                may_read.store(false, Relaxed);
+            });
+            let whole = body.collect().await.unwrap();
+            assert!(whole.trailers().is_some_and(|end| end.contains_key("etag")));
+            let took = begun.elapsed();
+            assert!(took >= INTERVAL * 5 && took <= INTERVAL * 7, "{took:?}");
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Under which address other machines reach a control port.
+//!
+//! A port on all interfaces has an address in each network of its machine. Which of them counts
+//! depends on who is told: the one that a connection to them comes from. Sends nothing.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+/// The addresses of one port.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnAddress {
+    /// What the operator says, for a port behind NAT.
+    configured: Option<SocketAddr>,
+    bound: SocketAddr,
+    /// Whether a port on all interfaces takes no IPv4.
+    only_v6: bool,
+}
+
+impl OwnAddress {
+    /// Of a port that is bound there.
+    pub fn new(configured: Option<SocketAddr>, bound: SocketAddr, only_v6: bool) -> Self {
+        OwnAddress { configured, bound, only_v6 }
+    }
+
+    /// Whether the port has an address in each network of its machine.
+    pub fn varies(&self) -> bool {
+        self.configured.is_none() && self.bound.ip().is_unspecified()
+    }
+
+    /// As the machine at `other` reaches it; none where the port has no address in that network.
+    pub fn towards(&self, other: SocketAddr) -> Option<SocketAddr> {
+        if self.varies() { self.at(source_towards(other.ip())?) } else { Some(self.fixed()) }
+    }
+
+    /// As the other end of a connection reaches it that has this local address.
+    pub fn at(&self, local: IpAddr) -> Option<SocketAddr> {
+        let local = local.to_canonical();
+        let is_served = if local.is_ipv4() { !self.only_v6 } else { self.bound.is_ipv6() };
+        match self.varies() {
+            true => is_served.then(|| SocketAddr::new(local, self.bound.port())),
+            false => Some(self.fixed()),
+        }
+    }
+
+    /// The best guess where no other machine is known: the address on the default route, else that
+    /// of any network, else the loopback.
+    pub fn somewhere(&self) -> SocketAddr {
+        if !self.varies() {
+            return self.fixed();
+        }
+        let networks = [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::from(DOCUMENTATION).into()];
+        let known = networks.into_iter().chain(neighbouring_addresses());
+        let mut own = known.filter_map(|ip| self.towards(SocketAddr::new(ip, 9)));
+        let loopback = if self.only_v6 { Ipv6Addr::LOCALHOST.into() } else { LOCALHOST };
+        let is_elsewhere = |at: &SocketAddr| !at.ip().is_loopback() && !is_link_local(at.ip());
+        own.find(is_elsewhere).or_else(|| self.at(loopback)).unwrap_or(self.bound)
+    }
+
+    /// Whether this is an address of the port.
+    pub fn is_own(&self, address: SocketAddr) -> bool {
+        let ip = address.ip().to_canonical();
+        let is_here = || ip.is_loopback() || source_towards(ip) == Some(ip);
+        let is_bound = address == self.bound
+            || self.bound.ip().is_unspecified() && address.port() == self.bound.port() && is_here();
+        is_bound || Some(address) == self.configured
+    }
+
+    fn fixed(&self) -> SocketAddr {
+        self.configured.unwrap_or(self.bound)
+    }
+}
+
+/// The address of this machine on the route to `other`. Connecting a UDP socket selects the route
+/// and sends no packet.
+pub fn source_towards(other: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((other, 9)).ok()?;
+    socket.local_addr().ok().map(|at| at.ip()).filter(|ip| !ip.is_unspecified())
+}
+
+/// An address in each network that this machine has an interface in, where the system tells them
+/// (Linux).
+fn neighbouring_addresses() -> Vec<IpAddr> {
+    let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
+    let networks = routes.lines().skip(1).filter_map(|line| {
+        let number = u32::from_str_radix(line.split_whitespace().nth(1)?, 16).ok()?;
+        let [a, b, c, d] = number.to_ne_bytes();
+        (number != 0).then(|| IpAddr::from([a, b, c, d | 1]))
+    });
+    let own = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
+    let addresses = own.lines().filter_map(|line| {
+        let number = u128::from_str_radix(line.split_whitespace().next()?, 16).ok()?;
+        Some(IpAddr::from(Ipv6Addr::from_bits(number)))
+    });
+    networks.chain(addresses).collect()
+}
+
+fn is_link_local(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    }
+}
+
+const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+/// An address for documentation (RFC 3849), as that of RFC 5737: only to select the default route.
+const DOCUMENTATION: [u16; 8] = [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(text: &str) -> SocketAddr {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn a_port_on_all_interfaces_has_the_address_of_the_connection() {
+        let own = OwnAddress::new(None, at("0.0.0.0:7500"), false);
+        assert_eq!(own.at([10, 0, 0, 2].into()), Some(at("10.0.0.2:7500")));
+        assert_eq!(own.at("::ffff:10.0.0.2".parse().unwrap()), Some(at("10.0.0.2:7500")));
+        assert_eq!(own.at("fd00::2".parse().unwrap()), None, "it has no IPv6");
+        assert_eq!(own.towards(at("127.0.0.1:7501")), Some(at("127.0.0.1:7500")));
+        let both = OwnAddress::new(None, at("[::]:7500"), false);
+        assert_eq!(both.at("fd00::2".parse().unwrap()), Some(at("[fd00::2]:7500")));
+        assert_eq!(both.at([10, 0, 0, 2].into()), Some(at("10.0.0.2:7500")));
+        let six = OwnAddress::new(None, at("[::]:7500"), true);
+        assert_eq!(six.at([10, 0, 0, 2].into()), None);
+        for own in [own, both, six] {
+            assert!(!own.somewhere().ip().is_unspecified(), "{own:?}");
+            assert!(own.is_own(own.somewhere()) && !own.is_own(at("127.0.0.1:7501")));
+        }
+    }
+
+    #[test]
+    fn what_was_configured_is_the_same_for_everybody() {
+        let nat = Some(at("203.0.113.1:17500"));
+        for own in [
+            OwnAddress::new(nat, at("0.0.0.0:7500"), false),
+            OwnAddress::new(None, at("203.0.113.1:17500"), false),
+        ] {
+            assert_eq!(own.towards(at("127.0.0.1:7501")), nat);
+            assert_eq!(own.at([10, 0, 0, 2].into()), nat);
+            assert_eq!((Some(own.somewhere()), own.is_own(own.somewhere())), (nat, true));
+        }
+    }
+}

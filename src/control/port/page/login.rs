@@ -1,0 +1,64 @@
+//! The form that asks for a token, and the cookie for who has one.
+//!
+//! The token is in the body of a request, never in an address.
+
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+use http::header::{LOCATION, SET_COOKIE};
+use percent_encoding::percent_decode_str;
+use tokio::time::timeout;
+
+use super::{Site, assets, page};
+use crate::port::problem;
+
+/// `GET /` without a login, and the response to a wrong token.
+pub(super) fn form(refusal: Option<&str>) -> Response {
+    let refusal = refusal.map(|text| format!("<p class=\"bad\" role=\"alert\">{text}</p>"));
+    page(assets::LOGIN.replace("<!-- refusal -->", &refusal.unwrap_or_default()))
+}
+
+/// `POST /login` with `token=…`, as the form sends it.
+pub(super) async fn log_in(State(site): State<Site>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    let Ok(body) = timeout(PATIENCE, axum::body::to_bytes(body, FORM_BYTES)).await else {
+        let detail = "the form was not received in time";
+        return problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail);
+    };
+    let Ok(body) = body else {
+        let detail = "the form is incomplete, or too large for a token";
+        return problem::response(StatusCode::BAD_REQUEST, "bad_form", detail);
+    };
+    let request = Request::from_parts(head, ());
+    if site.access.page_with_tls(&request).is_some() {
+        let detail = "the token was sent in clear text: use https://, and replace the token";
+        return problem::response(StatusCode::FORBIDDEN, "not_encrypted", detail);
+    }
+    match site.access.log_in(&request, token(&body).trim()) {
+        Ok(cookie) if cookie.is_empty() => {
+            (StatusCode::SEE_OTHER, [(LOCATION, "./")]).into_response()
+        }
+        Ok(cookie) => {
+            let headers = [(LOCATION, "./".to_owned()), (SET_COOKIE, cookie)];
+            (StatusCode::SEE_OTHER, headers).into_response()
+        }
+        Err(why) => {
+            let refusal = format!("Not logged in: {why}.");
+            (StatusCode::FORBIDDEN, form(Some(&refusal))).into_response()
+        }
+    }
+}
+
+fn token(form: &[u8]) -> String {
+    let form = String::from_utf8_lossy(form);
+    let value = form.split('&').find_map(|pair| pair.strip_prefix("token="));
+    let spaced = value.unwrap_or_default().replace('+', " ");
+    percent_decode_str(&spaced).decode_utf8_lossy().into_owned()
+}
+
+/// The largest form: tokens are short.
+const FORM_BYTES: usize = 8 * 1_024;
+/// For the whole form.
+const PATIENCE: Duration = Duration::from_secs(10);

@@ -1,0 +1,116 @@
+//! The page that shows people the fleet, on each control port that speaks HTTP.
+//!
+//! `index.html` and its scripts show the document of `GET /v1/fleet` (`events`); `plain` makes tables
+//! of the same document for browsers without JavaScript. `login` takes the cluster's token where the port
+//! has one. Invariant: nothing is loaded from elsewhere, and no script or style is inline; the
+//! policy in each response says so.
+
+pub mod assets;
+mod events;
+mod login;
+mod markup;
+mod plain;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::middleware::{self, Next};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use bytes::Bytes;
+use http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+    X_FRAME_OPTIONS,
+};
+
+use super::access::{Access, head_of, refused};
+use super::caller::{Caller, Right};
+use super::problem;
+
+/// Gives the document of `GET /v1/fleet` as JSON text.
+pub(crate) type FleetDocument = Arc<dyn Fn() -> Bytes + Send + Sync>;
+
+#[derive(Clone)]
+struct Site {
+    access: Access,
+    document: FleetDocument,
+}
+
+/// The page's endpoints. They check the Host themselves, and only the fleet needs the token.
+pub fn router(access: Access, document: FleetDocument) -> Router {
+    let site = Site { access, document };
+    let guarded = Router::new()
+        .route("/v1/fleet", get(events::fleet))
+        .route("/v1/fleet/events", get(events::events))
+        .route_layer(middleware::from_fn_with_state(site.clone(), require_token));
+    Router::new()
+        .merge(guarded)
+        .route("/", get(index))
+        .route("/page/{file}", get(assets::file))
+        // The address that is left after a wrong token.
+        .route("/login", post(login::log_in).get(async || Redirect::to("./")))
+        .method_not_allowed_fallback(problem::method_not_allowed)
+        .layer(middleware::from_fn_with_state(site.clone(), guard))
+        .with_state(site)
+}
+
+async fn guard(State(site): State<Site>, request: Request, next: Next) -> Response {
+    let mut response = match site.access.check_host(&request) {
+        Ok(()) => next.run(request).await,
+        Err(problem) => refused(&problem),
+    };
+    for (name, value) in [
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (X_FRAME_OPTIONS, "DENY"),
+        // Without a referrer, browsers send no usable Origin with a form.
+        (REFERRER_POLICY, "same-origin"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+async fn require_token(State(site): State<Site>, request: Request, next: Next) -> Response {
+    match site.access.require_token(&request) {
+        Ok(_) => {
+            let head = head_of(&request);
+            site.access.end_with_credential(head, next.run(request).await)
+        }
+        Err(problem) => refused(&problem),
+    }
+}
+
+async fn index(State(site): State<Site>, request: Request) -> Response {
+    if let Some(page) = site.access.page_with_tls(&request) {
+        return Redirect::temporary(&page).into_response();
+    }
+    let Some(reader) = site.access.reader(&request) else { return login::form(None) };
+    let document = events::document(&site.document).await;
+    let tables = plain::tables(&serde_json::from_slice(&document).unwrap_or_default());
+    let index = assets::INDEX.replace("data-rights", &rights(&reader));
+    page(index.replace("<!-- tables -->", &tables))
+}
+
+/// What the reader may do, for the scripts: buttons that would be refused are not shown.
+fn rights(reader: &Caller) -> String {
+    let operates = if reader.has(Right::Operate) { "data-operates " } else { "" };
+    match reader {
+        _ if !reader.has(Right::Write) => operates.to_owned(),
+        Caller::Known(identity) => {
+            let prefixes = identity.writes.join(" ").replace('&', "&amp;").replace('"', "&quot;");
+            format!("{operates}data-writes=\"{prefixes}\"")
+        }
+        _ => format!("{operates}data-writes"),
+    }
+}
+
+/// HTML that is not kept: it shows the state at this moment.
+fn page(html: String) -> Response {
+    ([(CACHE_CONTROL, "no-store")], Html(html)).into_response()
+}
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+                      connect-src 'self'; form-action 'self'; base-uri 'none'; \
+                      frame-ancestors 'none'";

@@ -1,0 +1,88 @@
+//! Limits purges to what their caller may purge.
+//!
+//! The process that accepts a request checks it once. The limits then travel in the purge, and nodes
+//! apply them to their entries.
+
+use tradewind_model::purge::Purge;
+use tradewind_platform::identity::name::Role;
+
+use super::caller::Caller;
+
+/// Writes the caller's name and limits into purges.
+///
+/// # Errors
+/// The reason, if a purge names a host that the caller does not have.
+pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String> {
+    // A node forwards the purges of others, whose limits it has written into them.
+    let Caller::Known(identity) = caller else { return Ok(()) };
+    if identity.role >= Role::Node {
+        return Ok(());
+    }
+    // A token with unclaimed hosts has prefixes, and those limit its purges.
+    let lists_hosts = !identity.has_all_hosts() && !identity.has_unclaimed_hosts();
+    for purge in purges {
+        purge.author.clone_from(&identity.name);
+        purge.rule_prefixes.clone_from(&identity.writes);
+        if !lists_hosts {
+            continue;
+        }
+        if purge.hosts.is_empty() {
+            purge.hosts = identity.host_patterns();
+        } else if !purge.hosts.iter().all(|host| identity.lists_host(host)) {
+            return Err(format!(
+                "{identity} may purge only {}; nothing was purged",
+                identity.own_hosts().join(", ")
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::ids::ClusterId;
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::purge::PurgeScope;
+    use tradewind_platform::identity::hosts::UNCLAIMED;
+    use tradewind_platform::identity::name::Identity;
+    use tradewind_rules::schema::text::host_pattern;
+
+    use super::*;
+
+    fn limited(role: Role, own_hosts: &[&str], hosts: &[&str]) -> Result<Purge, String> {
+        let caller = Caller::Known(Identity {
+            cluster: ClusterId([0; 32]),
+            role,
+            name: "shop".to_owned(),
+            region: String::new(),
+            writes: vec!["shop-".to_owned()],
+            hosts: own_hosts.iter().map(ToString::to_string).collect(),
+            issued: WallTime(0),
+        });
+        let mut purges = [Purge {
+            hosts: hosts.iter().map(|host| host_pattern(host).unwrap()).collect(),
+            scope: PurgeScope::All,
+            soft: false,
+            author: "somebody else".to_owned(),
+            rule_prefixes: vec!["bank-".to_owned()],
+        }];
+        limit_purges(&caller, &mut purges).map(|()| purges[0].clone())
+    }
+
+    #[test]
+    fn a_purge_gets_the_name_and_the_limits_of_its_token() {
+        let own = ["*.shop.example"];
+        let purge = limited(Role::Writer, &own, &[]).unwrap();
+        assert!(purge.covers_host("eu.shop.example") && !purge.covers_host("bank.example"));
+        assert!(purge.covers_rule("shop-web") && !purge.covers_rule("bank-web"));
+        assert_eq!(purge.author, "shop");
+        assert!(limited(Role::Purger, &own, &["eu.shop.example"]).is_ok());
+        for foreign in ["shop.example", "*.example", "bank.example"] {
+            assert!(limited(Role::Operator, &own, &["eu.shop.example", foreign]).is_err());
+        }
+        let purge = limited(Role::Writer, &[UNCLAIMED], &["bank.example"]).unwrap();
+        assert!(!purge.covers_rule("bank-web"));
+        assert!(limited(Role::Writer, &["*", "pool:prod/*"], &["bank.example"]).is_ok());
+        assert_eq!(limited(Role::Node, &[], &[]).unwrap().rule_prefixes, ["bank-"]);
+    }
+}

@@ -1,0 +1,124 @@
+//! Requests between nodes prove that the sender has the cluster's token, and don't carry it.
+//!
+//! HTTP Message Signatures (RFC 9421) with HMAC-SHA256 over the method, the receiver's address, the
+//! path with its query, and the digest of the body (RFC 9530). The key is derived from the token
+//! and a random challenge of the receiver, which `Accept-Signature` tells; each signature has a
+//! nonce that counts once. So a signature is of no use at another node, for another request, or a
+//! second time, and no clocks have to agree. Responses are not signed.
+//!
+//! `signer` is the sender's part, `verifier` the receiver's.
+
+mod signer;
+mod verifier;
+
+use std::fmt;
+use std::str::FromStr;
+
+use aws_lc_rs::{digest, hmac};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+pub use signer::{Credentials, Signer};
+use tradewind_model::words;
+pub use verifier::ContentDigest;
+pub(crate) use verifier::{Verifier, names_own};
+
+words! {
+    /// How nodes prove to each other that they have the cluster's token.
+    #[derive(Default)]
+    pub enum PeerAuth {
+        /// By signatures; by the token itself with peers of releases that know nothing else. Such a
+        /// peer can't be told from an attacker, who receives the token then.
+        #[default]
+        Compatible = "compatible",
+        /// By signatures only: the token is never sent to a peer.
+        Signed = "signed",
+    }
+}
+
+impl FromStr for PeerAuth {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<PeerAuth, String> {
+        PeerAuth::parse(text).ok_or_else(|| String::from("expected compatible or signed"))
+    }
+}
+
+impl fmt::Display for PeerAuth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// What a signature covers of a request.
+struct Covered<'a> {
+    method: &'a str,
+    /// The receiver's address, as in Host.
+    authority: &'a str,
+    /// The path and the query.
+    target: &'a str,
+    /// The value of Content-Digest.
+    digest: &'a str,
+    /// The parameters of the signature.
+    parameters: &'a str,
+}
+
+impl Covered<'_> {
+    /// The signature base (RFC 9421, section 2.5).
+    fn base(&self) -> String {
+        let Covered { method, authority, target, digest, parameters } = self;
+        format!(
+            "\"@method\": {method}\n\"@authority\": {authority}\n\"@request-target\": {target}\n\
+             \"content-digest\": {digest}\n\"@signature-params\": {parameters}"
+        )
+    }
+}
+
+/// The key for one challenge.
+fn derive_key(token: &hmac::Key, challenge: &str) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(token, challenge.as_bytes()).as_ref())
+}
+
+/// The value of Content-Digest for this body.
+fn content_digest(body: &[u8]) -> String {
+    format!("sha-256=:{}:", BASE64.encode(digest::digest(&digest::SHA256, body)))
+}
+
+/// The parameters of a signature, or of the request for one where there is no nonce yet.
+fn parameters(challenge: &str, nonce: Option<&str>) -> String {
+    let nonce = nonce.map_or_else(String::new, |nonce| format!(";nonce=\"{nonce}\""));
+    format!("{COMPONENTS};keyid=\"{challenge}\"{nonce}{ALGORITHM}")
+}
+
+/// Takes `parameters` apart: the challenge, and the nonce if there is one. They have to be written
+/// exactly as this program does.
+fn parse_parameters(text: &str) -> Option<(&str, Option<&str>)> {
+    let inside = text.strip_prefix(COMPONENTS)?.strip_prefix(";keyid=\"")?;
+    let inside = inside.strip_suffix(ALGORITHM)?.strip_suffix('"')?;
+    let (challenge, nonce) = match inside.split_once("\";nonce=\"") {
+        Some((challenge, nonce)) => (challenge, Some(nonce)),
+        None => (inside, None),
+    };
+    let is_word = |word: &str| {
+        (1..=64).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    };
+    (is_word(challenge) && nonce.is_none_or(is_word)).then_some((challenge, nonce))
+}
+
+/// A random word for a challenge or a nonce.
+fn random_word() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+const COMPONENTS: &str = r#"("@method" "@authority" "@request-target" "content-digest")"#;
+const ALGORITHM: &str = r#";alg="hmac-sha256";tag="tradewind-peer""#;
+/// The name of the one signature in each header.
+const LABEL: &str = "peer=";
+/// Tells what signatures a port takes.
+pub(crate) const ACCEPT_SIGNATURE: &str = "accept-signature";
+const CONTENT_DIGEST: &str = "content-digest";
+/// Holds the signature itself.
+pub(crate) const SIGNATURE: &str = "signature";
+const SIGNATURE_INPUT: &str = "signature-input";
+
+#[cfg(test)]
+mod tests;

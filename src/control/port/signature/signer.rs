@@ -1,0 +1,189 @@
+//! The sender's part: signs requests, and remembers per peer how it wants to be convinced.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use http::{Method, StatusCode};
+use tradewind_model::ids::PeerAddr;
+
+use super::{
+    ACCEPT_SIGNATURE, CONTENT_DIGEST, Covered, LABEL, PeerAuth, SIGNATURE, SIGNATURE_INPUT,
+    content_digest, derive_key, parameters, parse_parameters, random_word,
+};
+
+/// Authenticates requests to peers.
+#[derive(Clone)]
+pub struct Signer {
+    /// None without a token: then nothing is proved.
+    secret: Option<Arc<Secret>>,
+    mode: PeerAuth,
+    peers: Arc<Mutex<HashMap<PeerAddr, (Credentials, Instant)>>>,
+}
+
+struct Secret {
+    key: hmac::Key,
+    /// The token itself, for peers that only know that.
+    bearer: HeaderValue,
+}
+
+/// What convinces a peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Credentials {
+    /// Not known yet: the request asks for a challenge, and brings no body.
+    Unknown,
+    /// Nothing is needed.
+    Nothing,
+    /// A signature for this challenge.
+    Signature(String),
+    /// The token itself.
+    Token,
+}
+
+impl Signer {
+    /// With the value of an `Authorization` header that has the token.
+    pub fn new(bearer: Option<HeaderValue>, mode: PeerAuth) -> Signer {
+        let secret = bearer.map(|bearer| {
+            let token = bearer.as_bytes().strip_prefix(b"Bearer ").unwrap_or_default();
+            Arc::new(Secret { key: hmac::Key::new(hmac::HMAC_SHA256, token), bearer })
+        });
+        Signer { secret, mode, peers: Arc::default() }
+    }
+
+    /// What to send to this peer now.
+    pub fn credentials(&self, peer: PeerAddr) -> Credentials {
+        if self.secret.is_none() {
+            return Credentials::Nothing;
+        }
+        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        match peers.get(&peer) {
+            // A peer that wanted the token itself may have been upgraded since.
+            Some((Credentials::Token | Credentials::Nothing, since))
+                if since.elapsed() > RECHECK =>
+            {
+                Credentials::Unknown
+            }
+            Some((credentials, _)) => credentials.clone(),
+            None => Credentials::Unknown,
+        }
+    }
+
+    /// Adds them to a request with this body.
+    pub fn apply(
+        &self,
+        credentials: &Credentials,
+        (method, peer, target): (&Method, PeerAddr, &str),
+        body: &Bytes,
+        headers: &mut HeaderMap,
+    ) {
+        let Some(secret) = &self.secret else { return };
+        let challenge = match credentials {
+            Credentials::Unknown | Credentials::Nothing => return,
+            Credentials::Token => {
+                headers.insert(AUTHORIZATION, secret.bearer.clone());
+                return;
+            }
+            Credentials::Signature(challenge) => challenge,
+        };
+        let parameters = parameters(challenge, Some(&random_word()));
+        let digest = content_digest(body);
+        let covered = Covered {
+            method: method.as_str(),
+            authority: &authority(peer),
+            target,
+            digest: &digest,
+            parameters: &parameters,
+        };
+        let signature = hmac::sign(&derive_key(&secret.key, challenge), covered.base().as_bytes());
+        let signature = format!("{LABEL}:{}:", BASE64.encode(signature));
+        let values = [
+            (CONTENT_DIGEST, digest),
+            (SIGNATURE_INPUT, format!("{LABEL}{parameters}")),
+            (SIGNATURE, signature),
+        ];
+        for (name, value) in values {
+            // All of it is ASCII that this module wrote.
+            if let Ok(value) = HeaderValue::try_from(value) {
+                headers.insert(name, value);
+            }
+        }
+    }
+
+    /// Learns from a response. Returns whether the request has to be sent again.
+    pub fn learn(
+        &self,
+        peer: PeerAddr,
+        used: &Credentials,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> bool {
+        if self.secret.is_none() {
+            return false;
+        }
+        let challenge = headers.get(ACCEPT_SIGNATURE).and_then(|value| {
+            let (challenge, _) = parse_parameters(value.to_str().ok()?.strip_prefix(LABEL)?)?;
+            Some(Credentials::Signature(challenge.to_owned()))
+        });
+        let refused = status == StatusCode::UNAUTHORIZED;
+        let next = match (challenge, self.mode) {
+            (Some(challenge), _) => challenge,
+            (None, _) if !refused && *used == Credentials::Unknown => Credentials::Nothing,
+            (None, _) if !refused => return false,
+            (None, PeerAuth::Compatible) => Credentials::Token,
+            (None, PeerAuth::Signed) => {
+                if self.remember(peer, Credentials::Unknown) {
+                    tracing::warn!(
+                        %peer,
+                        "a peer takes no signature: it runs an older release, or does not know \
+                         this address as its own (--peer-advertise)"
+                    );
+                }
+                return false;
+            }
+        };
+        if next == *used {
+            return false;
+        }
+        let sends_token = next == Credentials::Token;
+        if self.remember(peer, next) && sends_token {
+            tracing::warn!(
+                %peer,
+                "sending the cluster token itself: the peer takes no signature; upgrade it, or set \
+                 its --peer-advertise"
+            );
+        }
+        refused || *used == Credentials::Unknown
+    }
+
+    /// Returns whether that is new, or was learnt long ago.
+    fn remember(&self, peer: PeerAddr, credentials: Credentials) -> bool {
+        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = peers.get(&peer);
+        if known.is_some_and(|(known, since)| *known == credentials && since.elapsed() <= RECHECK) {
+            return false;
+        }
+        if peers.len() >= PEERS && known.is_none() {
+            peers.clear();
+        }
+        peers.insert(peer, (credentials, Instant::now()));
+        true
+    }
+}
+
+/// As the HTTP client writes it into Host.
+fn authority(peer: PeerAddr) -> String {
+    match peer.0.port() {
+        80 => peer.0.to_string().trim_end_matches(":80").to_owned(),
+        _ => peer.0.to_string(),
+    }
+}
+
+/// How long a peer is taken for one that wants the token itself, or nothing.
+const RECHECK: Duration = Duration::from_secs(600);
+/// Peers that are remembered; beyond that each is asked once more.
+const PEERS: usize = 1_024;

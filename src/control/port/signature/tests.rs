@@ -1,0 +1,143 @@
+//! A signature counts at one receiver, for one request, once.
+
+use bytes::Bytes;
+use http::header::{HOST, HeaderMap, HeaderValue};
+use http::{Method, Request, StatusCode};
+use tradewind_model::ids::PeerAddr;
+
+use super::*;
+
+const TOKEN: &str = "0123456789abcdef";
+const PATH: &str = "/v1/configuration-update";
+
+fn signer(mode: PeerAuth) -> Signer {
+    Signer::new(Some(HeaderValue::from_static("Bearer 0123456789abcdef")), mode)
+}
+
+fn peer() -> PeerAddr {
+    PeerAddr::parse("http://10.0.0.2:7500").unwrap()
+}
+
+/// What a peer answers that wants signatures.
+fn challenge(verifier: &Verifier) -> HeaderMap {
+    HeaderMap::from_iter([(
+        "accept-signature".parse().unwrap(),
+        verifier.accept_signature().unwrap(),
+    )])
+}
+
+/// A request that is signed for `peer()`, after its challenge.
+fn signed(signer: &Signer, verifier: &Verifier, body: &'static str) -> Request<()> {
+    let unknown = Credentials::Unknown;
+    signer.learn(peer(), &unknown, StatusCode::UNAUTHORIZED, &challenge(verifier));
+    let credentials = signer.credentials(peer());
+    assert!(matches!(credentials, Credentials::Signature(_)));
+    let mut request = Request::post(PATH).header(HOST, "10.0.0.2:7500").body(()).unwrap();
+    let covered = (&Method::POST, peer(), PATH);
+    signer.apply(&credentials, covered, &Bytes::from(body), request.headers_mut());
+    request
+}
+
+fn set(request: &mut Request<()>, name: &'static str, value: &str) {
+    request.headers_mut().insert(name, value.parse().unwrap());
+}
+
+#[test]
+fn the_token_is_proved_and_not_sent() {
+    let (signer, verifier) = (signer(PeerAuth::Signed), Verifier::new(TOKEN));
+    assert_eq!(signer.credentials(peer()), Credentials::Unknown);
+    let request = signed(&signer, &verifier, "digest");
+    let all = format!("{:?}", request.headers());
+    assert!(!all.contains(TOKEN) && !all.contains("authorization"), "{all}");
+    let digest = verifier.verify(&request, &[peer().0]).unwrap();
+    assert!(digest.matches(b"digest") && !digest.matches(b"other"));
+    assert!(verifier.verify(&request, &[peer().0]).is_none(), "a second time");
+}
+
+#[test]
+fn a_signature_counts_for_nothing_else() {
+    let (signer, verifier) = (signer(PeerAuth::Signed), Verifier::new(TOKEN));
+    let fresh = || signed(&signer, &verifier, "digest");
+    let own = [peer().0];
+    assert!(verifier.verify(&fresh(), &["10.0.0.3:7500".parse().unwrap()]).is_none(), "relayed");
+    let changes: [fn(&mut Request<()>); 7] = [
+        |request| *request.method_mut() = Method::GET,
+        |request| *request.uri_mut() = "/v1/configuration-update?a".parse().unwrap(),
+        |request| set(request, "host", "10.0.0.3:7500"),
+        |request| set(request, "content-digest", "sha-256=::"),
+        |request| set(request, "signature", "peer=::"),
+        |request| set(request, "signature", ""),
+        |request| {
+            let input = request.headers()["signature-input"].to_str().unwrap();
+            let input = input.replace("nonce=\"", "nonce=\"0");
+            set(request, "signature-input", &input);
+        },
+    ];
+    for (index, change) in changes.iter().enumerate() {
+        let mut request = fresh();
+        change(&mut request);
+        assert!(verifier.verify(&request, &own).is_none(), "change {index}");
+        let wildcard = ["10.0.0.2:7500".parse().unwrap(), "10.0.0.3:7500".parse().unwrap()];
+        assert!(verifier.verify(&request, &wildcard).is_none(), "change {index}, other address");
+    }
+    let other = Verifier::new("another token 16");
+    assert!(other.verify(&signed(&signer, &other, ""), &own).is_none(), "another cluster");
+    assert!(Verifier::new(TOKEN).verify(&fresh(), &own).is_none(), "another process");
+    assert!(verifier.verify(&fresh(), &own).is_some());
+}
+
+#[test]
+fn only_the_compatible_mode_sends_the_token() {
+    let old = HeaderMap::new();
+    let refused = StatusCode::UNAUTHORIZED;
+    let compatible = signer(PeerAuth::Compatible);
+    assert!(compatible.learn(peer(), &Credentials::Unknown, refused, &old));
+    assert_eq!(compatible.credentials(peer()), Credentials::Token);
+    assert!(!compatible.learn(peer(), &Credentials::Token, refused, &old), "a wrong token");
+    let mut headers = HeaderMap::new();
+    let get = (&Method::GET, peer(), "/");
+    compatible.apply(&Credentials::Token, get, &Bytes::new(), &mut headers);
+    assert_eq!(headers["authorization"], "Bearer 0123456789abcdef");
+    // The peer was upgraded.
+    let verifier = Verifier::new(TOKEN);
+    assert!(compatible.learn(peer(), &Credentials::Token, refused, &challenge(&verifier)));
+    assert!(matches!(compatible.credentials(peer()), Credentials::Signature(_)));
+
+    let strict = signer(PeerAuth::Signed);
+    assert!(!strict.learn(peer(), &Credentials::Unknown, refused, &old));
+    assert_eq!(strict.credentials(peer()), Credentials::Unknown);
+}
+
+#[test]
+fn peers_without_a_token_are_asked_plainly() {
+    let signer = signer(PeerAuth::Signed);
+    assert!(signer.learn(
+        peer(),
+        &Credentials::Unknown,
+        StatusCode::BAD_REQUEST,
+        &HeaderMap::new()
+    ));
+    assert_eq!(signer.credentials(peer()), Credentials::Nothing);
+    let open = Signer::new(None, PeerAuth::Signed);
+    assert_eq!(open.credentials(peer()), Credentials::Nothing);
+}
+
+#[test]
+fn the_signature_base_is_that_of_the_standard() {
+    let covered = Covered {
+        method: "POST",
+        authority: "10.0.0.2:7500",
+        target: "/v1/x?y=1",
+        digest: "sha-256=:AA==:",
+        parameters: &parameters("aa", Some("bb")),
+    };
+    let expected = concat!(
+        "\"@method\": POST\n\"@authority\": 10.0.0.2:7500\n\"@request-target\": /v1/x?y=1\n",
+        "\"content-digest\": sha-256=:AA==:\n\"@signature-params\": ",
+        "(\"@method\" \"@authority\" \"@request-target\" \"content-digest\");keyid=\"aa\";",
+        "nonce=\"bb\";alg=\"hmac-sha256\";tag=\"tradewind-peer\""
+    );
+    assert_eq!(covered.base(), expected);
+    assert_eq!(parse_parameters(&parameters("aa", None)), Some(("aa", None)));
+    assert_eq!(parse_parameters(&parameters("a\"a", None)), None);
+}

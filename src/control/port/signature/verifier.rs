@@ -1,0 +1,134 @@
+//! The receiver's part: hands out challenges, and checks signatures.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use http::Request;
+use http::header::{HOST, HeaderMap, HeaderValue};
+
+use super::{
+    CONTENT_DIGEST, Covered, LABEL, SIGNATURE, SIGNATURE_INPUT, content_digest, derive_key,
+    parameters, parse_parameters, random_word,
+};
+
+/// Checks signatures with the cluster's token.
+pub(crate) struct Verifier {
+    token: hmac::Key,
+    /// The current challenge, and the one before it.
+    challenges: Mutex<[Challenge; 2]>,
+}
+
+/// A challenge, and the nonces that were used for it.
+struct Challenge {
+    word: String,
+    key: hmac::Key,
+    since: Instant,
+    used: HashSet<String>,
+}
+
+/// The digest that a verified signature covers; the body has to have it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContentDigest(String);
+
+impl ContentDigest {
+    /// Whether this is the body that was signed.
+    pub fn matches(&self, body: &[u8]) -> bool {
+        content_digest(body) == self.0
+    }
+}
+
+impl Verifier {
+    pub(crate) fn new(token: &str) -> Verifier {
+        let token = hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes());
+        let challenges = Mutex::new([Challenge::new(&token), Challenge::new(&token)]);
+        Verifier { token, challenges }
+    }
+
+    /// The value of `Accept-Signature` for a response.
+    pub(crate) fn accept_signature(&self) -> Option<HeaderValue> {
+        let mut challenges = self.challenges.lock().unwrap_or_else(PoisonError::into_inner);
+        let [current, _] = &*challenges;
+        if current.since.elapsed() > LIFETIME || current.used.len() >= NONCES {
+            challenges.swap(0, 1);
+            challenges[0] = Challenge::new(&self.token);
+        }
+        let value = format!("{LABEL}{}", parameters(&challenges[0].word, None));
+        HeaderValue::try_from(value).ok()
+    }
+
+    /// The same for the response to a request that was signed for an older challenge.
+    pub(crate) fn next_challenge(&self, request: &HeaderMap) -> Option<HeaderValue> {
+        let input = only(request, SIGNATURE_INPUT)?.strip_prefix(LABEL)?;
+        let (used, _) = parse_parameters(input)?;
+        let next = self.accept_signature()?;
+        let is_same = next.to_str().is_ok_and(|next| next.contains(used));
+        (!is_same).then_some(next)
+    }
+
+    /// Checks a request that was sent to one of these addresses. None where it has no signature
+    /// that counts here and now.
+    pub(crate) fn verify<B>(
+        &self,
+        request: &Request<B>,
+        own: &[SocketAddr],
+    ) -> Option<ContentDigest> {
+        let headers = request.headers();
+        let parameters = only(headers, SIGNATURE_INPUT)?.strip_prefix(LABEL)?;
+        let (challenge, nonce) = parse_parameters(parameters)?;
+        let nonce = nonce?;
+        let signature = only(headers, SIGNATURE)?.strip_prefix(LABEL)?;
+        let signature = BASE64.decode(signature.strip_prefix(':')?.strip_suffix(':')?).ok()?;
+        let digest = only(headers, CONTENT_DIGEST)?;
+        let authority = only(headers, HOST.as_str())?;
+        if !names_own(authority, own) {
+            return None;
+        }
+        let covered = Covered {
+            method: request.method().as_str(),
+            authority,
+            target: request.uri().path_and_query()?.as_str(),
+            digest,
+            parameters,
+        };
+        let mut challenges = self.challenges.lock().unwrap_or_else(PoisonError::into_inner);
+        let challenge = challenges.iter_mut().find(|known| known.word == challenge)?;
+        hmac::verify(&challenge.key, covered.base().as_bytes(), &signature).ok()?;
+        // Only senders with the token get here, so others can't fill the set.
+        let is_new = challenge.used.len() < 2 * NONCES && challenge.used.insert(nonce.to_owned());
+        is_new.then(|| ContentDigest(digest.to_owned()))
+    }
+}
+
+impl Challenge {
+    fn new(token: &hmac::Key) -> Challenge {
+        let word = random_word();
+        let key = derive_key(token, &word);
+        Challenge { word, key, since: Instant::now(), used: HashSet::new() }
+    }
+}
+
+/// The value of a header that is there exactly once.
+fn only<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    let mut values = headers.get_all(name).iter();
+    match (values.next(), values.next()) {
+        (Some(value), None) => value.to_str().ok(),
+        _ => None,
+    }
+}
+
+/// Whether a Host is one of these addresses.
+pub(crate) fn names_own(authority: &str, own: &[SocketAddr]) -> bool {
+    let at = authority.parse().or_else(|_| format!("{authority}:80").parse::<SocketAddr>());
+    let plain = |at: SocketAddr| (at.ip().to_canonical(), at.port());
+    at.is_ok_and(|at| own.iter().any(|own| plain(*own) == plain(at)))
+}
+
+/// After that there is a new challenge; the one before it still counts.
+const LIFETIME: Duration = Duration::from_secs(600);
+/// Signatures for one challenge until there is a new one: 100 a second.
+const NONCES: usize = 60_000;

@@ -1,0 +1,357 @@
+//! The messages of the rule service: writes in, answers and stored rules out.
+//!
+//! Parses, and judges only what the messages alone can show; what stands in the ledger is not
+//! known here. All problems of a request are reported at once, by JSON pointers into it.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use tradewind_engine::commits::{Answer, Filed, Intent, IntentResult, Outcome, Write};
+use tradewind_engine::protection::warnings::Warning;
+use tradewind_engine::write_memory::{Remembered, WritePrint};
+use tradewind_model::delta::Delta;
+use tradewind_model::ids::{RuleId, Version, WriteId};
+use tradewind_model::limits;
+use tradewind_model::record::{Body, Record};
+use tradewind_model::record_kind::RecordKind;
+use tradewind_proto::error::WireError;
+use tradewind_proto::{field, v1 as proto};
+use tradewind_rules::schema::problems::{Findings, Flaw, Problem, ProblemCode, Problems};
+use tradewind_rules::schema::read_state::ReadState;
+use tradewind_rules::wire::document::{ParsedRule, next_rule_from_proto, read_id, rule_to_proto};
+use tradewind_rules::wire::rollout_proto;
+use tradewind_rules::wire::warnings::warnings;
+
+/// A write of one rule, and the rule.
+pub fn write_from_put(request: proto::PutRuleRequest) -> Result<Write, Problems> {
+    let mut findings = Findings::default();
+    let write = proto::RuleWrite {
+        kind: request.rule.map(proto::rule_write::Kind::Put),
+        expected_version: request.expected_version,
+        version: request.version,
+        renamed_from: String::new(),
+    };
+    let intent = read_intent(write, "", "/rule", &mut ReadState::of_new_rules(), &mut findings);
+    let write_id = read_write_id(&request.write_id, &mut findings);
+    let dry_run = request.dry_run;
+    findings.finish(intent.map(|intent| Write {
+        write_id,
+        intents: vec![intent],
+        dry_run,
+        ..Write::default()
+    }))
+}
+
+/// A write of several rules.
+pub fn write_from_apply(request: proto::ApplyRulesRequest) -> Result<Write, Problems> {
+    let mut findings = Findings::default();
+    if request.writes.len() > limits::COMMIT_RULES {
+        let detail = format!("one commit has at most {} rules", limits::COMMIT_RULES);
+        findings.note("/writes", ProblemCode::TooLarge, detail);
+        return findings.finish(None);
+    }
+    if request.writes.is_empty() {
+        findings.note("/writes", ProblemCode::Missing, "there is nothing to write");
+    }
+    let mut intents = Vec::with_capacity(request.writes.len());
+    let mut ids = std::collections::BTreeSet::new();
+    let mut renamed = BTreeMap::new();
+    let mut state = ReadState::of_new_rules();
+    for (index, write) in request.writes.into_iter().enumerate() {
+        let at = format!("/writes/{index}");
+        let former = (!write.renamed_from.is_empty()).then(|| read_id(&write.renamed_from));
+        let former = former.and_then(|id| findings.take(&format!("{at}/renamed_from"), id));
+        let Some(intent) = read_intent(write, &at, &format!("{at}/put"), &mut state, &mut findings)
+        else {
+            continue;
+        };
+        if !ids.insert(intent.id.clone()) {
+            let detail = format!("rule {} stands in this request already", intent.id);
+            findings.note(&at, ProblemCode::Duplicate, detail);
+        }
+        renamed.extend(former.map(|former| (intent.id.clone(), former)));
+        intents.push(intent);
+    }
+    let write_id = read_write_id(&request.write_id, &mut findings);
+    let dry_run = request.dry_run;
+    findings.finish(Some(Write { write_id, intents, renamed, dry_run, ..Write::default() }))
+}
+
+/// A write that retires one rule.
+pub fn write_from_delete(request: proto::DeleteRuleRequest) -> Result<Write, Problems> {
+    let mut findings = Findings::default();
+    let id = findings.take("/id", read_id(&request.id));
+    let write_id = read_write_id(&request.write_id, &mut findings);
+    let expected = request.expected_version;
+    findings.finish(id.map(|id| Write {
+        write_id,
+        intents: vec![Intent { id, body: Body::Retired, expected, version: None }],
+        ..Write::default()
+    }))
+}
+
+/// Reads rules without writing; every problem, and every warning, with the id of its rule.
+pub fn validate(request: proto::ValidateRulesRequest) -> proto::ValidateRulesResponse {
+    let mut response = proto::ValidateRulesResponse::default();
+    let mut state = ReadState::of_new_rules();
+    for (index, rule) in request.rules.into_iter().enumerate() {
+        let (id, at) = (rule.id.clone(), format!("/rules/{index}"));
+        let message = |problem: &Problem| proto::RuleProblem {
+            id: field::reason(id.clone()),
+            pointer: problem.pointer.clone(),
+            code: problem.code.as_str().to_owned(),
+            detail: problem.detail.clone(),
+        };
+        let (list, found) = match next_rule_from_proto(rule, &mut state) {
+            Ok(valid) => {
+                let place = |it: Problem| Problem { pointer: format!("{at}{}", it.pointer), ..it };
+                (&mut response.warnings, warnings(&valid.data).into_iter().map(place).collect())
+            }
+            Err(found) => (&mut response.problems, found.under(&at).list().to_vec()),
+        };
+        let room = limits::PROBLEM_ERRORS.saturating_sub(list.len());
+        list.extend(found.iter().take(room).map(message));
+    }
+    response
+}
+
+/// A rule id of a request.
+pub fn read_rule_id(text: &str) -> Result<RuleId, Problems> {
+    let mut findings = Findings::default();
+    let id = findings.take("/id", read_id(text));
+    findings.finish(id)
+}
+
+/// The answer to an apply.
+pub fn apply_response(answer: &Answer) -> proto::ApplyRulesResponse {
+    proto::ApplyRulesResponse {
+        results: answer.results.iter().map(result_message).collect(),
+        position: Some((&answer.position).into()),
+    }
+}
+
+/// Adds warnings to the results of their rules.
+pub fn add_warnings(results: &mut [proto::RuleResult], warnings: Vec<Warning>) {
+    let mut by_rule: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (id, text) in warnings {
+        by_rule.entry(id.to_string()).or_default().push(text);
+    }
+    for result in results {
+        result.warnings = by_rule.remove(&result.id).unwrap_or_default();
+    }
+}
+
+/// The answer to a put.
+pub fn put_response(answer: &Answer) -> proto::PutRuleResponse {
+    let (result, position) = (answer.results.first().map(result_message), answer.position);
+    proto::PutRuleResponse { result, position: Some((&position).into()) }
+}
+
+/// A remembered write as bytes, for the store: its answer, and beside it what it changed.
+pub fn encode_remembered(remembered: &Remembered) -> Vec<u8> {
+    let print = remembered.print.map_or_else(Vec::new, |print| print.0.to_vec());
+    let mut bytes = apply_response(&remembered.answer).encode_to_vec();
+    bytes.extend(PrintField { print }.encode_to_vec());
+    bytes
+}
+
+/// A remembered write from its bytes.
+pub fn decode_remembered(bytes: &[u8]) -> Result<Remembered, WireError> {
+    let undecodable = |_| WireError::Undecodable("answer");
+    let message = proto::ApplyRulesResponse::decode(bytes).map_err(undecodable)?;
+    let beside = PrintField::decode(bytes).map_err(undecodable)?;
+    let position = field::required(message.position.as_ref(), "position")?;
+    let results = message.results.iter().map(read_result).collect::<Result<_, _>>()?;
+    let answer = Answer { results, position: position.try_into()? };
+    Ok(Remembered { answer, print: beside.print.try_into().ok().map(WritePrint) })
+}
+
+/// A field that only the store knows, behind those of an answer.
+#[derive(Clone, PartialEq, Message)]
+struct PrintField {
+    #[prost(bytes = "vec", tag = "15")]
+    print: Vec<u8>,
+}
+
+/// A record as people see it. Bytes that this release cannot read are left out.
+pub fn stored_rule(record: &Record) -> proto::StoredRule {
+    let shown = record.body.data().and_then(|data| rule_to_proto(&record.id, data).ok());
+    let bare = || proto::Rule { id: record.id.to_string(), data: None };
+    proto::StoredRule {
+        rule: Some(shown.unwrap_or_else(bare)),
+        version: record.version.get(),
+        revision: record.revision.0,
+        created_ms: record.created.0,
+        changed_ms: record.changed.0,
+        retired: record.body.is_retired(),
+        rollout: record.body.data().and_then(|data| {
+            let staged = rollout_proto::decode(data).ok().flatten()?;
+            Some(rollout_proto::message(&staged.rollout))
+        }),
+    }
+}
+
+/// One version from a rule's history.
+pub fn historic_rule(filed: &Filed) -> proto::HistoricRule {
+    proto::HistoricRule {
+        rule: Some(stored_rule(&filed.record)),
+        kind: filed.kind.as_str().to_owned(),
+        node: filed.node.as_ref().map_or_else(String::new, ToString::to_string),
+        author: filed.note.author().to_owned(),
+        message: filed.note.message().to_owned(),
+    }
+}
+
+/// The changes of a delta, cut into messages of about a frame each. Records about certificates are left out.
+pub fn watch_responses(delta: &Delta) -> impl Iterator<Item = proto::WatchRulesResponse> + '_ {
+    let mut rest = delta.records.as_slice();
+    let mut first = true;
+    std::iter::from_fn(move || {
+        if rest.is_empty() && !first {
+            return None;
+        }
+        let mut bytes = 0;
+        let fits = rest.iter().take_while(|record| {
+            bytes += record.size();
+            bytes <= limits::FRAME_BYTES
+        });
+        let (some, after) = rest.split_at(fits.count().max(1).min(rest.len()));
+        rest = after;
+        let replace = delta.is_replace() && first;
+        first = false;
+        Some(proto::WatchRulesResponse {
+            rules: some
+                .iter()
+                .filter(|record| record.id.kind() != RecordKind::Certificate)
+                .map(|record| stored_rule(record))
+                .collect(),
+            // Only what is complete has a position to go on from.
+            position: rest.is_empty().then(|| (&delta.to.position()).into()),
+            replace,
+        })
+    })
+}
+
+fn read_intent(
+    write: proto::RuleWrite,
+    at: &str,
+    rule_at: &str,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Option<Intent> {
+    use proto::rule_write::Kind;
+    let version = match write.version.map(Version::new) {
+        Some(None) => {
+            let place = format!("{at}/version");
+            findings.note(&place, ProblemCode::Invalid, "is not a version: 1, 2, 3 …");
+            None
+        }
+        version => version.flatten(),
+    };
+    let (id, body) = match write.kind {
+        Some(Kind::Put(rule)) => match next_rule_from_proto(rule, state) {
+            Ok(ParsedRule { id, data, .. }) => (id, Body::Live(data)),
+            Err(problems) => {
+                findings.absorb(problems.under(rule_at));
+                return None;
+            }
+        },
+        Some(Kind::Delete(id)) => {
+            (findings.take(&format!("{at}/delete"), read_id(&id))?, Body::Retired)
+        }
+        None => {
+            findings.note(rule_at, ProblemCode::Missing, "has to be given");
+            return None;
+        }
+    };
+    Some(Intent { id, body, expected: write.expected_version, version })
+}
+
+fn read_write_id(text: &str, findings: &mut Findings) -> Option<WriteId> {
+    if text.is_empty() {
+        return None;
+    }
+    let read = WriteId::parse(text)
+        .ok_or_else(|| Flaw::new("a write id has 1 to 128 visible ASCII characters"));
+    findings.take("/write_id", read)
+}
+
+fn result_message(result: &IntentResult) -> proto::RuleResult {
+    proto::RuleResult {
+        warnings: Vec::new(),
+        id: result.id.to_string(),
+        version: result.version,
+        previous_version: result.previous,
+        outcome: result.outcome.as_str().to_owned(),
+        ended_rollout: false,
+    }
+}
+
+fn read_result(message: &proto::RuleResult) -> Result<IntentResult, WireError> {
+    Ok(IntentResult {
+        id: field::rule_id(&message.id)?,
+        version: message.version,
+        previous: message.previous_version,
+        outcome: Outcome::parse(&message.outcome).ok_or(WireError::Invalid("outcome"))?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::head::Position;
+    use tradewind_model::ids::{Epoch, Revision};
+
+    use super::*;
+
+    #[test]
+    fn a_remembered_write_survives_its_bytes() {
+        let result = |outcome| IntentResult {
+            id: RuleId::parse("shop").unwrap(),
+            version: 8,
+            previous: 7,
+            outcome,
+        };
+        let answer = Answer {
+            results: vec![result(Outcome::Written), result(Outcome::Retired)],
+            position: Position { epoch: Epoch(2), revision: Revision(48) },
+        };
+        for print in [Some(WritePrint([7; 32])), None] {
+            let remembered = Remembered { answer: answer.clone(), print };
+            assert_eq!(decode_remembered(&encode_remembered(&remembered)), Ok(remembered));
+        }
+        // As an earlier release kept it.
+        let bare = apply_response(&answer).encode_to_vec();
+        assert_eq!(decode_remembered(&bare), Ok(Remembered { answer, print: None }));
+        assert!(decode_remembered(&[7, 7, 7]).is_err());
+    }
+
+    #[test]
+    fn every_problem_of_an_apply_is_listed_with_its_place() {
+        let put = |id: &str| proto::RuleWrite {
+            kind: Some(proto::rule_write::Kind::Put(proto::Rule { id: id.into(), data: None })),
+            ..proto::RuleWrite::default()
+        };
+        let delete = proto::RuleWrite {
+            kind: Some(proto::rule_write::Kind::Delete("No Id".into())),
+            version: Some(0),
+            ..proto::RuleWrite::default()
+        };
+        let request = proto::ApplyRulesRequest {
+            writes: vec![put("A"), delete, proto::RuleWrite::default()],
+            write_id: "with space".into(),
+            dry_run: false,
+        };
+        let problems = write_from_apply(request).unwrap_err();
+        let pointers: Vec<&str> = problems.list().iter().map(|p| p.pointer.as_str()).collect();
+        for pointer in [
+            "/writes/0/put/id",
+            "/writes/0/put/data",
+            "/writes/1/version",
+            "/writes/1/delete",
+            "/writes/2/put",
+            "/write_id",
+        ] {
+            assert!(pointers.contains(&pointer), "{pointer} in {pointers:?}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Who made a commit and why: as headers of a write, and behind a record in the store.
+//!
+//! Headers, also over gRPC: orchestrators of the first release refuse writes that have fields which
+//! they do not know, and ignore headers. Texts may be percent-encoded, as in `grpc-message`.
+
+use http::HeaderMap;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
+use prost::Message;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::record::Record;
+use tradewind_proto::error::WireError;
+
+use super::ledger_proto::{decode_record, encode_record};
+
+/// The note of a write, from its headers.
+pub fn note_from_headers(headers: &HeaderMap) -> CommitNote {
+    let text = |name: &str| {
+        let value = headers.get(name).map_or(&b""[..], |value| value.as_bytes());
+        percent_decode(value).decode_utf8_lossy().into_owned()
+    };
+    CommitNote::new(&text(AUTHOR), &text(MESSAGE)).forced(text(FORCE) == "true")
+}
+
+/// The headers that stand for a note; none for an empty text.
+pub fn note_headers(note: &CommitNote) -> Vec<(&'static str, String)> {
+    let force = if note.is_forced() { "true" } else { "" };
+    let texts = [(AUTHOR, note.author()), (MESSAGE, note.message()), (FORCE, force)];
+    let said = texts.into_iter().filter(|(_, text)| !text.is_empty());
+    said.map(|(name, text)| (name, utf8_percent_encode(text, ENCODED).to_string())).collect()
+}
+
+/// Adds a note to a write over gRPC.
+pub fn add_note(metadata: &mut MetadataMap, note: &CommitNote) {
+    for (name, value) in note_headers(note) {
+        // The encoded text is printable ASCII.
+        if let Ok(value) = MetadataValue::try_from(value) {
+            metadata.insert(name, value);
+        }
+    }
+}
+
+/// A version with its note, for a rule's history.
+pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
+    let mut bytes = encode_record(record);
+    let (author, message) = (note.author().to_owned(), note.message().to_owned());
+    bytes.extend(NoteFields { author, message }.encode_to_vec());
+    bytes
+}
+
+/// A version from its bytes; those of earlier releases have no note.
+pub fn decode_noted(bytes: &[u8]) -> Result<(Record, CommitNote), WireError> {
+    let record = decode_record(bytes)?;
+    let fields = NoteFields::decode(bytes).map_err(|_| WireError::Undecodable("commit note"))?;
+    Ok((record, CommitNote::new(&fields.author, &fields.message)))
+}
+
+/// Fields that only the store knows, behind those of a record.
+#[derive(Clone, PartialEq, Message)]
+struct NoteFields {
+    #[prost(string, tag = "101")]
+    author: String,
+    #[prost(string, tag = "102")]
+    message: String,
+}
+
+const AUTHOR: &str = "x-tradewind-author";
+const MESSAGE: &str = "x-tradewind-message";
+const FORCE: &str = "x-tradewind-force";
+/// Whatever is not printable ASCII, and what stands for it.
+const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+    use tradewind_model::samples;
+
+    use super::*;
+
+    #[test]
+    fn a_note_survives_its_headers_and_its_bytes() {
+        let note = CommitNote::new("zoë@büro", "100 % new\n\n%41 stays; new pool in fra");
+        let mut headers = HeaderMap::new();
+        for (name, value) in note_headers(&note) {
+            assert!(value.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{value}");
+            headers.insert(name, HeaderValue::from_str(&value).unwrap());
+        }
+        assert_eq!(note_from_headers(&headers), note);
+        let record = samples::record("shop", 48, Some(b"x".to_vec()));
+        assert_eq!(decode_noted(&encode_noted(&record, &note)), Ok((record.clone(), note)));
+        // As earlier releases wrote it, and as they read it.
+        let bare = encode_record(&record);
+        assert_eq!(decode_noted(&bare), Ok((record.clone(), CommitNote::default())));
+        assert_eq!(bare, encode_noted(&record, &CommitNote::default()));
+        assert_eq!(decode_record(&encode_noted(&record, &CommitNote::new("a", "b"))), Ok(record));
+    }
+
+    #[test]
+    fn headers_may_be_plain_text() {
+        let mut headers = HeaderMap::new();
+        headers.insert(AUTHOR, HeaderValue::from_bytes("zoë".as_bytes()).unwrap());
+        headers.insert(MESSAGE, HeaderValue::from_static("50 % of the traffic"));
+        assert_eq!(note_from_headers(&headers), CommitNote::new("zoë", "50 % of the traffic"));
+    }
+}

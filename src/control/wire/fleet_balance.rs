@@ -1,0 +1,72 @@
+//! The labels of a rule in the fleet document that show its levels and its sticky cookie.
+
+use serde_json::{Value, json};
+use tradewind_engine::level_problems::standbys_in_use;
+use tradewind_engine::overview::Overview;
+use tradewind_model::balance::{RegionName, RegionPreference};
+use tradewind_model::ids::RuleId;
+use tradewind_model::plural::plural;
+use tradewind_model::rule::Rule;
+
+/// Entries of `balance.regions` that get a label, and names that a label lists.
+const MAX_LISTED: usize = 4;
+
+/// The labels, each with a text for people; none for a rule without these settings.
+pub(super) fn labels(id: &RuleId, rule: &Rule, overview: &Overview) -> Vec<Value> {
+    let label = |kind, text: String, warns| json!({ "kind": kind, "text": text, "warns": warns });
+    let mut labels = Vec::new();
+    let used = || rule.targets().iter().filter(|target| target.weight > 0);
+    let first = used().map(|target| target.priority).min();
+    let standbys = used().filter(|target| Some(target.priority) > first).count();
+    if standbys > 0 {
+        let in_use = standbys_in_use(id, rule, overview).len();
+        let state = if in_use == 0 { "none".to_owned() } else { in_use.to_string() };
+        let text = format!("{}, {state} in use", plural(standbys, "standby target"));
+        labels.push(label("standby", text, in_use > 0));
+    }
+    for entry in rule.region_preferences().iter().take(MAX_LISTED) {
+        let is_only = rule.region_preferences().len() == 1;
+        labels.push(label("regions", describe(entry, is_only, rule), false));
+    }
+    if let Some(sticky) = rule.sticky() {
+        labels.push(label("sticky", format!("sticky cookie {}", sticky.cookie), false));
+    }
+    let leaving = used().filter(|target| target.leaving).count();
+    if leaving > 0 {
+        labels.push(label("leaving", plural(leaving, "leaving target"), false));
+    }
+    labels
+}
+
+/// `nodes in fra, ams use own, then fra, ams; never iad`.
+fn describe(entry: &RegionPreference, is_only: bool, rule: &Rule) -> String {
+    let nodes = match (entry.from.is_empty(), is_only) {
+        (true, true) => "nodes".to_owned(),
+        (true, false) => "other nodes".to_owned(),
+        (false, _) => format!("nodes in {}", list(entry.from.iter().map(String::as_str).collect())),
+    };
+    let step = |step: &Vec<RegionName>| list(step.iter().map(RegionName::as_str).collect());
+    let steps: Vec<String> = entry.steps.iter().map(step).collect();
+    let is_left_out = |region: &&str| {
+        let allows = |node: &str| entry.step(node, region).is_some();
+        if entry.from.is_empty() {
+            !allows(region)
+        } else {
+            !entry.from.iter().any(|it| allows(it))
+        }
+    };
+    let regions = rule.targets().iter().map(|target| target.region.as_str()).filter(is_left_out);
+    let mut never: Vec<&str> =
+        regions.map(|it| if it.is_empty() { "targets without a region" } else { it }).collect();
+    never.sort_unstable();
+    never.dedup();
+    let never = if never.is_empty() { String::new() } else { format!("; never {}", list(never)) };
+    format!("{nodes} use {}{never}", steps.join(", then "))
+}
+
+fn list(mut names: Vec<&str>) -> String {
+    let more = names.len().saturating_sub(MAX_LISTED);
+    names.truncate(MAX_LISTED);
+    let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
+    format!("{}{rest}", names.join(", "))
+}

@@ -1,0 +1,200 @@
+//! The messages of the fleet service: what the orchestrator knows of its nodes.
+
+use prost::Message;
+use tradewind_engine::followers::{Follower, Followers};
+use tradewind_engine::node_state::{Observation, SAME_NAME, is_lost, node_state};
+use tradewind_engine::problems::Problem;
+use tradewind_engine::propagation::Spread;
+use tradewind_engine::relay_regions::relay_address;
+use tradewind_model::head::Position;
+use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_proto::v1 as proto;
+
+use super::stream::follow_words;
+
+/// Which rows of the fleet table are asked for.
+pub struct NodePage {
+    /// The last node of the page before.
+    after: Option<NodeId>,
+    /// As many at most; none for a caller that does not know pages.
+    size: Option<usize>,
+}
+
+impl NodePage {
+    /// All nodes at once.
+    pub const ALL: NodePage = NodePage { after: None, size: None };
+
+    /// Whether no page came before it.
+    pub fn is_first(&self) -> bool {
+        self.after.is_none()
+    }
+
+    /// The page that a request asks for.
+    pub fn of(request: &proto::ListNodesRequest) -> NodePage {
+        let size = usize::try_from(request.page_size).unwrap_or(PAGE_ROWS).min(PAGE_ROWS);
+        let after = NodeId::parse(&request.page_token);
+        let size = match size {
+            0 => after.is_some().then_some(PAGE_ROWS),
+            size => Some(size),
+        };
+        NodePage { after, size }
+    }
+}
+
+/// One row of the fleet table.
+fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
+    let hello = proto::Hello::from(&follower.hello);
+    let now = seen.now;
+    let condition = node_state(follower, seen);
+    proto::NodeStatus {
+        node: hello.node,
+        region: hello.region,
+        labels: hello.labels,
+        traffic_addresses: hello.traffic_addresses,
+        peer_address: hello.peer_address,
+        program_version: hello.program_version,
+        connected: follower.stream.is_some(),
+        last_seen_ms_ago: millis(now.since(follower.last_seen.unwrap_or_default())),
+        report: follower.report.as_ref().map(|report| {
+            let mut message = follow_words::report_message(report);
+            if follower.is_contested(now) {
+                let own = std::mem::take(&mut message.alarm);
+                let between = if own.is_empty() { "" } else { "; " };
+                message.alarm = format!("{SAME_NAME}{between}{own}");
+            }
+            message
+        }),
+        behind_ms: millis(follower.behind(seen.head, now)),
+        state: condition.state.as_str().to_owned(),
+        detail: condition.detail,
+        next: condition.next,
+        rule_format: hello.rule_format,
+        relay_address: relay_address(follower).map(|it| it.to_string()).unwrap_or_default(),
+        group: follower.hello.group().map(|group| group.name.to_string()).unwrap_or_default(),
+    }
+}
+
+/// Rows of the fleet table, and where the next page begins; empty where there is none.
+pub fn node_rows(
+    followers: &Followers,
+    page: &NodePage,
+    seen: &Observation,
+) -> (Vec<proto::NodeStatus>, String) {
+    let Some(size) = page.size else {
+        let rows = followers.iter().map(|follower| node_status(follower, seen));
+        return (shortened(rows.collect()), String::new());
+    };
+    let (mut rows, mut bytes): (Vec<proto::NodeStatus>, _) = (Vec::new(), 0);
+    let mut left = followers.after(page.after.as_ref());
+    while rows.len() < size && bytes < PAGE_BYTES {
+        let Some(follower) = left.next() else { return (rows, String::new()) };
+        let row = node_status(follower, seen);
+        bytes += row.encoded_len();
+        rows.push(row);
+    }
+    let last = rows.last().filter(|_| left.next().is_some());
+    let token = last.map_or_else(String::new, |row| row.node.clone());
+    (rows, token)
+}
+
+/// All rows, without their longer texts where many clients would refuse the message for its size.
+fn shortened(mut rows: Vec<proto::NodeStatus>) -> Vec<proto::NodeStatus> {
+    if rows.iter().map(Message::encoded_len).sum::<usize>() < ALL_BYTES {
+        return rows;
+    }
+    for row in &mut rows {
+        row.labels.clear();
+        row.traffic_addresses.clear();
+        (row.detail, row.next) = (String::new(), String::new());
+        for rejected in row.report.iter_mut().flat_map(|report| &mut report.rejected) {
+            rejected.why.clear();
+        }
+    }
+    rows
+}
+
+/// Something that needs attention; `since` on the wall clock.
+pub fn problem_message(problem: &Problem, since: Option<WallTime>) -> proto::Problem {
+    let text = |of: Option<&str>| of.unwrap_or_default().to_owned();
+    proto::Problem {
+        severity: problem.severity.as_str().to_owned(),
+        kind: problem.kind.to_owned(),
+        node: text(problem.node.as_ref().map(NodeId::as_str)),
+        region: text(problem.region.as_deref()),
+        rule: text(problem.rule.as_ref().map(|rule| rule.as_str())),
+        target: text(problem.target.as_deref()),
+        since_ms: since.map_or(0, |since| since.0),
+        text: problem.text.clone(),
+        next: problem.next.clone(),
+        command: problem.command().unwrap_or_default(),
+        revision: problem.revision.map_or(0, |revision| revision.0),
+    }
+}
+
+/// How far a commit has come: every connected node has it in force, rejects some of it, or waits.
+pub fn propagation_response(
+    followers: &Followers,
+    ledger: &Ledger,
+    position: Position,
+    seen: &Observation,
+) -> proto::GetPropagationResponse {
+    // Nothing waits for a node that its group has lost.
+    let is_expected = |node: &&Follower| {
+        node.hello.group().is_none() || !is_lost(node, node_state(node, seen).state)
+    };
+    let (connected, gone): (Vec<&Follower>, Vec<&Follower>) =
+        followers.iter().filter(is_expected).partition(|follower| follower.stream.is_some());
+    let mut rejections = Vec::new();
+    let mut willing = Vec::with_capacity(connected.len());
+    for follower in &connected {
+        let node = &follower.hello.node;
+        let before = rejections.len();
+        rejections.extend(follower.rejects(ledger, position.revision).map(|rejected| {
+            let rejected = Some(follow_words::rejected_message(rejected));
+            proto::NodeRejection { node: node.to_string(), rejected }
+        }));
+        if rejections.len() == before {
+            willing.push(node);
+        }
+    }
+    let spread = followers.propagation.spread(position, willing.iter().copied());
+    let Spread { timed, reached, p50, p99, last, last_node, by_stream, by_peer } = spread;
+    let waiting = willing.iter().filter(|node| reached.binary_search(node).is_err());
+    let waiting: Vec<String> = waiting.map(ToString::to_string).collect();
+    proto::GetPropagationResponse {
+        position: Some((&position).into()),
+        connected: count(connected.len()),
+        reached: count(reached.len()),
+        p50_ms: p50.as_secs_f64() * 1e3,
+        p99_ms: p99.as_secs_f64() * 1e3,
+        last_ms: last.as_secs_f64() * 1e3,
+        last_node: last_node.map_or_else(String::new, |node| node.to_string()),
+        by_stream,
+        by_peer,
+        rejected: count(connected.len() - willing.len()),
+        unreached: count(waiting.len()),
+        waiting,
+        unreachable: shortened(
+            gone.into_iter().map(|follower| node_status(follower, seen)).collect(),
+        ),
+        rejections,
+        timed,
+    }
+}
+
+fn count(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
+
+/// Rows on one page at most.
+const PAGE_ROWS: usize = 1_000;
+/// A page ends after so many bytes; a row is far smaller.
+const PAGE_BYTES: usize = 2 << 20;
+/// All rows in one message stay below 4 MiB, which is the limit of most gRPC clients.
+const ALL_BYTES: usize = 7 << 19;
+
+#[cfg(test)]
+#[path = "tests/fleet_proto.rs"]
+mod tests;

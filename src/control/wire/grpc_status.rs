@@ -1,0 +1,17 @@
+//! What the end of a gRPC call says about its request.
+
+use std::error::Error;
+
+use tonic::{ConnectError, Status};
+
+/// Whether the request was not sent, because there was no connection.
+pub fn was_not_sent(status: &Status) -> bool {
+    let mut source = status.source();
+    while let Some(error) = source {
+        if error.is::<ConnectError>() {
+            return true;
+        }
+        source = error.source();
+    }
+    false
+}

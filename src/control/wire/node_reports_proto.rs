@@ -1,0 +1,81 @@
+//! Node reports, which orchestrators send each other about their nodes, as protobuf.
+//!
+//! The messages have `Relay` in their released names, but have nothing to do with relays of
+//! regions.
+
+use std::time::Duration;
+
+use tradewind_model::exchange::FromNode;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::purge_batch::PurgeUpdate;
+use tradewind_model::sync_source::Heartbeat;
+use tradewind_proto::error::WireError;
+use tradewind_proto::{field, v1 as proto};
+
+use super::purges::batch_proto::update_message;
+use super::stream::follow_proto::{NodeReader, follow_requests};
+use super::sync_source::heartbeat_message;
+
+/// A message that a node sent to its orchestrator, which passes it on to the others.
+#[derive(Clone, Debug)]
+pub struct NodeReport {
+    pub node: NodeId,
+    /// The number of the node's stream at its orchestrator.
+    pub stream: u64,
+    /// The time since the stream was opened.
+    pub age: Duration,
+    /// None where the stream has ended. Never a ledger or overrides.
+    pub said: Option<FromNode>,
+    /// The tick of the sender's last beacon.
+    pub tick: u64,
+}
+
+pub fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
+    let said = report.said.as_ref().map(|said| follow_requests(said).swap_remove(0));
+    proto::RelayResponse {
+        node: report.node.as_str().to_owned(),
+        stream: report.stream,
+        age_ms: u64::try_from(report.age.as_millis()).unwrap_or(u64::MAX),
+        said,
+        tick: report.tick,
+        state: None,
+        heartbeat: None,
+        purges: None,
+    }
+}
+
+/// The state of the sender. Earlier releases ignore it, because the message names no node.
+pub fn state_message(time: WallTime, trouble: String) -> proto::RelayResponse {
+    let state = proto::OrchestratorState { time_ms: time.0, trouble };
+    proto::RelayResponse { state: Some(state), ..proto::RelayResponse::default() }
+}
+
+/// A heartbeat that the sender has received. Earlier releases ignore it for the same reason.
+pub fn passed_on_heartbeat(heartbeat: &Heartbeat) -> proto::RelayResponse {
+    let heartbeat = Some(heartbeat_message(heartbeat));
+    proto::RelayResponse { heartbeat, ..proto::RelayResponse::default() }
+}
+
+/// Batches of purges. Only for an orchestrator that has stated its positions.
+pub fn purges_message(update: &PurgeUpdate) -> proto::RelayResponse {
+    proto::RelayResponse { purges: Some(update_message(update)), ..proto::RelayResponse::default() }
+}
+
+/// `None` for a kind of message that only a later release sends.
+pub fn read_node_report(message: &proto::RelayResponse) -> Result<Option<NodeReport>, WireError> {
+    let said = match &message.said {
+        None => None,
+        Some(said) => match NodeReader::default().push(said)? {
+            Some(FromNode::Ledger(_) | FromNode::HandIn(_)) | None => return Ok(None),
+            said => said,
+        },
+    };
+    Ok(Some(NodeReport {
+        node: field::node_id(&message.node)?,
+        stream: message.stream,
+        age: Duration::from_millis(message.age_ms),
+        said,
+        tick: message.tick,
+    }))
+}

@@ -1,0 +1,77 @@
+//! Neighbour lists, as shown to people and exchanged between peers.
+//!
+//! `since` is a wall clock for people, in milliseconds since the Unix epoch; the engine's own
+//! moments never leave the process.
+
+use serde::{Deserialize, Serialize};
+use tradewind_model::ids::PeerAddr;
+use tradewind_model::limits;
+use tradewind_model::moment::WallTime;
+use tradewind_model::peer::{NeighbourKind, PeerCard};
+use tradewind_proto::error::WireError;
+use tradewind_proto::field;
+
+use super::parts::{read, write};
+
+/// One neighbour of some node.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ListedNeighbour {
+    /// Who it is.
+    pub card: PeerCard,
+    /// Why it was chosen; none where the word is not known here.
+    pub kind: Option<NeighbourKind>,
+    /// Smoothed round trip in milliseconds, once measured.
+    pub rtt_ms: Option<f64>,
+    /// Since when it is a neighbour.
+    pub since: Option<WallTime>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct NeighbourJson {
+    address: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<String>,
+    #[serde(default)]
+    region: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kind: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rtt_ms: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<u64>,
+}
+
+/// A neighbour list as JSON; at most `limits::NEIGHBOUR_LIST` entries.
+pub fn neighbour_list_to_json(list: &[ListedNeighbour]) -> Vec<u8> {
+    let list = list.iter().take(limits::NEIGHBOUR_LIST);
+    write(&list.map(neighbour_json).collect::<Vec<NeighbourJson>>())
+}
+
+/// A neighbour list from JSON.
+pub fn neighbour_list_from_json(bytes: &[u8]) -> Result<Vec<ListedNeighbour>, WireError> {
+    let json: Vec<NeighbourJson> = read(bytes, "neighbour list")?;
+    field::at_most(json.len(), limits::NEIGHBOUR_LIST, "neighbours")?;
+    json.into_iter().map(read_neighbour).collect()
+}
+
+fn neighbour_json(neighbour: &ListedNeighbour) -> NeighbourJson {
+    NeighbourJson {
+        address: neighbour.card.address.to_string(),
+        node: neighbour.card.node.as_ref().map(|node| node.as_str().to_owned()),
+        region: neighbour.card.region.clone(),
+        kind: neighbour.kind.map(|kind| kind.as_str().to_owned()),
+        rtt_ms: neighbour.rtt_ms.filter(|rtt| rtt.is_finite()),
+        since: neighbour.since.map(|since| since.0),
+    }
+}
+
+fn read_neighbour(json: NeighbourJson) -> Result<ListedNeighbour, WireError> {
+    let card = PeerCard {
+        address: PeerAddr::parse(&json.address).ok_or(WireError::Invalid("address"))?,
+        node: json.node.as_deref().map(field::node_id).transpose()?,
+        region: field::word(json.region, "region")?,
+    };
+    let kind = json.kind.as_deref().and_then(NeighbourKind::parse);
+    Ok(ListedNeighbour { card, kind, rtt_ms: json.rtt_ms, since: json.since.map(WallTime) })
+}

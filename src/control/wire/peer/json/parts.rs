@@ -1,0 +1,117 @@
+//! What digests and replies are made of: binary text, heads, beacons, summaries, marks and lists.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tradewind_model::fingerprint::Fingerprint;
+use tradewind_model::head::{Beacon, Head, SignedHead};
+use tradewind_model::ids::ClusterId;
+use tradewind_model::key::{PublicKey, Signature};
+use tradewind_model::limits;
+use tradewind_model::overrides::{OverrideMark, OverrideSummary};
+use tradewind_proto::convert::Field;
+use tradewind_proto::error::WireError;
+use tradewind_proto::{field, fields, message};
+
+/// A whole document as bytes.
+pub(super) fn write(json: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(json).expect("strings and numbers always serialise")
+}
+
+/// A whole document from bytes; `name` is what it should be.
+pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], name: &'static str) -> Result<T, WireError> {
+    serde_json::from_slice(bytes).map_err(|_| WireError::Undecodable(name))
+}
+
+/// Bytes as base64.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Binary(String);
+
+impl Binary {
+    fn of(bytes: &[u8]) -> Binary {
+        Binary(STANDARD.encode(bytes))
+    }
+
+    fn exact<const N: usize>(&self, name: &'static str) -> Result<[u8; N], WireError> {
+        // The longest fixed field has 64 bytes: nothing longer is worth decoding.
+        if self.0.len() > 96 {
+            return Err(WireError::Invalid(name));
+        }
+        let bytes = STANDARD.decode(&self.0).map_err(|_| WireError::Invalid(name))?;
+        field::exact(&bytes, name)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct HeadJson {
+    cluster: Binary,
+    epoch: u64,
+    revision: u64,
+    floor: u64,
+    top: u64,
+    fingerprint: Binary,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct SignedHeadJson {
+    #[serde(flatten)]
+    head: HeadJson,
+    key: Binary,
+    signature: Binary,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct BeaconJson {
+    #[serde(flatten)]
+    head: HeadJson,
+    tick: Option<u64>,
+    key: Binary,
+    signature: Binary,
+}
+
+/// How many overrides there are, and a hash over them.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SummaryJson {
+    count: u64,
+    hash: Binary,
+}
+
+/// The name of one override.
+#[derive(Serialize, Deserialize)]
+pub(super) struct MarkJson {
+    id: String,
+    version: u64,
+    node: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct MarksJson(Vec<MarkJson>);
+
+impl MarksJson {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+message!(Head as HeadJson { cluster, epoch, revision, floor, top, fingerprint }, floor <= revision);
+message!(SignedHead as SignedHeadJson { head, key, signature });
+message!(Beacon as BeaconJson { head, tick, key, signature });
+message!(OverrideSummary as SummaryJson { count, hash });
+message!(OverrideMark as MarkJson { id, version, node });
+
+// Lists are cut to what readers accept.
+fields! {
+    ClusterId as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(ClusterId);
+    PublicKey as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(PublicKey);
+    Signature as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(Signature);
+    Fingerprint as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(Fingerprint);
+    [u8; 32] as Binary: |it| Binary::of(it), |wire, name| wire.exact(name);
+    Vec<OverrideMark> as MarksJson: |marks| {
+        MarksJson(marks.iter().take(limits::OVERRIDE_MARKS).map(MarkJson::from).collect())
+    }, |wire, name| {
+        field::at_most(wire.0.len(), limits::OVERRIDE_MARKS, name)?;
+        wire.0.iter().map(OverrideMark::try_from).collect()
+    };
+}

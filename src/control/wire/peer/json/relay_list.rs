@@ -1,0 +1,64 @@
+//! The relays and parents that a node names to its neighbours.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+use tradewind_model::follow::RelayNode;
+use tradewind_model::limits;
+use tradewind_proto::error::WireError;
+use tradewind_proto::field;
+
+use super::parts::{read, write};
+
+#[derive(Serialize, Deserialize)]
+struct RelayJson {
+    region: String,
+    node: String,
+    address: SocketAddr,
+}
+
+/// Relays as JSON.
+pub fn relay_list_to_json(relays: &[RelayNode]) -> Vec<u8> {
+    let json = |relay: &RelayNode| RelayJson {
+        region: relay.region.clone(),
+        node: relay.node.as_str().to_owned(),
+        address: relay.address,
+    };
+    write(&relays.iter().map(json).collect::<Vec<RelayJson>>())
+}
+
+/// Relays from JSON.
+pub fn relay_list_from_json(bytes: &[u8]) -> Result<Vec<RelayNode>, WireError> {
+    list_from_json(bytes, limits::RELAYS)
+}
+
+/// Parents from JSON, which has the same form.
+pub fn parent_list_from_json(bytes: &[u8]) -> Result<Vec<RelayNode>, WireError> {
+    list_from_json(bytes, limits::PARENTS)
+}
+
+fn list_from_json(bytes: &[u8], limit: usize) -> Result<Vec<RelayNode>, WireError> {
+    let json: Vec<RelayJson> = read(bytes, "relay list")?;
+    field::at_most(json.len(), limit, "relays")?;
+    let relay = |RelayJson { region, node, address }| {
+        let (region, node) = (field::word(region, "region")?, field::node_id(&node)?);
+        Ok(RelayNode { region, node, address })
+    };
+    json.into_iter().map(relay).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_read_as_it_is_written_and_has_a_limit() {
+        let relay = r#"{"region":"sin","node":"sin1","address":"127.0.0.1:7600"}"#;
+        let list = |length| format!("[{}]", vec![relay; length].join(",")).into_bytes();
+        let relays = relay_list_from_json(&list(limits::RELAYS)).unwrap();
+        assert_eq!(relay_list_to_json(&relays), list(limits::RELAYS));
+        assert!(relay_list_from_json(&list(limits::RELAYS + 1)).is_err());
+        let by_name = format!("[{}]", relay.replace("127.0.0.1", "localhost"));
+        assert!(relay_list_from_json(by_name.as_bytes()).is_err());
+    }
+}

@@ -1,0 +1,78 @@
+//! A write that a node forwards to an orchestrator, as protobuf and back.
+
+use tradewind_engine::protection::warnings::Warning;
+use tradewind_model::head::Position;
+use tradewind_model::ids::{RuleId, Version, WriteId};
+use tradewind_model::record::Body;
+use tradewind_proto::error::WireError;
+use tradewind_proto::v1::rule_write;
+use tradewind_proto::{field, v1 as proto};
+use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::wire::document::rule_to_proto;
+
+/// One rule to be written through an orchestrator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForwardedWrite {
+    /// Which rule.
+    pub id: RuleId,
+    /// What it shall say.
+    pub body: Body,
+    /// The version that must be current; 0 for none.
+    pub expected: Option<u64>,
+    /// A higher version than the next one.
+    pub version: Option<Version>,
+}
+
+/// What a write made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForwardedResult {
+    /// The commit it went into.
+    pub position: Position,
+    /// Each rule's version now, and whether it changed.
+    pub rules: Vec<(RuleId, Version, bool)>,
+    /// What the orchestrator warns of.
+    pub warnings: Vec<Warning>,
+}
+
+/// The request that stands for these writes.
+pub fn apply_request(
+    writes: &[ForwardedWrite],
+    write_id: &WriteId,
+) -> Result<proto::ApplyRulesRequest, Problems> {
+    let writes = writes
+        .iter()
+        .map(|write| {
+            let kind = match &write.body {
+                Body::Live(data) => rule_write::Kind::Put(rule_to_proto(&write.id, data)?),
+                Body::Retired => rule_write::Kind::Delete(write.id.to_string()),
+            };
+            Ok(proto::RuleWrite {
+                kind: Some(kind),
+                expected_version: write.expected,
+                version: write.version.map(Version::get),
+                renamed_from: String::new(),
+            })
+        })
+        .collect::<Result<_, _>>()?;
+    Ok(proto::ApplyRulesRequest { writes, write_id: write_id.as_str().to_owned(), dry_run: false })
+}
+
+/// What the orchestrator answered.
+pub fn read_apply(answer: &proto::ApplyRulesResponse) -> Result<ForwardedResult, WireError> {
+    let position = field::required(answer.position.as_ref(), "position")?;
+    let rules = answer
+        .results
+        .iter()
+        .map(|one| {
+            let changed = one.outcome != "unchanged";
+            Ok((field::rule_id(&one.id)?, field::version(one.version)?, changed))
+        })
+        .collect::<Result<_, _>>()?;
+    let mut warnings = Vec::new();
+    for one in &answer.results {
+        for text in &one.warnings {
+            warnings.push((field::rule_id(&one.id)?, field::reason(text.clone())));
+        }
+    }
+    Ok(ForwardedResult { position: Position::try_from(position)?, rules, warnings })
+}

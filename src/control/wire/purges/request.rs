@@ -1,0 +1,265 @@
+//! Requests to purge: the command line, the JSON of `POST /v1/purge`, and the gRPC message.
+//!
+//! All three are read by `PurgeFields::parse`, which brings hosts and paths into the form in which routing
+//! compares them. It does not check rights.
+
+use std::time::Duration;
+
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+use tradewind_model::limits;
+use tradewind_model::purge::{Purge, PurgeScope};
+use tradewind_model::purge_batch::MAX_PURGES;
+use tradewind_model::rule::HostPattern;
+use tradewind_proto::v1 as proto;
+use tradewind_routing::matcher;
+use tradewind_rules::schema::text::host_pattern;
+
+use super::batch_proto::{MAX_HOSTS, MAX_TEXT_BYTES, purge_message, read_purge};
+
+/// Bytes of a request.
+pub const MAX_REQUEST_BYTES: usize = 1 << 20;
+/// The longest wait, which ends before the timeouts of the command and of the peer port do.
+const MAX_WAIT: Duration = Duration::from_secs(25);
+const DEFAULT_WAIT: Duration = Duration::from_secs(20);
+/// What browsers percent-encode in a path and in a query, besides non-ASCII characters (WHATWG URL).
+const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>');
+
+/// A request as it was written. `PurgeRequest` in `purge.proto` describes the fields.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct PurgeFields {
+    pub urls: Vec<String>,
+    pub hosts: Vec<String>,
+    pub prefixes: Vec<String>,
+    pub tags: Vec<String>,
+    pub all: bool,
+    pub soft: bool,
+    pub wait: bool,
+    pub timeout_ms: u32,
+    pub author: String,
+}
+
+/// A valid request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PurgeRequest {
+    /// Invariant: 1 to `MAX_PURGES`.
+    pub purges: Vec<Purge>,
+    /// How long to wait for the nodes; none does not wait.
+    pub wait: Option<Duration>,
+}
+
+/// Why a request is not valid, with the next step. Nothing was purged.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidPurge(String);
+
+impl PurgeFields {
+    pub fn parse(&self) -> Result<PurgeRequest, InvalidPurge> {
+        let mut scopes = Vec::new();
+        for prefix in &self.prefixes {
+            scopes.push(prefix_scope(prefix)?);
+        }
+        for tag in &self.tags {
+            scopes.push(tag_scope(tag)?);
+        }
+        scopes.extend(self.all.then_some(PurgeScope::All));
+        self.check_combination(scopes.len())?;
+        let hosts = self.host_patterns()?;
+        let mut covered: Vec<_> = scopes.into_iter().map(|scope| (hosts.clone(), scope)).collect();
+        for url in &self.urls {
+            let (host, scope) = url_scope(url)?;
+            covered.push((vec![host], scope));
+        }
+        let author = &self.author[..self.author_length()];
+        let purges = covered.into_iter().map(|(hosts, scope)| Purge {
+            hosts,
+            scope,
+            soft: self.soft,
+            author: author.to_owned(),
+            rule_prefixes: Vec::new(),
+        });
+        Ok(PurgeRequest { purges: purges.collect(), wait: wait(self.wait, self.timeout_ms)? })
+    }
+
+    pub fn message(self) -> proto::PurgeRequest {
+        let PurgeFields { urls, hosts, prefixes, tags, all, soft, wait, timeout_ms, author } = self;
+        let forwarded = Vec::new();
+        proto::PurgeRequest {
+            urls,
+            hosts,
+            prefixes,
+            tags,
+            all,
+            soft,
+            wait,
+            timeout_ms,
+            author,
+            forwarded,
+        }
+    }
+
+    /// `scopes` is the number of purges that need `hosts`.
+    fn check_combination(&self, scopes: usize) -> Result<(), InvalidPurge> {
+        if scopes + self.urls.len() > MAX_PURGES {
+            return invalid(format!(
+                "a request has at most {MAX_PURGES} URLs, prefixes and tags: split it, or purge a \
+                 common prefix or tag"
+            ));
+        }
+        match (scopes, self.hosts.len()) {
+            (0, 0) if self.urls.is_empty() => {
+                invalid("nothing to purge: give a URL, or a host with a prefix, a tag or `all`")
+            }
+            (0, 1..) => invalid("a host needs a prefix, a tag or `all`; a URL names its own host"),
+            (1.., 0) => invalid("a prefix, a tag and `all` need a host; '*' stands for every host"),
+            (_, hosts) if hosts > MAX_HOSTS => {
+                invalid(format!("a request has at most {MAX_HOSTS} hosts: split it"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn host_patterns(&self) -> Result<Vec<HostPattern>, InvalidPurge> {
+        let named = self.hosts.iter().filter(|host| *host != "*");
+        let patterns = named.map(|host| read_host(host)).collect::<Result<Vec<_>, _>>()?;
+        Ok(if patterns.len() < self.hosts.len() { Vec::new() } else { patterns })
+    }
+
+    /// How much of the author's name is kept.
+    fn author_length(&self) -> usize {
+        let longest = self.author.len().min(limits::WORD_BYTES);
+        (0..=longest).rev().find(|end| self.author.is_char_boundary(*end)).unwrap_or(0)
+    }
+}
+
+impl PurgeRequest {
+    /// Reads the body of `POST /v1/purge`.
+    pub fn from_json(body: &[u8]) -> Result<PurgeRequest, InvalidPurge> {
+        match serde_json::from_slice::<PurgeFields>(body) {
+            Ok(fields) => fields.parse(),
+            Err(error) => invalid(format!(
+                "the body is not a purge such as {{\"urls\": [\"https://shop.example.com/a\"]}}: {error}"
+            )),
+        }
+    }
+
+    pub fn from_message(message: proto::PurgeRequest) -> Result<PurgeRequest, InvalidPurge> {
+        let proto::PurgeRequest { urls, hosts, prefixes, tags, all, soft, .. } = message;
+        let (is_awaited, timeout_ms, author) = (message.wait, message.timeout_ms, message.author);
+        if message.forwarded.is_empty() {
+            let wait = is_awaited;
+            let fields =
+                PurgeFields { urls, hosts, prefixes, tags, all, soft, wait, timeout_ms, author };
+            return fields.parse();
+        }
+        let has_others = all || [urls, hosts, prefixes, tags].iter().any(|list| !list.is_empty());
+        if has_others || message.forwarded.len() > MAX_PURGES {
+            return invalid(format!("`forwarded` has up to {MAX_PURGES} purges, and stands alone"));
+        }
+        match message.forwarded.iter().map(read_purge).collect() {
+            Ok(purges) => Ok(PurgeRequest { purges, wait: wait(is_awaited, timeout_ms)? }),
+            Err(error) => invalid(format!("a forwarded purge is not valid: {error}")),
+        }
+    }
+
+    /// The message with which a node passes it on to an orchestrator.
+    pub fn forwarded(&self) -> proto::PurgeRequest {
+        let timeout = self.wait.unwrap_or_default().as_millis();
+        proto::PurgeRequest {
+            forwarded: self.purges.iter().map(purge_message).collect(),
+            wait: self.wait.is_some(),
+            timeout_ms: u32::try_from(timeout).unwrap_or(u32::MAX),
+            ..proto::PurgeRequest::default()
+        }
+    }
+}
+
+fn wait(is_awaited: bool, timeout_ms: u32) -> Result<Option<Duration>, InvalidPurge> {
+    match Duration::from_millis(timeout_ms.into()) {
+        timeout if timeout > MAX_WAIT => {
+            invalid(format!("the timeout is at most {} seconds", MAX_WAIT.as_secs()))
+        }
+        _ if !is_awaited => Ok(None),
+        Duration::ZERO => Ok(Some(DEFAULT_WAIT)),
+        timeout => Ok(Some(timeout)),
+    }
+}
+
+fn url_scope(url: &str) -> Result<(HostPattern, PurgeScope), InvalidPurge> {
+    let is_http = |scheme: &str| ["http", "https"].contains(&scheme.to_ascii_lowercase().as_str());
+    let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| is_http(scheme)) else {
+        return invalid(format!(
+            "{url:?} is not a URL such as https://shop.example.com/a: begin it with http:// or \
+             https://, which purge the same"
+        ));
+    };
+    // Clients do not send the fragment.
+    let rest = rest.split_once('#').map_or(rest, |(sent, _)| sent);
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (authority, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() => host,
+        _ => authority,
+    };
+    if path.ends_with('*') {
+        return invalid(format!(
+            "{url:?}: a URL has no wildcards; purge a prefix to cover everything below a path"
+        ));
+    }
+    let path = read_path(path)?;
+    let query = utf8_percent_encode(query, ENCODED).to_string();
+    check_length(path.len() + 1 + query.len())?;
+    let query = Some(query).filter(|query| !query.is_empty());
+    Ok((read_host(host)?, PurgeScope::Url { path, query }))
+}
+
+fn prefix_scope(prefix: &str) -> Result<PurgeScope, InvalidPurge> {
+    if !prefix.starts_with('/') || prefix.contains(['?', '#']) || prefix.ends_with('*') {
+        return invalid(format!(
+            "{prefix:?} is not a prefix such as /img: it begins with a slash, and has no query and \
+             no wildcard"
+        ));
+    }
+    let path = read_path(prefix)?;
+    check_length(path.len())?;
+    Ok(match path.trim_end_matches('/') {
+        "" => PurgeScope::All,
+        prefix => PurgeScope::Prefix(prefix.to_owned()),
+    })
+}
+
+fn tag_scope(tag: &str) -> Result<PurgeScope, InvalidPurge> {
+    if tag.is_empty() || tag.chars().any(char::is_control) {
+        return invalid(format!("{tag:?} is not a tag: it is empty or has a control character"));
+    }
+    check_length(tag.len())?;
+    Ok(PurgeScope::Tag(tag.to_owned()))
+}
+
+fn read_host(host: &str) -> Result<HostPattern, InvalidPurge> {
+    host_pattern(host).map_err(|flaw| InvalidPurge(format!("invalid host: {}", flaw.detail)))
+}
+
+/// A path that begins with a slash, in the form in which routing compares it.
+fn read_path(path: &str) -> Result<String, InvalidPurge> {
+    let encoded = utf8_percent_encode(path, ENCODED).to_string();
+    let normal = matcher::normal(&encoded);
+    if normal.split('/').any(|segment| segment == "..") {
+        return invalid(format!("{path:?} has a segment \"..\", which nodes refuse: resolve it"));
+    }
+    let segments: Vec<&str> = normal.split('/').filter(|segment| *segment != ".").collect();
+    let end = if normal.ends_with("/.") { "/" } else { "" };
+    Ok(format!("{}{end}", segments.join("/")))
+}
+
+fn check_length(bytes: usize) -> Result<(), InvalidPurge> {
+    if bytes > MAX_TEXT_BYTES {
+        return invalid(format!("a URL, a prefix and a tag have at most {MAX_TEXT_BYTES} bytes"));
+    }
+    Ok(())
+}
+
+fn invalid<T>(why: impl Into<String>) -> Result<T, InvalidPurge> {
+    Err(InvalidPurge(why.into()))
+}

@@ -1,0 +1,150 @@
+//! The answer to a purge, and the list of recent purges, as protobuf and as JSON.
+//!
+//! Invariant: a list never shows the query of a URL, which may contain a secret.
+
+use serde_json::{Value, json};
+use tradewind_engine::purges::issuer::Receipt;
+use tradewind_engine::purges::logs::PurgeLogs;
+use tradewind_engine::purges::progress::{NodeNames, Progress};
+use tradewind_model::purge::{LogId, Purge};
+use tradewind_proto::error::WireError;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::purge::Scope;
+
+use super::batch_proto::purge_message;
+
+/// Purges in `tradewind purge --list` and `GET /v1/purges`.
+pub const LISTED_PURGES: usize = 100;
+/// Purges in the document of the dashboard.
+pub const DASHBOARD_PURGES: usize = 20;
+/// Characters of a path or a tag in a list. The dashboard gets its list every second.
+const MAX_LISTED_CHARACTERS: usize = 300;
+
+/// What became of a request to purge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Purged {
+    pub receipt: Receipt,
+    /// Only if the caller has waited.
+    pub progress: Option<Progress>,
+    /// Why the purges may cover less than the caller expects.
+    pub warnings: Vec<String>,
+}
+
+impl Purged {
+    pub fn message(self) -> proto::PurgeResponse {
+        let progress = self.progress.map(|progress| proto::PurgeProgress {
+            applied: progress.applied,
+            without_cache: progress.without_cache,
+            waiting: progress.waiting.count,
+            waiting_nodes: progress.waiting.names,
+            absent: progress.absent.count,
+            absent_nodes: progress.absent.names,
+        });
+        let Receipt { log, number } = self.receipt;
+        proto::PurgeResponse { log: log.to_string(), number, progress, warnings: self.warnings }
+    }
+
+    pub fn from_message(message: proto::PurgeResponse) -> Result<Purged, WireError> {
+        let log = LogId::parse(&message.log).ok_or(WireError::Invalid("log"))?;
+        let progress = message.progress.map(|progress| Progress {
+            applied: progress.applied,
+            without_cache: progress.without_cache,
+            waiting: NodeNames { count: progress.waiting, names: progress.waiting_nodes },
+            absent: NodeNames { count: progress.absent, names: progress.absent_nodes },
+            by_neighbours: false,
+        });
+        Ok(Purged {
+            receipt: Receipt { log, number: message.number },
+            progress,
+            warnings: message.warnings,
+        })
+    }
+
+    /// The body of the response to `POST /v1/purge`.
+    pub fn json(&self) -> Value {
+        let mut body =
+            json!({ "log": self.receipt.log.to_string(), "number": self.receipt.number });
+        if let Some(progress) = &self.progress {
+            body["progress"] = json!({
+                "complete": progress.is_complete(),
+                "applied": progress.applied,
+                "withoutCache": progress.without_cache,
+                "waiting": progress.waiting.count,
+                "waitingNodes": progress.waiting.names,
+                "absent": progress.absent.count,
+                "absentNodes": progress.absent.names,
+                "byNeighbours": progress.by_neighbours,
+            });
+        }
+        if !self.warnings.is_empty() {
+            body["warnings"] = json!(self.warnings);
+        }
+        body
+    }
+}
+
+/// A warning if the token of the request, whose purges all have the same limit, covers only some rules.
+pub fn limit_warnings(purges: &[Purge]) -> Vec<String> {
+    let limited = purges.first().filter(|purge| !purge.rule_prefixes.is_empty());
+    let warning = |purge: &Purge| {
+        let prefixes = purge.rule_prefixes.join("*, ");
+        format!("this token purges only what the rules {prefixes}* have stored")
+    };
+    limited.map(warning).into_iter().collect()
+}
+
+/// The newest purges as a message.
+pub fn list_message(logs: &PurgeLogs, count: usize) -> proto::ListPurgesResponse {
+    let listed = logs.recent(count).into_iter().map(|(batch, purge)| {
+        let mut purge = purge_message(purge);
+        if let Some(Scope::Url(url)) = &mut purge.scope
+            && let Some(query) = url.find('?')
+        {
+            url.replace_range(query.., "?...");
+        }
+        if let Some(Scope::Url(text) | Scope::Prefix(text) | Scope::Tag(text)) = &mut purge.scope
+            && let Some((end, _)) = text.char_indices().nth(MAX_LISTED_CHARACTERS)
+        {
+            text.replace_range(end.., "...");
+        }
+        proto::ListedPurge {
+            purge: Some(purge),
+            time_ms: batch.time.0,
+            log: batch.log.to_string(),
+            number: batch.number,
+            node: batch.certificate.as_ref().map(|own| own.node.to_string()).unwrap_or_default(),
+        }
+    });
+    proto::ListPurgesResponse { purges: listed.collect() }
+}
+
+/// The newest purges as a JSON array.
+pub fn list_json(logs: &PurgeLogs, count: usize) -> Value {
+    listed_json(&list_message(logs, count))
+}
+
+/// The same from a message.
+pub fn listed_json(message: &proto::ListPurgesResponse) -> Value {
+    let rows = message.purges.iter().filter_map(|listed| {
+        let purge = listed.purge.as_ref()?;
+        let (kind, value) = match &purge.scope {
+            Some(Scope::Url(url)) => ("url", url.as_str()),
+            Some(Scope::Prefix(prefix)) => ("prefix", prefix.as_str()),
+            Some(Scope::Tag(tag)) => ("tag", tag.as_str()),
+            None => ("all", ""),
+        };
+        Some(json!({
+            "at": listed.time_ms,
+            "hosts": purge.hosts,
+            "kind": kind,
+            "value": value,
+            "soft": purge.soft,
+            "author": purge.author,
+            "rulePrefixes": purge.rule_prefixes,
+            "node": listed.node,
+            "log": listed.log,
+            "number": listed.number,
+        }))
+    });
+    rows.collect()
+}

@@ -1,0 +1,131 @@
+//! Reads from the bytes of rules what the control plane knows about readiness, without compiling
+//! anything: `ready` rules, the rules that they name, and drains.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+use tradewind_engine::readiness::{ReadyRule, RequiredRule};
+use tradewind_model::ids::RuleId;
+use tradewind_model::readiness::{Drain, drain_rule_id, is_drain_rule_id};
+use tradewind_model::rule::NodeSelector;
+use tradewind_proto::v1 as proto;
+use tradewind_rules::schema::descriptor::rule_data;
+use tradewind_rules::wire::protection::newest;
+use tradewind_rules::wire::rollout_proto::versions;
+
+/// A `ready` rule would name a rule without health checks. Nothing was written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "rule {ready} names rule {required} in ready.rules, but {required} has no health.active, so a \
+     node without clients could not know whether its targets work; give {required} targets with \
+     health.active, or remove it from ready.rules"
+)]
+pub struct NoHealthCheck {
+    ready: RuleId,
+    required: RuleId,
+}
+
+/// The newest version of a rule, if it is a `ready` rule.
+pub fn ready_rule(id: &RuleId, data: &Bytes) -> Option<ReadyRule> {
+    let data = newest(data);
+    // Most rules are recognised by their outermost fields, without decoding.
+    let mut fields = rule_data().fields(&data);
+    if !fields.any(|(field, _)| field.is_ok_and(|field| field.name == "ready")) {
+        return None;
+    }
+    let decoded = proto::RuleData::decode(&data[..]).ok()?;
+    let rules = decoded.ready?.rules.iter().filter_map(|id| RuleId::parse(id)).collect();
+    Some(ReadyRule { id: id.clone(), nodes: selector(decoded.nodes), rules })
+}
+
+/// A rule that a `ready` rule names. In a rollout, both versions need health checks.
+pub fn required_rule(data: &Bytes) -> RequiredRule {
+    let decode = |data: &Bytes| proto::RuleData::decode(&data[..]).unwrap_or_default();
+    let is_checked = |data: &Bytes| decode(data).health.is_some_and(|it| it.active.is_some());
+    RequiredRule {
+        nodes: selector(decode(&newest(data)).nodes),
+        has_health_check: versions(data).iter().all(is_checked),
+    }
+}
+
+/// The drain that a rule puts in force, if any.
+pub fn drain(id: &RuleId, data: &Bytes) -> Option<Drain> {
+    if !is_drain_rule_id(id.as_str()) {
+        return None;
+    }
+    let proto::Drain { region, message } = proto::RuleData::decode(newest(data)).ok()?.drain?;
+    (drain_rule_id(&region).as_ref() == Some(id)).then_some(Drain { region, message })
+}
+
+/// Checks that a write makes no `ready` rule depend on a rule without health checks.
+///
+/// `written` has the new data of each rule, or `None` if it is deleted. `held_ready` are the `ready`
+/// rules before the write, and `held` finds the data of any rule before it.
+pub fn check_health_checks(
+    written: &BTreeMap<&RuleId, Option<&Bytes>>,
+    held_ready: &[ReadyRule],
+    held: impl Fn(&RuleId) -> Option<Bytes>,
+) -> Result<(), NoHealthCheck> {
+    let is_changed = |id: &RuleId| written.get(id).is_some_and(|data| *data != held(id).as_ref());
+    let new_ready = written.iter().filter_map(|(id, data)| ready_rule(id, (*data)?));
+    let kept_ready = held_ready.iter().filter(|ready| !written.contains_key(&ready.id)).cloned();
+    for ready in new_ready.chain(kept_ready) {
+        // A fault that this write does not touch must not block it.
+        for id in ready.rules.iter().filter(|id| is_changed(&ready.id) || is_changed(id)) {
+            let data = written.get(id).map_or_else(|| held(id), |data| data.map(newest));
+            if data.is_some_and(|data| !required_rule(&data).has_health_check) {
+                return Err(NoHealthCheck { ready: ready.id.clone(), required: id.clone() });
+            }
+        }
+    }
+    Ok(())
+}
+
+fn selector(nodes: Option<proto::NodeSelector>) -> NodeSelector {
+    let proto::NodeSelector { regions, labels } = nodes.unwrap_or_default();
+    NodeSelector { regions, labels }
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+
+    use super::*;
+
+    const READY: &str = "{ id: ready, data: { match: { any: [{ path: { exact: /r } }] }, \
+                         ready: { rules: [shop] } } }";
+    const CHECKED: &str = "{ id: shop, data: { targets: [{ url: 'http://10.0.0.1' }], \
+                           health: { active: { tcp: true } } } }";
+    const UNCHECKED: &str = "{ id: shop, data: { targets: [{ url: 'http://10.0.0.1' }] } }";
+    const OTHER: &str = "{ id: blog, data: { respond: {} } }";
+
+    fn is_refused(held: &[&str], written: &[&str]) -> bool {
+        let read = |texts: &[&str]| -> BTreeMap<RuleId, Bytes> {
+            let rules = texts.iter().flat_map(|text| rules_from_yaml_or_json(text).unwrap());
+            rules.map(|rule| (rule.id, rule.data)).collect()
+        };
+        let (held, written) = (read(held), read(written));
+        let ready: Vec<_> = held.iter().filter_map(|(id, data)| ready_rule(id, data)).collect();
+        let written = written.iter().map(|(id, data)| (id, Some(data))).collect();
+        check_health_checks(&written, &ready, |id| held.get(id).cloned()).is_err()
+    }
+
+    #[test]
+    fn a_write_is_refused_only_if_it_leaves_a_named_rule_without_health_checks() {
+        for (held, written, expected) in [
+            (&[][..], &[READY, CHECKED][..], false),
+            (&[], &[READY, UNCHECKED], true),
+            (&[], &[READY], false),
+            (&[UNCHECKED], &[READY], true),
+            (&[UNCHECKED], &[READY, CHECKED], false),
+            (&[READY, CHECKED], &[UNCHECKED], true),
+            (&[READY], &[UNCHECKED], true),
+            (&[CHECKED], &[UNCHECKED], false),
+            (&[READY, UNCHECKED], &[OTHER], false),
+            (&[READY, UNCHECKED], &[READY, UNCHECKED, OTHER], false),
+        ] {
+            assert_eq!(is_refused(held, written), expected, "{held:?} then {written:?}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Reads the hosts and nodes of rules from their bytes, without validating them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+use tradewind_engine::protection::scope::{Scope, ServedHosts};
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::NodeSelector;
+use tradewind_proto::v1 as proto;
+use tradewind_rules::schema::text;
+use tradewind_rules::wire::protection::newest;
+use tradewind_rules::wire::rollout_proto::{shown, versions};
+
+/// The scope of a site; `None` for other rules.
+pub fn site_scope(data: &[u8]) -> Option<Scope> {
+    decode(data).filter(|rule| rule.site.is_some()).map(scope)
+}
+
+/// The scope of a rule that sites can protect; `None` for a site, maintenance, `ready`, a drain and
+/// a pool.
+pub fn rule_scope(data: &[u8]) -> Option<Scope> {
+    let rule = decode(data).filter(|rule| rule.site.is_none() && rule.maintenance.is_none());
+    rule.filter(|rule| rule.ready.is_none() && rule.drain.is_none() && rule.pool.is_none())
+        .map(scope)
+}
+
+/// The hosts that have rules before and after a write. A rule in `written` without data is deleted.
+pub fn served_hosts(
+    held: impl Iterator<Item = (RuleId, Bytes)>,
+    written: &BTreeMap<&RuleId, Option<&Bytes>>,
+) -> ServedHosts {
+    let (mut replaced, mut remaining) = (Vec::new(), Vec::new());
+    for (id, data) in held {
+        let scopes = if written.contains_key(&id) { &mut replaced } else { &mut remaining };
+        scopes.extend(versions(&data).iter().filter_map(|version| rule_scope(version)));
+    }
+    remaining.extend(written.values().flatten().filter_map(|data| rule_scope(&newest(data))));
+    ServedHosts::new(replaced, remaining)
+}
+
+fn decode(data: &[u8]) -> Option<proto::RuleData> {
+    proto::RuleData::decode(&*shown(data)).ok()
+}
+
+fn scope(rule: proto::RuleData) -> Scope {
+    let (hosts, nodes) = (rule.r#match.unwrap_or_default().hosts, rule.nodes.unwrap_or_default());
+    Scope {
+        hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
+        nodes: NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ready_rules_and_drains_do_not_count_as_rules_that_a_site_affects() {
+        let counts = |rule: proto::RuleData| rule_scope(&rule.encode_to_vec()).is_some();
+        let plain = || proto::RuleData { r#match: Some(Default::default()), ..Default::default() };
+        assert!(counts(plain()));
+        assert!(!counts(proto::RuleData { ready: Some(proto::Ready::default()), ..plain() }));
+        assert!(!counts(proto::RuleData { drain: Some(proto::Drain::default()), ..plain() }));
+    }
+}

@@ -1,0 +1,40 @@
+//! Rules from configurations of other proxies: Traefik's files and labels, and objects of
+//! Kubernetes.
+//!
+//! Translates what others have read, and does no IO. Invariant: every setting is translated,
+//! known to be harmless, or named in a note. A route with a setting that may protect it and is not
+//! translated still takes its requests, and refuses them.
+
+pub mod choices;
+pub mod documents;
+pub mod host;
+pub mod placement;
+pub mod translation;
+
+pub mod docker;
+pub mod kubernetes;
+pub(crate) mod traefik;
+
+mod alternative;
+mod auth_services;
+mod closed;
+mod compose;
+mod draft;
+mod expression;
+mod fields;
+mod filters;
+mod host_patterns;
+mod labels;
+pub mod missing;
+mod older_releases;
+mod order;
+mod pools;
+mod shared_sites;
+mod sticky;
+mod summary;
+mod template;
+mod unset;
+mod weights;
+
+#[cfg(test)]
+mod tests;

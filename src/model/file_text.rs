@@ -1,0 +1,100 @@
+//! The text of files that people write, as editors and shells save it.
+//!
+//! Also names the files that editors and systems leave beside them. Reads no file itself, and knows
+//! no format.
+
+/// The text of a file: UTF-8, or UTF-16 as some editors and shells write it (recognised as in YAML
+/// 1.2.2, section 5.2). Byte-order marks are removed, also those that joined files have inside. The
+/// error says where it is neither.
+pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
+    let text = match bytes[..] {
+        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(&bytes, u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(&bytes, u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes).map_err(|error| {
+            let read = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+            let line = 1 + read.iter().filter(|byte| **byte == b'\n').count();
+            format!("line {line} is not UTF-8: save the file in this encoding")
+        })?,
+    };
+    if !text.contains(MARK) {
+        return Ok(text);
+    }
+    let text = text.trim_start_matches(MARK).replace(&format!("\n{MARK}"), "\n");
+    Ok(text)
+}
+
+fn utf16(bytes: &[u8], word: fn([u8; 2]) -> u16) -> Result<String, String> {
+    let (pairs, odd) = bytes.as_chunks();
+    let words: Vec<u16> = pairs.iter().map(|pair| word(*pair)).collect();
+    let text = String::from_utf16(&words).ok().filter(|_| odd.is_empty());
+    text.ok_or_else(|| "it begins as UTF-16, and goes on otherwise".to_string())
+}
+
+/// What to do about a text that was copied with something that no parser takes.
+pub fn copied(text: &str) -> Option<String> {
+    if text.trim_start().starts_with("```") {
+        return Some("remove the lines with ```, which belong to the page around it".to_owned());
+    }
+    // They look like spaces.
+    let line = 1 + text.lines().position(|line| line.contains('\u{a0}'))?;
+    Some(format!("line {line} has a no-break space: put a space in its place"))
+}
+
+/// Whether an editor or a system made the file of this name beside the real ones: locks, backups,
+/// swap files, and what macOS stores on other file systems.
+pub fn is_temporary(name: &str) -> bool {
+    name.starts_with(".#")
+        || name.starts_with("._")
+        || name == ".DS_Store"
+        || name.ends_with('~')
+        || (name.starts_with('#') && name.ends_with('#'))
+        || (name.starts_with('.') && [".swp", ".swo", ".swx"].iter().any(|end| name.ends_with(end)))
+}
+
+const MARK: char = '\u{feff}';
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_read_as_editors_write_it() {
+        let text = "id: caf\u{e9} \u{1f980}\n";
+        let marked = format!("{MARK}{text}");
+        let words = |text: &str| text.encode_utf16().collect::<Vec<u16>>();
+        let little = |text| words(text).into_iter().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+        let big = |text| words(text).into_iter().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
+        for bytes in [
+            text.as_bytes().to_vec(),
+            marked.as_bytes().to_vec(),
+            little(&marked),
+            big(&marked),
+            little(text),
+            big(text),
+        ] {
+            assert_eq!(decode(bytes).unwrap(), text);
+        }
+        let odd = little(&marked)[..9].to_vec();
+        assert!(decode(odd).unwrap_err().contains("UTF-16"));
+        let latin = decode(b"id: a\nb: caf\xe9\n".to_vec()).unwrap_err();
+        assert!(latin.starts_with("line 2 is not UTF-8"), "{latin}");
+        assert_eq!(decode(Vec::new()).unwrap(), "");
+    }
+
+    #[test]
+    fn files_that_were_joined_keep_no_marks() {
+        let joined = format!("{MARK}id: a\n---\n{MARK}id: b\nbody: \"{MARK}\"\n");
+        let expected = format!("id: a\n---\nid: b\nbody: \"{MARK}\"\n");
+        assert_eq!(decode(joined.into_bytes()).unwrap(), expected);
+    }
+
+    #[test]
+    fn files_of_editors_and_systems_are_known_by_their_names() {
+        for name in [".#a.yaml", "a.yaml~", ".a.yaml.swp", "#a.yaml#", "._a.yaml", ".DS_Store"] {
+            assert!(is_temporary(name), "{name}");
+        }
+        for name in ["a.yaml", ".a.yaml", "#a.yaml", "a#.yaml"] {
+            assert!(!is_temporary(name), "{name}");
+        }
+    }
+}

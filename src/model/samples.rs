@@ -1,0 +1,156 @@
+//! Sample values for the tests of all crates.
+//!
+//! Always compiled, because a feature for tests would compile every crate a second time.
+
+#![allow(clippy::unwrap_used, reason = "only tests call these")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::delta::{Basis, Delta};
+use crate::fingerprint::Fingerprint;
+use crate::follow::{FeedState, Hello, Path, Report};
+use crate::head::{Beacon, Branch, Head, Position, SignedHead};
+use crate::ids::{ClusterId, Epoch, NodeId, Revision, RuleId, Version};
+use crate::key::{KeyLink, PrivateKey, PublicKey, Signature};
+use crate::moment::{Moment, WallTime};
+use crate::overrides::{AuthorCertificate, Override};
+use crate::record::{Body, Record};
+
+pub fn key(seed: u8) -> PrivateKey {
+    PrivateKey::from_seed([seed; 32])
+}
+
+pub fn cluster() -> ClusterId {
+    key(1).public().cluster()
+}
+
+pub fn id(text: &str) -> RuleId {
+    RuleId::parse(text).unwrap()
+}
+
+pub fn node() -> NodeId {
+    NodeId::parse("fra2").unwrap()
+}
+
+pub fn version(number: u64) -> Version {
+    Version::new(number).unwrap()
+}
+
+pub fn head() -> Head {
+    Head {
+        cluster: cluster(),
+        epoch: Epoch(2),
+        revision: Revision(48_211),
+        floor: Revision(47_000),
+        top: 9,
+        fingerprint: Fingerprint([5; 32]),
+    }
+}
+
+pub fn signed_head() -> SignedHead {
+    head().sign(&key(1))
+}
+
+pub fn beacon() -> Beacon {
+    Beacon::sign(head(), 77, &key(1))
+}
+
+pub fn branch() -> Branch {
+    let parent = Head { epoch: Epoch(1), revision: Revision(40_000), floor: Revision(3), ..head() };
+    Branch::sign(&parent, Epoch(2), &key(1))
+}
+
+pub fn link() -> KeyLink {
+    KeyLink::sign(&key(1), key(2).public(), (cluster(), 1, Epoch(3)))
+}
+
+pub fn certificate() -> AuthorCertificate {
+    AuthorCertificate::sign(cluster(), node(), key(3).public(), &key(1))
+}
+
+pub fn override_of(data: Option<&[u8]>) -> Override {
+    Override {
+        cluster: cluster(),
+        id: id("shop-api"),
+        version: version(8),
+        base: 7,
+        body: data.map_or(Body::Retired, |data| Body::Live(Bytes::copy_from_slice(data))),
+        node: node(),
+        written: WallTime(1_790_000_000_000),
+        key: key(3).public(),
+        signature: Signature([0; 64]),
+        certificate: Some(certificate()),
+        writer: None,
+        requires: Vec::new(),
+    }
+    .sign(&key(3))
+}
+
+pub fn record(name: &str, revision: u64, data: Option<Vec<u8>>) -> Record {
+    Record {
+        id: id(name),
+        version: version(3),
+        revision: Revision(revision),
+        created: WallTime(1_700_000_000_000),
+        changed: WallTime(1_790_000_000_000),
+        body: data.map_or(Body::Retired, |data| Body::Live(Bytes::from(data))),
+    }
+}
+
+pub fn delta(records: Vec<Record>) -> Delta {
+    let after = Position { epoch: Epoch(1), revision: Revision(40_000) };
+    let records = records.into_iter().map(Arc::new).collect();
+    Delta { basis: Basis::After(after), to: signed_head(), branches: vec![branch()], records }
+}
+
+pub fn hello(node: &str) -> Hello {
+    Hello {
+        trusted_key: None,
+        certified_by: None,
+        peer_auth: String::new(),
+        relay_address: String::new(),
+        caches: false,
+        node: NodeId::parse(node).unwrap(),
+        region: String::new(),
+        labels: BTreeMap::new(),
+        traffic_addresses: Vec::new(),
+        peer_address: None,
+        beside_orchestrator: false,
+        writes: Vec::new(),
+        head: None,
+        key: PublicKey([1; 32]),
+        program_version: String::new(),
+        link_serial: 0,
+        takes_drain_order: false,
+        rule_format: 1,
+        beacon_tick: 0,
+    }
+}
+
+pub fn at(revision: u64) -> Position {
+    Position { epoch: Epoch(1), revision: Revision(revision) }
+}
+
+pub fn report(revision: u64) -> Report {
+    Report {
+        accepted: Some(at(revision)),
+        active: Some(at(revision)),
+        path: Path::Stream,
+        rejected: Vec::new(),
+        feed: FeedState::Live,
+        overrides: 0,
+        draining: false,
+        requests: 0,
+        alarm: String::new(),
+        neighbours: None,
+        purges: None,
+    }
+}
+
+pub fn s(seconds: u64) -> Moment {
+    Moment::START + Duration::from_secs(seconds)
+}

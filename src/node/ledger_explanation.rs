@@ -1,0 +1,71 @@
+//! Explains a request from a ledger, for an orchestrator in the same program.
+//!
+//! Activates the rules of the request's host in a routing table that serves no traffic.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tradewind_control::port::explain::Explained;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::outline::OutlineReader;
+use tradewind_model::record::Record;
+use tradewind_proxy::phases::explain;
+use tradewind_proxy::phases::explain::described_request::described_request;
+use tradewind_proxy::phases::explain::json::explanation_json;
+use tradewind_proxy::phases::explain::request::host_of;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_proxy::routes::table::{RouteChange, RoutesState};
+use tradewind_routing::pools::Pools;
+use tradewind_rules::wire::combined_settings::Level;
+use tradewind_rules::wire::document::{decode_rule_data, may_be_for_host};
+use tradewind_rules::wire::pools::is_pool;
+use tradewind_rules::wire::protection::StoredRules;
+
+/// Implements [`Explain`](tradewind_control::port::explain::Explain).
+pub fn explain_ledger(query: &str, ledger: &Ledger, pools: &Pools) -> Result<Explained, String> {
+    let request = described_request(query)?;
+    let routes = routes_for(ledger, pools, &host_of(&request).unwrap_or_default());
+    let found = explain::explain(&routes, &request, None);
+    let involved: BTreeSet<RuleId> =
+        found.rule.iter().chain(&found.sites).chain(&found.protecting).cloned().collect();
+    let active = routes.routes().map(|route| (route.id.clone(), route.rule.clone())).collect();
+    let json = explanation_json(&found, |id| Level::of(id, ledger.record(id)?.body.data()?));
+    Ok(Explained { json, rule: found.rule, involved, active })
+}
+
+/// The rules that may be for a host, those of their auth services and their pools, as a node activates
+/// them. Nothing probes their targets or loads their password files.
+fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
+    let mut ids = BTreeSet::new();
+    for record in ledger.records().filter(|record| record.is_live_rule()) {
+        let Some(data) =
+            record.body.data().filter(|data| !is_pool(data) && may_be_for_host(data, host))
+        else {
+            continue;
+        };
+        ids.insert(record.id.clone());
+        if StoredRules.protects(data) {
+            ids.extend(StoredRules.outline(data).into_iter().flat_map(|rule| rule.auth_rules));
+        }
+    }
+    let change = |record: &Record| {
+        let rule = Some(Arc::new(decode_rule_data(record.body.data()?).ok()?));
+        let (id, created) = (record.id.clone(), record.created);
+        Some(RouteChange { id, version: Some(record.version), rule, created })
+    };
+    let mut changes: Vec<RouteChange> =
+        ids.iter().filter_map(|id| change(ledger.record(id)?)).collect();
+    let used = changes.iter().flat_map(|change| &change.rule).flat_map(|rule| rule.pool_names());
+    let adding: BTreeSet<&RuleId> =
+        used.flat_map(|name| pools.sources(name)).map(|(id, _)| id).collect();
+    let adding: Vec<RouteChange> =
+        adding.into_iter().filter_map(|id| change(ledger.record(id)?)).collect();
+    changes.extend(adding);
+    let mut state = RoutesState::new(Arc::default());
+    state.set_cluster(Some(ledger.head().cluster));
+    // Nodes reject a rule whose expressions cannot be compiled, too.
+    state.apply(changes);
+    state.publish();
+    state.published().load_full()
+}

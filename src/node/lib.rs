@@ -1,0 +1,85 @@
+//! The proxy process: the tasks, sockets and files around a node's engine.
+//!
+//! `lifecycle` starts and ends a node, and `driver` owns the engine. `subscriber` and `peers` send
+//! requests for it, `peer_server` receives them, `disk` stores its state, and `activation` applies
+//! its rules to traffic. `joining` gets its certificate. There is no global state: tests and the demo
+//! run many nodes in one process.
+
+pub mod lifecycle;
+
+mod activation;
+mod auth_loading;
+mod certificates;
+mod disk;
+mod driver;
+pub mod joining;
+pub mod net;
+mod peer_server;
+mod peers;
+mod reports;
+pub mod subscriber;
+pub(crate) mod traffic;
+
+mod blocking;
+mod error;
+mod fleet_addresses;
+pub mod join_token;
+pub mod joined;
+mod ledger_explanation;
+pub mod machine;
+mod message;
+mod options;
+mod readiness;
+pub mod rules_file;
+mod view;
+
+#[cfg(test)]
+mod tests;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use disk::Disk;
+pub use error::NodeError;
+pub use ledger_explanation::explain_ledger;
+use message::Message;
+pub use options::{NodeOptions, PeerAuth};
+use peer_server::PeerState;
+use tokio::sync::{mpsc, watch};
+use tradewind_proxy::listener::threads::ProxyHandle;
+pub use traffic::limits::NodeLimits;
+pub use traffic::options::{HttpsRedirect, TrafficOptions};
+
+/// A running node.
+pub struct Node {
+    peer: SocketAddr,
+    /// A second handle of the peer port for a hand-over.
+    peer_socket: std::net::TcpListener,
+    messages: mpsc::Sender<Message>,
+    ended: watch::Sender<bool>,
+    disk: Disk,
+    proxy: ProxyHandle,
+    server: Arc<PeerState>,
+    driver: tokio::task::JoinHandle<()>,
+    /// Dropped after the last request, which ends the memory watch and the health checks.
+    _served: watch::Sender<()>,
+}
+
+impl Node {
+    /// The addresses of its traffic ports.
+    pub fn traffic_addrs(&self) -> &[SocketAddr] {
+        self.proxy.addresses()
+    }
+
+    /// A function that sets or clears an alarm, which the node reports to its orchestrator.
+    pub fn alarm(&self) -> impl AsyncFn(Option<String>) + use<> {
+        let messages = self.messages.clone();
+        // The driver may have ended.
+        async move |alarm| drop(messages.send(Message::Alarm(alarm)).await)
+    }
+
+    /// The address of its peer port.
+    pub fn peer_addr(&self) -> SocketAddr {
+        self.peer
+    }
+}

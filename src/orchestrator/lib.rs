@@ -1,0 +1,48 @@
+//! Takes writes, orders them, signs and streams them.
+//!
+//! A write goes through a service to the driver, which decides, stores, signs and publishes it;
+//! every follower's session takes it from there. Several orchestrators may run in one process.
+
+pub mod keeping;
+pub mod server;
+
+mod certificates;
+mod commit;
+mod http;
+mod rollouts;
+mod service;
+
+mod acme_settings;
+mod acme_status;
+mod command;
+mod connecting;
+mod dependencies;
+mod earlier_rules;
+mod expressions;
+mod fleet_document;
+mod identity;
+mod in_process;
+mod inventory;
+mod metrics;
+mod opening;
+mod problems;
+mod purges;
+mod records;
+mod recover;
+mod refusal_problems;
+mod shared;
+mod view;
+
+pub mod etcd;
+mod fleet;
+mod indexes;
+pub(crate) mod store;
+
+pub use acme_settings::AcmeSettings;
+pub use certificates::names::certifiable_name;
+pub use indexes::rollout_settings::RolloutSetting;
+pub use server::{Orchestrator, OrchestratorError, OrchestratorOptions};
+pub use store::error as store_error;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,36 @@
+//! The lookups of this process, which use the system's resolver (`getaddrinfo`).
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
+
+use super::lookups::{Answer, Lookups};
+
+/// Threads that may wait for the resolver at the same time, unless `limit_threads` allows fewer.
+const MAX_THREADS: usize = 768;
+
+static LOOKUPS: LazyLock<Arc<Lookups>> = LazyLock::new(|| Lookups::new(query, MAX_THREADS));
+
+/// The addresses of a host name or an IP literal, with this port.
+pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let host = host.trim_matches(['[', ']']);
+    if let Ok(ip) = host.parse::<IpAddr>() {
+        return Ok(vec![SocketAddr::new(ip, port)]);
+    }
+    let mut addresses = LOOKUPS.look_up(host).await?;
+    addresses.iter_mut().for_each(|address| address.set_port(port));
+    Ok(addresses)
+}
+
+/// Limits the threads for lookups, for a process that may have only few threads or descriptors.
+pub fn limit_threads(threads: usize) {
+    LOOKUPS.set_max_threads(threads.min(MAX_THREADS));
+}
+
+/// Blocks until the resolver answers or gives up, which takes 10 s with the defaults of glibc.
+fn query(name: &str) -> Answer {
+    let begun = Instant::now();
+    let addresses = (name, 0).to_socket_addrs().map(Iterator::collect);
+    Answer { addresses, duration: begun.elapsed() }
+}

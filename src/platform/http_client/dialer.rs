@@ -1,0 +1,214 @@
+//! Opens connections to servers outside the cluster: TCP or a Unix socket, a proxy, and TLS.
+//!
+//! Invariant: a request for an `https://` URL is never sent without verified TLS.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::Uri;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+use tower::{BoxError, Service, ServiceExt, service_fn};
+
+use super::client::root_cause;
+use super::stream::Stream;
+use crate::dns;
+use crate::tls::certified_key::{CertificateError, UnusableFile};
+use crate::tls::client::{self, Trust};
+
+/// Opens connections. The default one connects directly, and only for `http://` URLs.
+#[derive(Clone, Debug, Default)]
+pub struct Dialer {
+    pub destination: Destination,
+    /// The configuration for `https://` URLs.
+    pub tls: Option<Arc<ClientConfig>>,
+    /// Selects the proxy for an `https://` URL. Loopback hosts are always reached directly.
+    pub proxy: Option<Arc<Matcher>>,
+}
+
+/// Where direct connections go.
+#[derive(Clone, Debug, Default)]
+pub enum Destination {
+    /// To any address of the URL's host.
+    #[default]
+    Host,
+    /// To an address of the URL's host that the filter allows. A proxy resolves names itself, so
+    /// behind a proxy the filter applies only to a host that is an IP address.
+    Filtered(Arc<dyn AddressFilter>),
+    /// To this address, whatever the URL's host is.
+    Address(SocketAddr),
+    /// To this Unix socket.
+    Unix(PathBuf),
+}
+
+/// Decides which addresses may be connected to.
+pub trait AddressFilter: std::fmt::Debug + Send + Sync {
+    fn allows(&self, address: SocketAddr) -> bool;
+}
+
+impl Dialer {
+    /// For services of others: trusts the CAs in a PEM file or else the public ones, and uses
+    /// `HTTPS_PROXY` except for the hosts in `NO_PROXY`.
+    pub fn external(ca_file: Option<&Path>) -> Result<Dialer, UnusableFile> {
+        let tls = client::config(Trust::read(ca_file)?, None)
+            .map_err(|why| CertificateError::Tls(why).at(ca_file.unwrap_or(Path::new("TLS"))))?;
+        Ok(Dialer::with_tls(Arc::new(tls)))
+    }
+
+    /// As `external`, with a TLS configuration that offers no ALPN.
+    pub fn with_tls(tls: Arc<ClientConfig>) -> Dialer {
+        Dialer { destination: Destination::Host, tls: Some(tls), proxy: PROXY.clone() }
+    }
+
+    async fn open(self, url: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        let (tls, default_port) = match (url.scheme_str(), &self.tls) {
+            (Some("http"), _) => (None, 80),
+            (Some("https"), Some(tls)) => (Some(TlsConnector::from(tls.clone())), 443),
+            _ => return Err("the scheme of this URL is not supported here".into()),
+        };
+        let port = url.port_u16().unwrap_or(default_port);
+        let stream: Box<dyn Stream> = if let Destination::Unix(path) = &self.destination {
+            let stream = UnixStream::connect(path).await;
+            Box::new(stream.map_err(|error| format!("{}: {error}", path.display()))?)
+        } else if let Some(proxy) = self.proxy_for(&url, host) {
+            if host.parse::<IpAddr>().is_ok() {
+                self.addresses(host, port).await?;
+            }
+            Box::new(tunnel(&proxy, url.clone()).await?)
+        } else {
+            Box::new(connect(self.addresses(host, port).await?).await?)
+        };
+        let Some(tls) = tls else { return Ok(TokioIo::new(stream)) };
+        let stream = tls.connect(ServerName::try_from(host.to_owned())?, stream).await?;
+        Ok(TokioIo::new(Box::new(stream)))
+    }
+
+    fn proxy_for(&self, url: &Uri, host: &str) -> Option<Intercept> {
+        let is_loopback = host.eq_ignore_ascii_case("localhost")
+            || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback());
+        if is_loopback { None } else { self.proxy.as_ref()?.intercept(url) }
+    }
+
+    /// The addresses that may be connected to; an error if there is none.
+    async fn addresses(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, BoxError> {
+        if let Destination::Address(address) = self.destination {
+            return Ok(vec![address]);
+        }
+        let mut found = dns::system::look_up(host, port).await?;
+        if let Destination::Filtered(filter) = &self.destination {
+            found.retain(|address| filter.allows(*address));
+        }
+        if found.is_empty() {
+            Err("no address of this host may be asked".into())
+        } else {
+            Ok(found)
+        }
+    }
+}
+
+impl Service<Uri> for Dialer {
+    type Response = TokioIo<Box<dyn Stream>>;
+    type Error = BoxError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, url: Uri) -> Self::Future {
+        Box::pin(self.clone().open(url))
+    }
+}
+
+/// The proxy that the environment names. It is read once, so that a bad value is logged once.
+static PROXY: LazyLock<Option<Arc<Matcher>>> =
+    LazyLock::new(|| read_proxy(|name| std::env::var(name).ok()).map(Arc::new));
+
+/// Reads `HTTPS_PROXY` and `NO_PROXY`, or their names in lower case. An empty variable is not set.
+/// A proxy that cannot be used is ignored, because the variable may be meant for other programs.
+fn read_proxy(environment: impl Fn(&str) -> Option<String>) -> Option<Matcher> {
+    let variable = |name: &str| {
+        let values = [environment(name), environment(&name.to_lowercase())].into_iter().flatten();
+        values.map(|value| value.trim().to_owned()).find(|value| !value.is_empty())
+    };
+    let url = variable("HTTPS_PROXY")?;
+    let authority = url.strip_prefix("http://").unwrap_or(&url).trim_end_matches('/');
+    if authority.parse::<http::uri::Authority>().is_err() {
+        // The value is not logged, because it may contain a password.
+        tracing::warn!(
+            "HTTPS_PROXY is ignored: write it as http://HOST:PORT or \
+             http://USER:PASSWORD@HOST:PORT, with special characters percent-encoded"
+        );
+        return None;
+    }
+    Some(Matcher::builder().https(url).no(variable("NO_PROXY").unwrap_or_default()).build())
+}
+
+/// Connects to the first address that answers (Happy Eyeballs, RFC 8305).
+async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, BoxError> {
+    let resolved = move |_| std::future::ready(io::Result::Ok(addresses.clone().into_iter()));
+    let mut connector = HttpConnector::new_with_resolver(service_fn(resolved));
+    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    connector.set_nodelay(true);
+    // The resolver ignores this name, and without a port here each address keeps its own.
+    Ok(connector.oneshot(Uri::from_static("http://resolved")).await?.into_inner())
+}
+
+/// Opens a tunnel to the host of `url` with CONNECT.
+async fn tunnel(proxy: &Intercept, url: Uri) -> Result<TcpStream, String> {
+    let resolver = service_fn(|name: Name| async move {
+        dns::system::look_up(name.as_str(), 0).await.map(Vec::into_iter)
+    });
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new_with_resolver(resolver));
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
+    }
+    let opened = tunnel.oneshot(url).await.map(TokioIo::into_inner);
+    opened.map_err(|error| format!("HTTPS_PROXY {}: {}", proxy.uri(), root_cause(&error)))
+}
+
+/// The time for all addresses of a host together, so that a silent one leaves time for the next.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_proxied(variables: &[(&str, &str)]) -> bool {
+        let environment = |name: &str| {
+            variables.iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_string())
+        };
+        let url = Uri::from_static("https://issuer.example/keys");
+        read_proxy(environment).is_some_and(|proxy| proxy.intercept(&url).is_some())
+    }
+
+    #[test]
+    fn only_a_well_formed_http_proxy_is_used() {
+        for url in ["http://p:3128", "p:3128", "http://u:a%2Fb@p:3128/", " http://p:3128 "] {
+            assert!(is_proxied(&[("HTTPS_PROXY", url)]), "{url}");
+        }
+        for url in ["", "socks5://p:1080", "https://p", "htp://p", "http://u:a/b#c@p:3128"] {
+            assert!(!is_proxied(&[("HTTPS_PROXY", url)]), "{url}");
+        }
+    }
+
+    #[test]
+    fn an_empty_variable_does_not_hide_its_name_in_lower_case() {
+        let proxy = ("https_proxy", "http://p:3128");
+        assert!(is_proxied(&[("HTTPS_PROXY", ""), proxy]));
+        assert!(!is_proxied(&[proxy, ("NO_PROXY", ""), ("no_proxy", "issuer.example")]));
+    }
+}

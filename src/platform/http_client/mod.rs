@@ -1,0 +1,11 @@
+//! The HTTP/1.1 client of the control side. Traffic to targets uses `proxy::upstream` instead.
+//!
+//! `client` sends requests, with timeouts, limits and redirects. `dialer` opens connections, with
+//! TLS and through `HTTPS_PROXY`; members of the cluster are dialled by the node's own connector.
+
+pub mod client;
+pub mod dialer;
+pub mod stream;
+
+#[cfg(test)]
+mod tests;

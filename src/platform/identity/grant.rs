@@ -1,0 +1,307 @@
+//! Tokens: what somebody may do, signed by the cluster key.
+//!
+//! A token is verified, not looked up, so none is stored. A revocation names the holder, and ends
+//! all tokens that were issued to that holder before it. Invariant: `Debug` never shows a token. A
+//! token names its orchestrator and the cluster key, so that it is only sent to its own cluster.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use prost::Message;
+use tradewind_model::ids::ClusterId;
+use tradewind_model::key::{Domain, PrivateKey, PublicKey, Signature};
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::writer::{WriterCertificate, WriterKey};
+
+use super::group_token::GroupMessage;
+use super::name::{Identity, Role};
+
+/// What a token says.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Grant {
+    /// A random number that distinguishes tokens of one holder. No check depends on it.
+    pub serial: u64,
+    /// Who may use it. The role of a node makes it a join token.
+    pub identity: Identity,
+    /// When the token expires.
+    pub expires: WallTime,
+    /// The lifetime that the token was issued with; zero if the token does not state one.
+    pub valid: Duration,
+    /// The gRPC port of the orchestrator, `HOST:PORT`.
+    pub address: String,
+    /// Those of the other orchestrators that ran when a join token was made.
+    pub other_addresses: Vec<String>,
+    /// The cluster key that signed it.
+    pub key: PublicKey,
+    /// The key with which the holder signs rules that are written at nodes. Tokens of earlier
+    /// releases and tokens that cannot write have none.
+    pub signing: Option<SigningKey>,
+}
+
+/// A private key, and the cluster key's signature on its certificate (`Grant::writer`).
+#[derive(Clone, PartialEq, Eq)]
+pub struct SigningKey {
+    seed: [u8; 32],
+    certified: Signature,
+}
+
+/// The signed bytes.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct GrantMessage {
+    #[prost(fixed64, tag = "1")]
+    pub(super) serial: u64,
+    #[prost(string, tag = "2")]
+    pub(super) identity: String,
+    #[prost(uint64, tag = "3")]
+    pub(super) expires_ms: u64,
+    #[prost(string, tag = "4")]
+    pub(super) address: String,
+    #[prost(bytes = "vec", tag = "5")]
+    pub(super) key: Vec<u8>,
+    #[prost(uint64, tag = "6")]
+    pub(super) valid_ms: u64,
+    /// Both empty where there is none. Releases before these fields pass over them.
+    #[prost(bytes = "vec", tag = "7")]
+    pub(super) signing_seed: Vec<u8>,
+    #[prost(bytes = "vec", tag = "8")]
+    pub(super) signing_certified: Vec<u8>,
+    #[prost(string, repeated, tag = "9")]
+    pub(super) other_addresses: Vec<String>,
+    /// Makes it the token of a group, of which only `key` counts besides.
+    #[prost(message, optional, tag = "10")]
+    pub(super) group: Option<GroupMessage>,
+}
+
+/// What somebody is told whose certificate was revoked.
+pub const REVOKED_CERTIFICATE: &str = "the certificate was revoked";
+
+/// Why a token does not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BadToken {
+    /// It is none, or it was changed.
+    Malformed,
+    /// Another cluster's key signed it.
+    OtherCluster,
+    /// Its time is over.
+    Expired,
+    /// An operator revoked it.
+    Revoked,
+    /// It lets a node join, and does nothing else.
+    ForJoining,
+    /// A node wants to join with the token of a person or a program.
+    NotForJoining,
+    /// It came from another machine in clear text.
+    Exposed,
+}
+
+impl Grant {
+    /// The same with a key of its holder, if they may write rules; `seed` must be random.
+    pub fn with_signing_key(mut self, seed: [u8; 32], key: &PrivateKey) -> Grant {
+        if matches!(self.identity.role, Role::Writer | Role::Operator) {
+            let certified = self.certificate(seed).sign(key).signature;
+            self.signing = Some(SigningKey { seed, certified });
+        }
+        self
+    }
+
+    /// Signs what its holder writes at a node.
+    pub fn writer(&self) -> Option<WriterKey> {
+        let SigningKey { seed, certified } = self.signing.clone()?;
+        let certificate = WriterCertificate { signature: certified, ..self.certificate(seed) };
+        Some(WriterKey { certificate, key: PrivateKey::from_seed(seed) })
+    }
+
+    /// The certificate of a key with this seed, without the signature.
+    fn certificate(&self, seed: [u8; 32]) -> WriterCertificate {
+        let Identity { cluster, name, writes, hosts, issued, .. } = self.identity.clone();
+        WriterCertificate {
+            cluster,
+            name,
+            writes,
+            hosts,
+            issued,
+            expires: self.expires,
+            key: PrivateKey::from_seed(seed).public(),
+            issuer: self.key,
+            signature: Signature([0; 64]),
+        }
+    }
+
+    /// The token as people copy it.
+    pub fn sign(&self, key: &PrivateKey) -> String {
+        let signing = self.signing.as_ref();
+        let message = GrantMessage {
+            serial: self.serial,
+            identity: self.identity.uri(),
+            expires_ms: self.expires.0,
+            address: self.address.clone(),
+            key: self.key.0.to_vec(),
+            valid_ms: millis(self.valid),
+            signing_seed: signing.map_or_else(Vec::new, |signing| signing.seed.to_vec()),
+            signing_certified: signing.map_or_else(Vec::new, |one| one.certified.0.to_vec()),
+            other_addresses: self.other_addresses.clone(),
+            group: None,
+        };
+        message.sign(key)
+    }
+
+    /// Reads a token that its own key has signed. Whether that key counts is for `check`.
+    pub fn parse(token: &str) -> Option<Grant> {
+        let (message, key) = GrantMessage::open(token)?;
+        Grant::of(message, key)
+    }
+
+    /// None for the token of a group, which has no single holder.
+    pub(super) fn of(message: GrantMessage, key: PublicKey) -> Option<Grant> {
+        if message.group.is_some() {
+            return None;
+        }
+        let seed = message.signing_seed.try_into().ok();
+        let certified = message.signing_certified.try_into().ok().map(Signature);
+        let signing = seed.zip(certified).map(|(seed, certified)| SigningKey { seed, certified });
+        Some(Grant {
+            serial: message.serial,
+            identity: Identity::parse(&message.identity)?,
+            expires: WallTime(message.expires_ms),
+            valid: Duration::from_millis(message.valid_ms),
+            address: message.address,
+            other_addresses: message.other_addresses,
+            key,
+            signing,
+        })
+    }
+
+    /// Who may use a token, if it counts in this cluster now.
+    pub fn check(
+        token: &str,
+        (cluster, keys): (ClusterId, &[PublicKey]),
+        now: WallTime,
+    ) -> Result<Grant, BadToken> {
+        let (message, key) = GrantMessage::open(token).ok_or(BadToken::Malformed)?;
+        if message.group.is_some() {
+            return Err(BadToken::ForJoining);
+        }
+        let grant = Grant::of(message, key).ok_or(BadToken::Malformed)?;
+        grant.check_validity((cluster, keys), now).map(|()| grant)
+    }
+
+    /// Whether a token that was read is of this cluster and has not expired.
+    pub fn check_validity(
+        &self,
+        (cluster, keys): (ClusterId, &[PublicKey]),
+        now: WallTime,
+    ) -> Result<(), BadToken> {
+        if self.identity.cluster != cluster || !keys.contains(&self.key) {
+            return Err(BadToken::OtherCluster);
+        }
+        if self.expires <= now { Err(BadToken::Expired) } else { Ok(()) }
+    }
+
+    /// Whether a node may join with it.
+    pub fn is_for_joining(&self) -> bool {
+        self.identity.role == Role::Node
+    }
+}
+
+/// The cluster key that signed a token of any kind; none for a text that is no such token.
+pub fn cluster_key_of(token: &str) -> Option<PublicKey> {
+    GrantMessage::open(token).map(|(_, key)| key)
+}
+
+impl GrantMessage {
+    /// The token as people copy it.
+    pub(super) fn sign(&self, key: &PrivateKey) -> String {
+        let mut bytes = self.encode_to_vec();
+        let signature = key.sign(Domain::Grant, &bytes);
+        bytes.extend_from_slice(&signature.0);
+        format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+    }
+
+    /// Reads a token of any kind, if the key that it names has signed it.
+    pub(super) fn open(token: &str) -> Option<(GrantMessage, PublicKey)> {
+        let bytes = URL_SAFE_NO_PAD.decode(token.trim().strip_prefix(PREFIX)?).ok()?;
+        let (signed, signature) = bytes.split_last_chunk::<64>()?;
+        let message = GrantMessage::decode(signed).ok()?;
+        let key = PublicKey(message.key.as_slice().try_into().ok()?);
+        key.verifies(Domain::Grant, signed, &Signature(*signature)).then_some((message, key))
+    }
+}
+
+impl BadToken {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            BadToken::Malformed => "the token is malformed: copy it as a whole",
+            BadToken::OtherCluster => {
+                "the token is of another cluster, or of a key that was replaced"
+            }
+            BadToken::Expired => "the token has expired",
+            BadToken::Revoked => "the token was revoked",
+            BadToken::ForJoining => "this is a join token, for `tradewind node --join`",
+            BadToken::NotForJoining => "this is no join token: use `tradewind join-token`",
+            BadToken::Exposed => {
+                "the token was sent in clear text: use https://, and replace the token"
+            }
+        }
+    }
+}
+
+impl std::fmt::Debug for Grant {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Grant({:016x} for {})", self.serial, self.identity)
+    }
+}
+
+pub const PREFIX: &str = "tw1-";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_counts_in_its_cluster_until_it_expires_and_unchanged() {
+        let key = PrivateKey::from_seed([7; 32]);
+        let cluster = key.public().cluster();
+        let identity = Identity {
+            cluster,
+            role: Role::Writer,
+            name: "anna".to_owned(),
+            region: String::new(),
+            writes: vec!["shop-".to_owned()],
+            hosts: Vec::new(),
+            issued: WallTime(1),
+        };
+        let (serial, expires) = (9, WallTime(1_000));
+        let address = "orch.example:7400".to_owned();
+        let valid = Duration::from_millis(999);
+        let signing = None;
+        let grant = Grant {
+            serial,
+            identity,
+            expires,
+            valid,
+            address,
+            other_addresses: vec!["other.example:7400".to_owned()],
+            key: key.public(),
+            signing,
+        };
+        let grant = grant.with_signing_key([3; 32], &key);
+        let writer = grant.writer().unwrap();
+        assert!(writer.certificate.holds() && writer.certificate.name == "anna");
+        let token = grant.sign(&key);
+        let check =
+            |token: &str, now| Grant::check(token, (cluster, &[key.public()]), WallTime(now));
+        assert_eq!(check(&token, 999), Ok(grant.clone()));
+        assert_eq!(check(&token, 1_000), Err(BadToken::Expired));
+        for at in [5, token.len() / 2, token.len() - 2] {
+            let other = if &token[at..=at] == "A" { "B" } else { "A" };
+            let changed = format!("{}{other}{}", &token[..at], &token[at + 1..]);
+            assert_eq!(check(&changed, 999), Err(BadToken::Malformed), "at {at}");
+        }
+        let forger = PrivateKey::from_seed([8; 32]);
+        let forged = Grant { key: forger.public(), ..grant.clone() }.sign(&forger);
+        assert_eq!(check(&forged, 999), Err(BadToken::OtherCluster));
+        assert_eq!(check(&grant.sign(&forger), 999), Err(BadToken::Malformed));
+        assert!(!format!("{grant:?}").contains(&token[4..20]));
+    }
+}

@@ -1,0 +1,223 @@
+//! What a certificate says of its holder, as a URI in the certificate.
+//!
+//! `tradewind://CLUSTER/node/fra1?issued=1700000000000&region=fra&write=shop-`
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use tradewind_model::group::GroupMembership;
+use tradewind_model::ids::{ClusterId, RuleId};
+use tradewind_model::marks::{JOINED, revocation_of_node, revocation_of_person};
+use tradewind_model::moment::WallTime;
+use tradewind_model::writer::{WriterCertificate, may_write};
+
+/// The holder of a certificate or of an access token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub cluster: ClusterId,
+    pub role: Role,
+    /// The name of a node or of a person.
+    pub name: String,
+    /// Of a node; empty when it has none.
+    pub region: String,
+    /// Beginnings of the ids of rules that it may write; none means any. For a node of a group the
+    /// first one names the group instead (`model::group`).
+    pub writes: Vec<String>,
+    /// Hosts that its rules may be for; none means any (`hosts`). Its pools are here, too (`pools`).
+    pub hosts: Vec<String>,
+    /// After which record of the ledger the certificate or token was made: a time just above that of
+    /// the record, so that clocks decide nothing. A revocation is such a record.
+    pub issued: WallTime,
+}
+
+/// What the holder may do. A writer may do what a purger and a reader may, and an operator what a
+/// writer may.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    /// Purges the cache, and does nothing else. Earlier releases do not know the word, and refuse its
+    /// tokens.
+    Purger,
+    /// Reads everything.
+    Reader,
+    /// Writes rules.
+    Writer,
+    /// Does everything that an operator does.
+    Operator,
+    /// Follows orchestrators, and exchanges rules with other nodes.
+    Node,
+    /// Signs rules and answers nodes.
+    Orchestrator,
+}
+
+impl Role {
+    const ALL: [Role; 6] =
+        [Role::Purger, Role::Reader, Role::Writer, Role::Operator, Role::Node, Role::Orchestrator];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Role::Purger => "purger",
+            Role::Reader => "reader",
+            Role::Writer => "writer",
+            Role::Operator => "operator",
+            Role::Node => "node",
+            Role::Orchestrator => "orchestrator",
+        }
+    }
+
+    pub fn parse(text: &str) -> Option<Role> {
+        Role::ALL.into_iter().find(|role| role.as_str() == text)
+    }
+}
+
+impl Identity {
+    /// The id of the record that revokes what was issued to this holder before it was written.
+    pub fn revocation(&self) -> Option<RuleId> {
+        revocation(self.role, &self.name)
+    }
+
+    /// The group of a node that joined with the token of one.
+    pub fn group(&self) -> Option<GroupMembership> {
+        if self.role == Role::Node { GroupMembership::among(&self.writes) } else { None }
+    }
+
+    /// Whether this was revoked, by the name of its holder or with the holder's group. `written` gives
+    /// the time of a record of the ledger.
+    pub fn is_revoked(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
+        let revoked = self.revocation().and_then(|id| written(&id));
+        revoked.is_some_and(|at| at >= self.issued)
+            || self.group().is_some_and(|group| group.is_revoked(&written))
+    }
+
+    /// The id of the record that says when a node of this name joined last.
+    pub fn joining(&self) -> Option<RuleId> {
+        RuleId::parse(&format!("{JOINED}{}", self.name))
+    }
+
+    /// Whether it may write a rule with this id.
+    pub fn may_write(&self, id: &str) -> bool {
+        may_write(&self.writes, id)
+    }
+
+    /// Whether it is limited to some prefixes, hosts or pools.
+    pub fn is_limited(&self) -> bool {
+        !self.writes.is_empty() || !self.hosts.is_empty()
+    }
+
+    pub fn uri(&self) -> String {
+        let Identity { cluster, role, name, region, writes, hosts, issued } = self;
+        let (role, name) = (role.as_str(), encoded(name));
+        let mut uri = format!("{SCHEME}{cluster}/{role}/{name}?issued={}", issued.0);
+        let pairs = Some(("region", region)).filter(|(_, region)| !region.is_empty());
+        let pairs = pairs.into_iter().chain(writes.iter().map(|start| ("write", start)));
+        let pairs = pairs.chain(hosts.iter().map(|host| ("host", host)));
+        for (key, value) in pairs {
+            uri.push_str(&format!("&{key}={}", encoded(value)));
+        }
+        uri
+    }
+
+    pub fn parse(uri: &str) -> Option<Identity> {
+        let (path, query) =
+            uri.strip_prefix(SCHEME)?.split_once('?').unwrap_or((uri.strip_prefix(SCHEME)?, ""));
+        let mut parts = path.split('/');
+        let (cluster, role, name) = (parts.next()?, parts.next()?, parts.next()?);
+        let cluster = parse_cluster(cluster).filter(|_| parts.next().is_none())?;
+        let (role, name) = (Role::parse(role)?, decoded(name)?);
+        let (region, issued) = (String::new(), WallTime(0));
+        let (writes, hosts) = (Vec::new(), Vec::new());
+        let mut identity = Identity { cluster, role, name, region, writes, hosts, issued };
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            match pair.split_once('=')? {
+                ("issued", value) => identity.issued = WallTime(value.parse().ok()?),
+                ("region", value) => identity.region = decoded(value)?,
+                ("write", value) => identity.writes.push(decoded(value)?),
+                ("host", value) => identity.hosts.push(decoded(value)?),
+                // Restrictions of a later release: it would be wrong to ignore them.
+                _ => return None,
+            }
+        }
+        Some(identity)
+    }
+}
+
+impl From<&WriterCertificate> for Identity {
+    fn from(certificate: &WriterCertificate) -> Identity {
+        let WriterCertificate { cluster, name, writes, hosts, issued, .. } = certificate.clone();
+        let (role, region) = (Role::Writer, String::new());
+        Identity { cluster, role, name, region, writes, hosts, issued }
+    }
+}
+
+impl std::fmt::Display for Identity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.role.as_str(), self.name)
+    }
+}
+
+/// The id of the record that revokes what was issued to a holder of this name before it was written.
+/// Nodes have names of their own, and the roles of people share theirs. Orchestrators have the cluster
+/// key and cannot be revoked, also not by revoking a person who is called like them.
+pub fn revocation(role: Role, name: &str) -> Option<RuleId> {
+    match role {
+        Role::Purger | Role::Reader | Role::Writer | Role::Operator => revocation_of_person(name),
+        Role::Node => revocation_of_node(name),
+        Role::Orchestrator => None,
+    }
+}
+
+/// Parses 64 hexadecimal digits.
+pub(super) fn parse_cluster(text: &str) -> Option<ClusterId> {
+    tradewind_model::key::PublicKey::parse(text).map(|key| ClusterId(key.0))
+}
+
+fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+fn decoded(text: &str) -> Option<String> {
+    percent_decode_str(text).decode_utf8().ok().map(std::borrow::Cow::into_owned)
+}
+
+pub(super) const SCHEME: &str = "tradewind://";
+/// What has a meaning in the URI.
+const RESERVED: &AsciiSet =
+    &CONTROLS.add(b' ').add(b'%').add(b'/').add(b'?').add(b'#').add(b'&').add(b'=').add(b'"');
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn revoking_a_person_revokes_no_orchestrator() {
+        assert!(revocation(Role::Reader, "orchestrator").is_some());
+        assert_eq!(revocation(Role::Orchestrator, "orchestrator"), None);
+    }
+
+    #[test]
+    fn an_identity_is_read_as_it_was_written() {
+        let identity = |name: &str, region: &str, writes: &[&str]| Identity {
+            cluster: ClusterId([0xab; 32]),
+            role: Role::Writer,
+            name: name.to_owned(),
+            region: region.to_owned(),
+            writes: writes.iter().map(ToString::to_string).collect(),
+            hosts: vec!["*.shop.example".to_owned()],
+            issued: WallTime(7),
+        };
+        for one in [identity("anna", "", &[]), identity("a/b?c=d&é", "eu west", &["shop-", "a=b&"])]
+        {
+            assert_eq!(Identity::parse(&one.uri()), Some(one.clone()), "{}", one.uri());
+        }
+        let uri = identity("anna", "", &["shop-"]).uri();
+        for wrong in [
+            uri.replace("tradewind", "http"),
+            uri.replace("writer", "king"),
+            format!("{uri}&expires=1"),
+            uri.replace("anna", "anna/x"),
+            uri.replace("abab", "ab"),
+        ] {
+            assert_eq!(Identity::parse(&wrong), None, "{wrong}");
+        }
+        assert!(identity("a", "", &["shop-"]).may_write("shop-api"));
+        assert!(!identity("a", "", &["shop-"]).may_write("shop"));
+        assert!(identity("a", "", &[]).may_write("shop"));
+    }
+}

@@ -1,0 +1,68 @@
+//! The pools that a token may add to and use.
+//!
+//! They are stored among the token's hosts, in a form that no host has. An earlier release therefore
+//! reads them as hosts that match nothing, and cannot issue them, because it validates hosts. So the
+//! token never has more rights there, and the signatures on what it writes at nodes stay valid.
+
+use tradewind_model::pool::PoolName;
+
+use super::name::Identity;
+
+/// Begins a pattern of pools in `Identity::hosts`.
+const POOL_MARK: &str = "pool:";
+/// Stands for all hosts in a token with pools, whose list of hosts is never empty.
+const ANY_HOST: &str = "*";
+
+impl Identity {
+    /// Its patterns of pools: a name, or the beginning of names and `*`.
+    pub fn pools(&self) -> impl Iterator<Item = &str> {
+        self.hosts.iter().filter_map(|entry| entry.strip_prefix(POOL_MARK))
+    }
+
+    /// Its hosts without its pools; none means any host.
+    pub fn own_hosts(&self) -> Vec<String> {
+        let hosts = self.hosts.iter().filter(|it| !it.starts_with(POOL_MARK) && *it != ANY_HOST);
+        hosts.cloned().collect()
+    }
+
+    /// Whether its rules may be for any host.
+    pub fn has_all_hosts(&self) -> bool {
+        self.hosts.is_empty() || self.hosts.iter().any(|host| host == ANY_HOST)
+    }
+
+    /// Whether it may add to and use a pool, or all pools of a pattern.
+    pub fn has_pool(&self, name: &str) -> bool {
+        let covers = |pattern: &str| match pattern.strip_suffix('*') {
+            Some(start) => name.starts_with(start),
+            None => pattern == name,
+        };
+        !self.is_limited() || self.pools().any(covers)
+    }
+}
+
+/// Whether a text is the name of a pool, or the beginning of names followed by `*`.
+pub fn is_pool_pattern(text: &str) -> bool {
+    let example =
+        text.strip_suffix('*').map_or_else(|| text.to_owned(), |start| format!("{start}a"));
+    PoolName::parse(&example).is_some()
+}
+
+/// `Identity::hosts` for these hosts, of which none means any, and these patterns of pools.
+pub fn with_pools(mut hosts: Vec<String>, pools: &[String]) -> Vec<String> {
+    if hosts.is_empty() && !pools.is_empty() {
+        hosts.push(ANY_HOST.to_owned());
+    }
+    hosts.extend(pools.iter().map(|pattern| format!("{POOL_MARK}{pattern}")));
+    hosts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_is_a_name_or_ends_with_a_star() {
+        assert!(["*", "prod/*", "prod/shop", "prod/shop-*"].into_iter().all(is_pool_pattern));
+        assert!(!["", "prod/", "*/shop", "prod/**", "Prod/*"].into_iter().any(is_pool_pattern));
+    }
+}

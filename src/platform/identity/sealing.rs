@@ -1,0 +1,198 @@
+//! Encrypts the private keys of the fleet's certificates, and the account that orders them.
+//!
+//! The keys for that follow from the cluster key, so that every orchestrator has them and none is
+//! stored. Nodes get those that open private keys, and keep them in a file for their owner only. Where a
+//! secret is, and who gets a key, is decided elsewhere.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
+use tradewind_model::certificate::{Sealed, SealingKeyId};
+use tradewind_model::key::PrivateKey;
+
+use crate::storage::private_file;
+
+/// A key that encrypts secrets.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SealingKey([u8; 32]);
+
+/// A secret cannot be encrypted or decrypted: the system has no randomness, or somebody altered it.
+#[derive(Debug, thiserror::Error)]
+#[error("the secret cannot be opened with this key")]
+pub struct SealError;
+
+impl SealingKey {
+    /// The key for private keys of certificates. Each generation has another one.
+    pub fn for_certificates(cluster: &PrivateKey, generation: u64) -> SealingKey {
+        SealingKey::derive("tradewind certificate keys v1", cluster, generation)
+    }
+
+    /// The key for the account at the certificate authority, which nodes do not get.
+    pub fn for_account(cluster: &PrivateKey) -> SealingKey {
+        SealingKey::derive("tradewind acme account v1", cluster, 0)
+    }
+
+    /// The key for private keys of uploaded certificates, if this is the key of `for_account`. The key
+    /// file keeps that one for each former cluster key, so uploads stay readable after a rotation.
+    pub fn for_uploads(&self, generation: u64) -> SealingKey {
+        let material = [&self.0[..], &generation.to_le_bytes()].concat();
+        SealingKey(blake3::derive_key("tradewind uploaded keys v1", &material))
+    }
+
+    fn derive(purpose: &str, cluster: &PrivateKey, generation: u64) -> SealingKey {
+        let material = [&cluster.seed()[..], &generation.to_le_bytes()].concat();
+        SealingKey(blake3::derive_key(purpose, &material))
+    }
+
+    /// From the bytes that another process sent.
+    pub fn read(bytes: &[u8]) -> Option<SealingKey> {
+        bytes.try_into().ok().map(SealingKey)
+    }
+
+    /// For a process that may have it.
+    pub fn bytes(&self) -> [u8; 32] {
+        self.0
+    }
+
+    /// From 64 hexadecimal digits.
+    pub fn parse(text: &str) -> Option<SealingKey> {
+        blake3::Hash::from_hex(text.trim()).ok().map(|digits| SealingKey(*digits.as_bytes()))
+    }
+
+    /// As `parse` reads it.
+    pub fn to_hex(&self) -> String {
+        blake3::Hash::from_bytes(self.0).to_hex().to_string()
+    }
+
+    pub fn id(&self) -> SealingKeyId {
+        let hash = blake3::derive_key("tradewind sealing key id v1", &self.0);
+        let mut id = [0; 8];
+        id.copy_from_slice(&hash[..8]);
+        SealingKeyId(id)
+    }
+
+    /// Encrypts a secret; `about` has to be the same when it is opened.
+    pub fn seal(&self, secret: &[u8], about: &str) -> Result<Sealed, SealError> {
+        let mut nonce = [0; NONCE_LEN];
+        SystemRandom::new().fill(&mut nonce).map_err(|_| SealError)?;
+        let mut content = secret.to_vec();
+        let (aad, unique) = (Aad::from(about), Nonce::assume_unique_for_key(nonce));
+        self.cipher()?
+            .seal_in_place_append_tag(unique, aad, &mut content)
+            .map_err(|_| SealError)?;
+        let content = [&nonce[..], &content].concat().into();
+        Ok(Sealed { key: self.id(), content })
+    }
+
+    /// The secret, if it was sealed with this key and for this purpose.
+    pub fn open(&self, sealed: &Sealed, about: &str) -> Result<Vec<u8>, SealError> {
+        let (nonce, content) = sealed.content.split_first_chunk::<NONCE_LEN>().ok_or(SealError)?;
+        let (mut content, nonce) = (content.to_vec(), Nonce::assume_unique_for_key(*nonce));
+        let opened = self.cipher()?.open_in_place(nonce, Aad::from(about), &mut content);
+        opened.map(|secret| secret.to_vec()).map_err(|_| SealError)
+    }
+
+    fn cipher(&self) -> Result<LessSafeKey, SealError> {
+        let key = UnboundKey::new(&CHACHA20_POLY1305, &self.0).map_err(|_| SealError)?;
+        Ok(LessSafeKey::new(key))
+    }
+}
+
+impl std::fmt::Debug for SealingKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "SealingKey({:02x?})", self.id().0)
+    }
+}
+
+/// The keys that a node has, in a file of its data directory.
+#[derive(Debug)]
+pub struct KeyRing {
+    path: PathBuf,
+    keys: BTreeMap<SealingKeyId, SealingKey>,
+}
+
+impl KeyRing {
+    /// Without keys, for this data directory.
+    pub fn empty(data: &Path) -> KeyRing {
+        KeyRing { path: data.join(FILE), keys: BTreeMap::new() }
+    }
+
+    /// Reads the file, if there is one. Lines that are no keys are passed over: others can send them again.
+    pub fn open(data: &Path) -> io::Result<KeyRing> {
+        let path = data.join(FILE);
+        let text = match std::fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            read => read?,
+        };
+        let keys = text.lines().filter_map(SealingKey::parse).map(|key| (key.id(), key)).collect();
+        Ok(KeyRing { path, keys })
+    }
+
+    pub fn key(&self, id: SealingKeyId) -> Option<&SealingKey> {
+        self.keys.get(&id)
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &SealingKey> {
+        self.keys.values()
+    }
+
+    /// Adds keys, and forgets those that nothing is sealed with any more; whether that changed anything.
+    ///
+    /// # Errors
+    /// The file could not be written. The keys count all the same until the process ends.
+    pub fn update(
+        &mut self,
+        new: impl IntoIterator<Item = SealingKey>,
+        is_used: impl Fn(SealingKeyId) -> bool,
+    ) -> io::Result<bool> {
+        let before: Vec<SealingKeyId> = self.keys.keys().copied().collect();
+        self.keys.extend(new.into_iter().map(|key| (key.id(), key)));
+        self.keys.retain(|id, _| is_used(*id));
+        if self.keys.keys().eq(&before) {
+            return Ok(false);
+        }
+        let lines: Vec<String> = self.keys.values().map(SealingKey::to_hex).collect();
+        private_file::replace(&self.path, (lines.join("\n") + "\n").as_bytes()).map(|()| true)
+    }
+}
+
+/// In the data directory of a node.
+const FILE: &str = "certificate.keys";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_opens_with_its_key_and_for_its_purpose_only() {
+        let cluster = PrivateKey::from_seed([7; 32]);
+        let [first, second] =
+            [0, 1].map(|generation| SealingKey::for_certificates(&cluster, generation));
+        let sealed = first.seal(b"secret", "shop.example.com").unwrap();
+        assert_eq!(sealed.key, first.id());
+        assert_eq!(first.open(&sealed, "shop.example.com").unwrap(), b"secret");
+        assert!(first.open(&sealed, "other.example.com").is_err());
+        assert!(second.open(&sealed, "shop.example.com").is_err());
+        assert!(SealingKey::for_account(&cluster).open(&sealed, "shop.example.com").is_err());
+        let cut = Sealed { content: sealed.content.slice(..5), ..sealed };
+        assert!(first.open(&cut, "shop.example.com").is_err());
+    }
+
+    #[test]
+    fn a_node_keeps_the_keys_that_it_needs() {
+        let home = tempfile::tempdir().unwrap();
+        let cluster = PrivateKey::from_seed([7; 32]);
+        let keys = [0, 1].map(|generation| SealingKey::for_certificates(&cluster, generation));
+        let mut ring = KeyRing::open(home.path()).unwrap();
+        assert!(ring.update(keys.clone(), |_| true).unwrap());
+        assert!(!ring.update(keys.clone(), |_| true).unwrap(), "nothing is new");
+        let mut ring = KeyRing::open(home.path()).unwrap();
+        assert_eq!(ring.key(keys[1].id()), Some(&keys[1]));
+        ring.update([], |id| id == keys[0].id()).unwrap();
+        let ring = KeyRing::open(home.path()).unwrap();
+        assert_eq!(ring.keys().collect::<Vec<_>>(), [&keys[0]]);
+    }
+}

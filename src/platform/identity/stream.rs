@@ -1,0 +1,211 @@
+//! A control connection, with or without TLS.
+//!
+//! A port with credentials takes both: a connection that begins with a TLS handshake is one, and any
+//! other is in clear text. What a connection in clear text may do is decided where requests are
+//! checked.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use rustls::{CertificateError, InvalidMessage};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
+
+use super::tls::{ControlTls, Peer};
+
+/// An accepted connection.
+pub enum ServerStream {
+    Plain(TcpStream),
+    Tls(Box<server::TlsStream<TcpStream>>),
+}
+
+/// Finds out how a connection begins, and completes its handshake. Returns who is there, if that was
+/// proved.
+pub async fn accept(
+    stream: TcpStream,
+    tls: Option<&ControlTls>,
+) -> io::Result<(ServerStream, Option<Peer>)> {
+    let Some((tls, config)) = tls.and_then(|tls| Some((tls, tls.server()?))) else {
+        return Ok((ServerStream::Plain(stream), None));
+    };
+    let accepting = async {
+        let mut first = [0];
+        if stream.peek(&mut first).await? == 1 && first[0] == HANDSHAKE {
+            let stream = match TlsAcceptor::from(config).accept(stream).into_fallible().await {
+                Ok(stream) => stream,
+                Err((error, stream)) => {
+                    close_after_alert(stream).await;
+                    return Err(error);
+                }
+            };
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let peer = tls.peer(chain);
+            return Ok((ServerStream::Tls(Box::new(stream)), peer));
+        }
+        Ok((ServerStream::Plain(stream), None))
+    };
+    tokio::time::timeout(PATIENCE, accepting).await?
+}
+
+/// Closes a connection whose handshake has failed, in such a way that the client reads the alert.
+///
+/// In TLS 1.3 a client sends its request before it learns that its certificate was refused. A closed
+/// socket would answer that with a reset, and the client would see a failed write instead of the reason.
+async fn close_after_alert(mut stream: TcpStream) {
+    let discard = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream.take(LINGER_BYTES), &mut tokio::io::sink()).await
+    };
+    // The handshake's error is the one to report.
+    let _ = tokio::time::timeout(LINGER_TIMEOUT, discard).await;
+}
+
+/// Opens TLS over a connection; returns who is there.
+pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
+    stream: T,
+    tls: &ControlTls,
+) -> io::Result<(client::TlsStream<T>, Peer)> {
+    // Certificates tell who their holders are; the name is not compared.
+    let name = ServerName::try_from("tradewind").map_err(io::Error::other)?;
+    let connecting = TlsConnector::from(tls.client()).connect(name, stream);
+    let stream = tokio::time::timeout(PATIENCE, connecting).await?.map_err(|error| {
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+        match cause {
+            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+                io::Error::other(OTHER_CLUSTER)
+            }
+            Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+                io::Error::other(NO_TLS)
+            }
+            _ => error,
+        }
+    })?;
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let peer = tls.peer(chain).ok_or(io::ErrorKind::PermissionDenied)?;
+    Ok((stream, peer))
+}
+
+impl ServerStream {
+    /// The connection below.
+    pub fn tcp(&self) -> &TcpStream {
+        match self {
+            ServerStream::Plain(stream) => stream,
+            ServerStream::Tls(stream) => stream.get_ref().0,
+        }
+    }
+
+    pub fn is_tls(&self) -> bool {
+        matches!(self, ServerStream::Tls(_))
+    }
+
+    /// Whether others can read what is sent: it comes from another machine without TLS.
+    pub fn is_exposed(&self) -> bool {
+        let ServerStream::Plain(stream) = self else { return false };
+        stream.peer_addr().is_ok_and(|peer| !peer.ip().to_canonical().is_loopback())
+    }
+}
+
+impl AsyncRead for ServerStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            ServerStream::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            ServerStream::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for ServerStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            ServerStream::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            ServerStream::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            ServerStream::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            ServerStream::Tls(stream) => Pin::new(stream).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            ServerStream::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+            ServerStream::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            ServerStream::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, parts),
+            ServerStream::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, parts),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            ServerStream::Plain(stream) => stream.is_write_vectored(),
+            ServerStream::Tls(stream) => stream.is_write_vectored(),
+        }
+    }
+}
+
+/// Why a connection fails to a server that another cluster key has certified.
+pub const OTHER_CLUSTER: &str =
+    "the server belongs to another cluster than the token or certificate used here";
+/// Why a connection fails to a server that answers in clear text.
+const NO_TLS: &str =
+    "the server has no TLS, as those of the cluster of this token or certificate do";
+/// The first byte of a TLS handshake (RFC 8446, section 5.1); no method of HTTP begins so.
+const HANDSHAKE: u8 = 0x16;
+/// From the accept to the end of the handshake.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a refused client has to read the alert and close the connection.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
+/// What a refused client may send meanwhile: more than the initial window of HTTP/2.
+const LINGER_BYTES: u64 = 128 << 10;
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    // The clock stands still while a blocking task runs, so the time limit cannot end the test.
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_client_can_write_until_it_has_read_the_alert() {
+        use std::io::{Read, Write};
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let client = tokio::task::spawn_blocking(move || {
+            let mut client = std::net::TcpStream::connect(address)?;
+            let mut alert = Vec::new();
+            client.read_to_end(&mut alert)?;
+            // A closed socket would answer the first write with a reset, and fail the others.
+            (0..100).try_for_each(|_| client.write_all(b"request"))?;
+            io::Result::Ok(alert)
+        });
+        let (mut server, _) = listener.accept().await.unwrap();
+        server.write_all(b"alert").await.unwrap();
+        close_after_alert(server).await;
+        assert_eq!(client.await.unwrap().unwrap(), b"alert");
+    }
+}

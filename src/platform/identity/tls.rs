@@ -1,0 +1,386 @@
+//! TLS between the programs of a cluster: both sides have certificates of its authority.
+//!
+//! Names and addresses are not compared: a certificate tells who its holder is, and any node of the
+//! cluster may be anywhere. Invariant: nothing is accepted that the cluster key has not certified.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, TrustAnchor, UnixTime,
+};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::SingleCertAndKey;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
+    SignatureScheme,
+};
+use tradewind_model::key::PublicKey;
+use tradewind_model::moment::WallTime;
+
+use super::authority::certified;
+use super::name::{Identity, Role};
+use crate::tls::certified_key;
+use crate::tls::client::{self, Trust};
+use crate::tls::server::{self, Port};
+use crate::tls::x509::X509;
+
+/// A certificate chain with its private key.
+#[derive(Clone)]
+pub struct Credentials {
+    /// The certificate, and that of the authority.
+    pub chain: Vec<CertificateDer<'static>>,
+    /// PKCS #8.
+    pub key: Vec<u8>,
+}
+
+/// The other side of a connection.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    pub identity: Identity,
+    /// When its certificate expires. A connection may last longer.
+    pub expires: WallTime,
+    /// When its certificate expired, if it had at the handshake.
+    pub expired: Option<WallTime>,
+    /// The cluster key that certified the authority of its certificate.
+    pub key: PublicKey,
+}
+
+/// The TLS of one program, for all of its control connections.
+pub struct ControlTls {
+    keys: Arc<ArcSwap<Vec<PublicKey>>>,
+    current: ArcSwap<Configs>,
+}
+
+struct Configs {
+    credentials: Option<Credentials>,
+    client: Arc<ClientConfig>,
+    /// None without credentials.
+    server: Option<Arc<ServerConfig>>,
+}
+
+impl ControlTls {
+    /// For a program that trusts these cluster keys; without credentials it is a client only.
+    pub fn new(
+        keys: Vec<PublicKey>,
+        credentials: Option<Credentials>,
+    ) -> Result<Arc<ControlTls>, Error> {
+        let keys = Arc::new(ArcSwap::from_pointee(keys));
+        let current = ArcSwap::from_pointee(Configs::new(&keys, credentials)?);
+        Ok(Arc::new(ControlTls { keys, current }))
+    }
+
+    /// Uses a renewed certificate for new connections.
+    pub fn renew(&self, credentials: Credentials) -> Result<(), Error> {
+        self.current.store(Arc::new(Configs::new(&self.keys, Some(credentials))?));
+        Ok(())
+    }
+
+    /// From now on these cluster keys count, the newest last.
+    pub fn trust(&self, keys: Vec<PublicKey>) {
+        if **self.keys.load() != keys {
+            self.keys.store(Arc::new(keys));
+        }
+    }
+
+    /// Whether the own certificate is of an authority that this key has certified.
+    pub fn is_certified_by(&self, key: &PublicKey) -> bool {
+        let configs = self.current.load();
+        let authority = configs.credentials.as_ref().and_then(|own| own.chain.get(1));
+        let authority = authority.and_then(|one| webpki::EndEntityCert::try_from(one).ok());
+        authority.is_some_and(|one| certified(&one, &[*key]).is_some())
+    }
+
+    pub fn client(&self) -> Arc<ClientConfig> {
+        self.current.load().client.clone()
+    }
+
+    pub fn server(&self) -> Option<Arc<ServerConfig>> {
+        self.current.load().server.clone()
+    }
+
+    pub fn has_certificate(&self) -> bool {
+        self.current.load().credentials.is_some()
+    }
+
+    /// When the own certificate was issued and expires; none without one.
+    pub fn validity(&self) -> Option<(u64, u64)> {
+        let configs = self.current.load();
+        let chain = &configs.credentials.as_ref()?.chain;
+        Some(X509::parse(chain.first()?).ok()?.validity())
+    }
+
+    /// Who presented these certificates.
+    pub fn peer(&self, chain: &[CertificateDer<'_>]) -> Option<Peer> {
+        verify(chain, &self.keys.load(), UnixTime::now()).ok()
+    }
+}
+
+impl Configs {
+    fn new(
+        keys: &Arc<ArcSwap<Vec<PublicKey>>>,
+        credentials: Option<Credentials>,
+    ) -> Result<Configs, Error> {
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let authority = credentials.as_ref().and_then(|own| own.chain.get(1));
+        let authority = authority.and_then(|one| webpki::anchor_from_trusted_cert(one).ok());
+        let authorities = authority.iter();
+        let authorities = authorities.map(|one| DistinguishedName::in_sequence(&one.subject));
+        let (keys, authorities) = (keys.clone(), authorities.collect());
+        let verifier = Arc::new(Verifier { keys, provider, authorities });
+        let trust = Trust::Cluster(verifier.clone());
+        let Some(own) = &credentials else {
+            let client = Arc::new(client::config(trust, None)?);
+            return Ok(Configs { credentials, client, server: None });
+        };
+        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(own.key.clone()));
+        let certified = certified_key::from_der(own.chain.clone(), key)?;
+        let client = client::config(trust, Some(certified.clone()))?;
+        let server = server::config(Port::Control(verifier), SingleCertAndKey::from(certified))?;
+        Ok(Configs { credentials, client: Arc::new(client), server: Some(Arc::new(server)) })
+    }
+}
+
+/// Whether the authority issued a certificate that is valid at a time.
+fn valid_at(
+    certificate: &webpki::EndEntityCert<'_>,
+    anchor: &TrustAnchor<'_>,
+    time: UnixTime,
+) -> Result<(), webpki::Error> {
+    let (usage, all) = (webpki::KeyUsage::client_auth(), webpki::ALL_VERIFICATION_ALGS);
+    let anchors = std::slice::from_ref(anchor);
+    certificate.verify_for_usage(all, anchors, &[], time, usage, None, None).map(|_| ())
+}
+
+/// Who holds a certificate that the authority of this cluster issued.
+fn verify(
+    chain: &[CertificateDer<'_>],
+    keys: &[PublicKey],
+    now: UnixTime,
+) -> Result<Peer, CertificateError> {
+    let [first, authority, ..] = chain else { return Err(CertificateError::UnknownIssuer) };
+    let issuer =
+        webpki::EndEntityCert::try_from(authority).map_err(|_| CertificateError::BadEncoding)?;
+    let (cluster, key) = certified(&issuer, keys).ok_or(CertificateError::UnknownIssuer)?;
+    let anchor =
+        webpki::anchor_from_trusted_cert(authority).map_err(|_| CertificateError::BadEncoding)?;
+    let certificate =
+        webpki::EndEntityCert::try_from(first).map_err(|_| CertificateError::BadEncoding)?;
+    let expired = match valid_at(&certificate, &anchor, now) {
+        Ok(()) => None,
+        Err(webpki::Error::CertExpired { not_after, .. }) => {
+            valid_at(&certificate, &anchor, not_after).map_err(|_| CertificateError::Expired)?;
+            Some(WallTime(not_after.as_secs().saturating_mul(1_000)))
+        }
+        // The clock here is behind, or that of the orchestrator was ahead. What counts against a
+        // certificate is its end, and a revocation.
+        Err(webpki::Error::CertNotValidYet { not_before, .. }) => {
+            valid_at(&certificate, &anchor, not_before)
+                .map_err(|_| CertificateError::NotValidYet)?;
+            None
+        }
+        Err(_) => return Err(CertificateError::UnknownIssuer),
+    };
+    let identity = certificate.valid_uri_names().find_map(Identity::parse);
+    let identity = identity.filter(|identity| identity.cluster == cluster);
+    let identity = identity.ok_or(CertificateError::ApplicationVerificationFailure)?;
+    let (_, not_after) = X509::parse(first).map_err(|_| CertificateError::BadEncoding)?.validity();
+    Ok(Peer { identity, expires: WallTime(not_after.saturating_mul(1_000)), expired, key })
+}
+
+/// Verifies the other side, whichever it is.
+#[derive(Debug)]
+struct Verifier {
+    keys: Arc<ArcSwap<Vec<PublicKey>>>,
+    provider: Arc<CryptoProvider>,
+    /// Whose certificates browsers and curl may offer; they have others for other servers.
+    authorities: Vec<DistinguishedName>,
+}
+
+impl Verifier {
+    fn verify(
+        &self,
+        first: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Peer, Error> {
+        let chain: Vec<CertificateDer<'_>> =
+            std::iter::once(first).chain(others).cloned().collect();
+        verify(&chain, &self.keys.load(), now).map_err(Error::InvalidCertificate)
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let peer = self.verify(end_entity, intermediates, now)?;
+        // Persons have tokens, not ports. A node whose orchestrator is away keeps its certificate.
+        if peer.identity.role < Role::Node {
+            return Err(Error::InvalidCertificate(CertificateError::InvalidPurpose));
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls12_signature(message, certificate, signed, algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signed, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.authorities
+    }
+
+    /// Persons and nodes that join have tokens.
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.verify(end_entity, intermediates, now).map(|_| ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        ServerCertVerifier::verify_tls12_signature(self, message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        ServerCertVerifier::verify_tls13_signature(self, message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        ServerCertVerifier::supported_verify_schemes(self)
+    }
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Credentials(secret)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tradewind_model::ids::{ClusterId, Epoch};
+    use tradewind_model::key::{KeyLink, PrivateKey};
+
+    use super::super::authority::{Authority, Voucher, begin_renewal};
+    use super::*;
+
+    /// Old and new certificates count for who has heard of the rotation, the new one also for others.
+    #[test]
+    fn an_authority_is_replaced_with_the_cluster_key() {
+        let home = tempfile::tempdir().unwrap();
+        let [old, new] = [7, 8].map(|seed| PrivateKey::from_seed([seed; 32]));
+        let cluster = old.public().cluster();
+        let certificate = |voucher: Voucher<'_>| {
+            let identity = identity(cluster);
+            let authority = Authority::open(home.path(), voucher).unwrap();
+            authority.credentials(&identity, &[], Duration::from_secs(60)).unwrap()
+        };
+        let first = Voucher { cluster, key: &old, links: &[], vouched: None };
+        let before = certificate(first);
+        begin_renewal(home.path(), cluster, &old).unwrap();
+        assert!(peer(&certificate(first), &[old.public()]).is_some(), "it was cut short");
+        let vouched = begin_renewal(home.path(), cluster, &old).unwrap();
+        let links = [KeyLink::sign(&old, new.public(), (cluster, 1, Epoch(9)))];
+        let after = certificate(Voucher { cluster, key: &new, links: &links, vouched });
+        let by = |own: &Credentials, keys: &[PublicKey]| peer(own, keys).map(|peer| peer.key);
+        assert_eq!(by(&after, &[old.public()]), Some(new.public()), "by the link");
+        assert_eq!(by(&after, &[new.public()]), Some(new.public()));
+        assert_eq!(by(&before, &[old.public(), new.public()]), Some(old.public()));
+        assert_eq!(by(&before, &[new.public()]), None, "the old key was retired");
+        let tls = ControlTls::new(vec![old.public()], Some(before)).unwrap();
+        assert!(tls.is_certified_by(&old.public()) && !tls.is_certified_by(&new.public()));
+    }
+
+    fn peer(own: &Credentials, keys: &[PublicKey]) -> Option<Peer> {
+        verify(&own.chain, keys, UnixTime::now()).ok()
+    }
+
+    fn identity(cluster: ClusterId) -> Identity {
+        Identity {
+            cluster,
+            role: Role::Node,
+            name: "fra1".to_owned(),
+            region: "fra".to_owned(),
+            writes: Vec::new(),
+            hosts: Vec::new(),
+            issued: WallTime(5),
+        }
+    }
+
+    #[test]
+    fn a_certificate_is_valid_in_its_cluster_until_it_expires() {
+        let home = tempfile::tempdir().unwrap();
+        let key = PrivateKey::from_seed([7; 32]);
+        let cluster = key.public().cluster();
+        let voucher = Voucher { cluster, key: &key, links: &[], vouched: None };
+        let authority = Authority::open(home.path(), voucher).unwrap();
+        let other = PrivateKey::from_seed([8; 32]).public();
+        let identity = identity(cluster);
+        let peer_at = |valid: u64, keys: &[PublicKey], at: u64| {
+            let valid = Duration::from_secs(valid);
+            let chain = authority.credentials(&identity, &[], valid).unwrap().chain;
+            verify(&chain, keys, UnixTime::since_unix_epoch(Duration::from_secs(at)))
+        };
+        let now = UnixTime::now().as_secs();
+        let peer = |valid: u64, keys: &[PublicKey]| peer_at(valid, keys, now + 2);
+        let late = peer_at(60, &[key.public()], now - 86_400).unwrap();
+        assert_eq!(
+            (&late.identity, late.expired),
+            (&identity, None),
+            "with a clock that is behind"
+        );
+        assert!(peer_at(60, &[other], now - 86_400).is_err());
+        assert!(peer(60, &[other]).is_err(), "of another cluster");
+        let (fresh, old) = (peer(60, &[key.public()]).unwrap(), peer(0, &[key.public()]).unwrap());
+        assert_eq!((&fresh.identity, fresh.expired), (&identity, None));
+        assert_eq!(old.expired, Some(old.expires));
+    }
+}

@@ -1,0 +1,281 @@
+//! Listening sockets: opened, or inherited from another process.
+//!
+//! Each traffic thread has its own socket for an address, and the kernel distributes connections
+//! over them. The first one is opened alone, so that no other process gets connections of this one by
+//! mistake. An inherited socket is never closed while its address is served: that would reset the
+//! connections in its backlog. Accepts no connections itself.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::os::fd::OwnedFd;
+
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
+
+use crate::net::tcp::{enable_keep_alive, limit_unacknowledged};
+
+/// Listening sockets of another process; those that are not taken are closed when this is dropped.
+#[derive(Debug, Default)]
+pub struct Inherited {
+    listeners: Vec<TcpListener>,
+    pub datagrams: Datagrams,
+}
+
+/// The sockets of HTTP/3 of another process.
+#[derive(Debug, Default)]
+pub struct Datagrams {
+    pub sockets: Vec<UdpSocket>,
+    /// Where the other process still has connections: this one's end of a bridge for their datagrams.
+    pub bridge: Option<(OwnedFd, [u8; BRIDGE_STATE])>,
+}
+
+/// Bytes that come with a bridge: the secret from which both processes make their keys, then the number of the
+/// earlier one.
+pub const BRIDGE_STATE: usize = 33;
+
+/// The listening sockets of all traffic threads; connections wait in their backlogs.
+pub struct Sockets {
+    /// The addresses, in the configured order.
+    pub addresses: Vec<SocketAddr>,
+    /// The sockets of each thread.
+    pub rows: Vec<Vec<TcpListener>>,
+}
+
+/// The traffic threads could not be started.
+#[derive(Debug)]
+pub struct ListenError {
+    pub address: SocketAddr,
+    pub reason: std::io::Error,
+}
+
+impl Inherited {
+    /// Wraps sockets that listen already.
+    pub fn new(sockets: Vec<TcpListener>) -> Inherited {
+        Inherited { listeners: sockets, datagrams: Datagrams::default() }
+    }
+
+    /// The sockets that a service manager passed (LISTEN_FDS). They are given once.
+    pub fn from_service_manager() -> io::Result<Inherited> {
+        let mut passed = listenfd::ListenFd::from_env();
+        let mut inherited = Inherited::default();
+        for index in 0..passed.len() {
+            match passed.take_udp_socket(index) {
+                Ok(socket) => inherited.datagrams.sockets.extend(socket),
+                Err(_) => inherited.listeners.extend(passed.take_tcp_listener(index)?),
+            }
+        }
+        Ok(inherited)
+    }
+
+    /// Adds more sockets.
+    pub fn extend(&mut self, more: Inherited) {
+        self.listeners.extend(more.listeners);
+        self.datagrams.sockets.extend(more.datagrams.sockets);
+        self.datagrams.bridge = self.datagrams.bridge.take().or(more.datagrams.bridge);
+    }
+
+    /// Removes and returns all sockets of an address, ready for an event loop.
+    pub fn take(&mut self, address: SocketAddr) -> io::Result<Vec<TcpListener>> {
+        let matches = |socket: &TcpListener| socket.local_addr().ok() == Some(address);
+        let (taken, left) = std::mem::take(&mut self.listeners).into_iter().partition(matches);
+        self.listeners = left;
+        let taken: Vec<TcpListener> = taken;
+        taken.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
+        Ok(taken)
+    }
+
+    /// The addresses of the sockets that were not taken.
+    pub fn left(&self) -> Vec<SocketAddr> {
+        self.listeners.iter().filter_map(|socket| socket.local_addr().ok()).collect()
+    }
+}
+
+impl Sockets {
+    /// Takes inherited sockets or opens new ones. Port 0 selects a free port, the same for all
+    /// threads.
+    pub fn open(
+        listen: &[SocketAddr],
+        threads: usize,
+        inherited: &mut Inherited,
+    ) -> Result<Sockets, ListenError> {
+        let threads = threads.max(1);
+        let mut addresses = Vec::new();
+        let mut rows: Vec<Vec<TcpListener>> = (0..threads).map(|_| Vec::new()).collect();
+        for configured in listen {
+            let fail = |reason| ListenError { address: *configured, reason };
+            let taken = inherited.take(*configured).map_err(fail)?;
+            if taken.is_empty() {
+                let mut address = *configured;
+                // `0.0.0.0:80` and `[::]:80` overlap.
+                let is_shared = |at: &SocketAddr| at.port() == address.port();
+                let mut is_first = !addresses.iter().any(is_shared);
+                for row in &mut rows {
+                    let socket = open(address, std::mem::take(&mut is_first)).map_err(fail)?;
+                    address = socket.local_addr().map_err(fail)?;
+                    row.push(socket);
+                }
+                addresses.push(address);
+            } else {
+                distribute(taken, &mut rows).map_err(fail)?;
+                addresses.push(*configured);
+            }
+        }
+        for socket in rows.iter().flatten() {
+            // Accepted connections inherit the option (Linux), which saves a system call for each.
+            // Without it responses are slower, not wrong.
+            let _ = SockRef::from(socket).set_tcp_nodelay(true);
+            enable_keep_alive(socket);
+            limit_unacknowledged(socket);
+        }
+        Ok(Sockets { addresses, rows })
+    }
+
+    /// Duplicates the handles of all sockets.
+    pub fn duplicates(&self) -> io::Result<Vec<TcpListener>> {
+        self.rows.iter().flatten().map(TcpListener::try_clone).collect()
+    }
+}
+
+/// Gives each socket to a thread and each thread a socket: threads share a socket where there are
+/// fewer sockets, and have several where there are more.
+fn distribute(sockets: Vec<TcpListener>, rows: &mut [Vec<TcpListener>]) -> io::Result<()> {
+    let count = sockets.len();
+    for at in count..rows.len() {
+        rows[at].push(sockets[at % count].try_clone()?);
+    }
+    let threads = rows.len();
+    for (at, socket) in sockets.into_iter().enumerate() {
+        rows[at % threads].push(socket);
+    }
+    Ok(())
+}
+
+/// The address that stands for all interfaces: that of IPv6 where it takes IPv4 clients, too.
+pub fn all_interfaces() -> IpAddr {
+    let takes_both = || -> io::Result<bool> {
+        let socket = Socket::new(Domain::IPV6, Type::STREAM, Some(Protocol::TCP))?;
+        socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)).into())?;
+        Ok(!socket.only_v6()?)
+    };
+    // An error means that this machine has no IPv6.
+    if takes_both().unwrap_or(false) {
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED)
+    } else {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED)
+    }
+}
+
+/// Opens a socket that others of this process may share the address with; an `exclusive` one fails
+/// where the address is in use.
+fn open(address: SocketAddr, exclusive: bool) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_reuse_address(true)?;
+    socket.set_reuse_port(!exclusive)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    // The kernel compares the options of two sockets when the second one is bound.
+    socket.set_reuse_port(true)?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+impl std::fmt::Display for ListenError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "cannot listen on {}: {}", self.address, self.reason)?;
+        if self.reason.kind() == io::ErrorKind::AddrInUse {
+            f.write_str(
+                ". Another process serves clients there: choose another --listen, or give both \
+                 processes --hand-over for an upgrade",
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for ListenError {}
+
+/// Connections that may wait to be accepted.
+const BACKLOG: i32 = 4_096;
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsFd;
+    use std::time::Duration;
+
+    use rustix::net::sockopt;
+
+    use super::*;
+    use crate::net::tcp::PROBED;
+
+    fn any() -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], 0))
+    }
+
+    #[test]
+    fn every_inherited_socket_is_served_by_a_thread() {
+        for (before, after) in [(1, 3), (3, 1), (2, 2), (3, 2)] {
+            let old = Sockets::open(&[any()], before, &mut Inherited::default()).unwrap();
+            let address = old.addresses[0];
+            let mut inherited = Inherited::new(old.duplicates().unwrap());
+            drop(old);
+            let other = Sockets::open(&[any()], 1, &mut Inherited::default()).unwrap();
+            inherited.extend(Inherited::new(other.duplicates().unwrap()));
+            let new = Sockets::open(&[address], after, &mut inherited).unwrap();
+            assert_eq!(new.addresses, [address]);
+            assert_eq!(new.rows.len(), after);
+            assert!(new.rows.iter().all(|row| !row.is_empty()), "{before} -> {after}");
+            assert_eq!(new.rows.iter().flatten().count(), before.max(after));
+            assert_eq!(inherited.left(), other.addresses, "sockets of other addresses are left");
+        }
+    }
+
+    #[test]
+    fn an_address_in_use_is_not_shared_with_another_process() {
+        let first = Sockets::open(&[any()], 2, &mut Inherited::default()).unwrap();
+        let address = first.addresses[0];
+        let open = || Sockets::open(&[address], 2, &mut Inherited::default());
+        let error = open().err().expect("both would get half of the connections");
+        assert_eq!(error.reason.kind(), io::ErrorKind::AddrInUse);
+        assert!(error.to_string().contains("--listen"), "{error}");
+        let client = std::net::TcpStream::connect(address).unwrap();
+        first.rows.iter().flatten().for_each(|socket| drop(socket.accept()));
+        drop(first);
+        let again = open().expect("after a restart, whatever connections are left");
+        drop((again, client));
+        let port = SocketAddr::from(([0, 0, 0, 0], address.port()));
+        let both = [address, port];
+        assert!(Sockets::open(&both, 2, &mut Inherited::default()).is_ok(), "of one process");
+    }
+
+    #[test]
+    fn accepted_connections_do_not_delay_small_writes() {
+        let sockets = Sockets::open(&[any()], 1, &mut Inherited::default()).unwrap();
+        let _client = std::net::TcpStream::connect(sockets.addresses[0]).unwrap();
+        sockets.rows[0][0].set_nonblocking(false).unwrap();
+        let (accepted, _) = sockets.rows[0][0].accept().unwrap();
+        assert!(accepted.nodelay().unwrap(), "TCP_NODELAY, from the listener");
+        assert_eq!(probes(&accepted), PROBED, "from the listener");
+    }
+
+    fn probes(socket: impl AsFd) -> (bool, Duration, Duration, u32) {
+        let on = sockopt::socket_keepalive(&socket).unwrap();
+        let (idle, each) = (sockopt::tcp_keepidle(&socket), sockopt::tcp_keepintvl(&socket));
+        (on, idle.unwrap(), each.unwrap(), sockopt::tcp_keepcnt(&socket).unwrap())
+    }
+
+    #[test]
+    fn keep_alive_probes_are_enabled() {
+        let listener = TcpListener::bind(any()).unwrap();
+        let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        assert!(!probes(&client).0);
+        enable_keep_alive(&client);
+        assert_eq!(probes(&client), PROBED);
+    }
+
+    #[test]
+    fn a_free_port_is_the_same_for_all_threads() {
+        let sockets = Sockets::open(&[any()], 3, &mut Inherited::default()).unwrap();
+        let ports: Vec<u16> =
+            sockets.rows.iter().flatten().map(|s| s.local_addr().unwrap().port()).collect();
+        assert_eq!(ports, [sockets.addresses[0].port(); 3]);
+    }
+}

@@ -1,0 +1,119 @@
+//! Files that only their owner can read: keys, tokens, and rules, which may contain secrets.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+/// Creates a new file that only its owner can read.
+pub fn create_new(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).create_new(true).mode(OWNER).open(path)
+}
+
+/// Writes a file in place of an existing one: after a crash it has its previous content or this one.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace_with(path, |file| file.write_all(content))
+}
+
+/// The same for content that `write` produces piece by piece.
+pub(crate) fn replace_with(
+    path: &Path,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".new");
+    let new = Path::new(&name);
+    // What a process that was killed has left.
+    let _ = fs::remove_file(new);
+    let mut file = create_new(new)?;
+    write(&mut file)?;
+    file.sync_all()?;
+    fs::rename(new, path)
+}
+
+/// Creates an empty file if there is none, and takes the permissions of others from an existing one.
+/// If that fails, the file stays as it is, with a warning: whoever uses it next reports a disk that
+/// fails.
+pub fn make_private(path: &Path) {
+    match create_new(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => correct(path),
+        // The directory may be read-only or full.
+        _ => {}
+    }
+}
+
+/// The same for the files of a directory whose names have one of these parts.
+pub fn correct_all(directory: &Path, parts: &[&str]) {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    for entry in entries {
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        if parts.iter().any(|part| name.contains(part)) {
+            correct(&entry.path());
+        }
+    }
+}
+
+/// Takes the permissions of others from an existing file.
+pub(crate) fn correct(path: &Path) {
+    let Ok(found) = fs::metadata(path) else { return };
+    if !found.is_file() || found.permissions().mode() & OTHERS == 0 {
+        return;
+    }
+    if let Err(error) = fs::set_permissions(path, Permissions::from_mode(OWNER)) {
+        tracing::warn!(
+            path = %path.display(), %error,
+            "other users can read the rules or keys in this file, and its mode cannot be changed to 0600"
+        );
+    }
+}
+
+/// The owner may read and write.
+const OWNER: u32 = 0o600;
+/// The permissions of the group and of all others.
+const OTHERS: u32 = 0o077;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn others_lose_their_permissions_and_the_content_stays() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("rules");
+        let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o777;
+        make_private(&path);
+        assert_eq!((mode(), fs::read(&path).unwrap().len()), (0o600, 0));
+        fs::write(&path, "rules").unwrap();
+        for before in [0o644, 0o660, 0o604] {
+            fs::set_permissions(&path, Permissions::from_mode(before)).unwrap();
+            make_private(&path);
+            assert_eq!((mode(), fs::read_to_string(&path).unwrap()), (0o600, "rules".to_owned()));
+        }
+        make_private(&directory.path().join("missing/rules"));
+        let keys =
+            ["cluster.key", "operator.token", "notes"].map(|name| directory.path().join(name));
+        for path in &keys {
+            fs::write(path, "secret").unwrap();
+            fs::set_permissions(path, Permissions::from_mode(0o644)).unwrap();
+        }
+        correct_all(directory.path(), &[".key", ".token"]);
+        let modes = keys.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777);
+        assert_eq!(modes, [0o600, 0o600, 0o644]);
+    }
+
+    #[test]
+    fn a_replaced_file_leaves_its_neighbours() {
+        let directory = tempfile::tempdir().unwrap();
+        let [token, other] = ["anna.token", "anna.new"].map(|name| directory.path().join(name));
+        fs::write(&other, "notes").unwrap();
+        fs::write(directory.path().join("anna.token.new"), "cut off").unwrap();
+        for content in ["first", "second"] {
+            replace(&token, content.as_bytes()).unwrap();
+            assert_eq!(fs::read_to_string(&token).unwrap(), content);
+        }
+        assert_eq!(fs::metadata(&token).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(fs::read_to_string(&other).unwrap(), "notes");
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
+    }
+}

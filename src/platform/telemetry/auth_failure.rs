@@ -1,0 +1,68 @@
+//! Why authentication has refused a request: the values of `auth_failure` in the access log.
+//!
+//! Clients are not told these reasons, because some reveal which users exist.
+
+/// The reason for a refusal by `basicAuth`, `jwt` or `forwardAuth`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuthFailure {
+    /// The request has no password or token, like the first request of every browser.
+    NoCredentials,
+    /// The password or token cannot be decoded.
+    MalformedCredentials,
+    UnknownUser,
+    WrongPassword,
+    PasswordTooLong,
+    /// The password was not checked, because too many checks wait.
+    TooManyChecks,
+    /// The password file cannot be read.
+    UsersUnavailable,
+    /// No key of the issuer has the token's `kid`.
+    UnknownKey,
+    /// The token's `alg` is not supported, or not that of its key.
+    WrongAlgorithm,
+    BadSignature,
+    /// The token has no claim `exp`.
+    NoExpiry,
+    TokenExpired,
+    TokenNotYetValid,
+    WrongIssuer,
+    WrongAudience,
+    /// A claim that the rule requires is missing or has another value.
+    WrongClaim,
+    /// The token is valid, but lacks a scope that the rule requires.
+    InsufficientScope,
+    /// The node has no keys of the issuer.
+    KeysUnavailable,
+    /// The auth service has refused the request, or redirects it to a sign-in page.
+    ServiceRefused,
+    /// The auth service has no rule, does not respond, or responds with a server error.
+    ServiceUnavailable,
+}
+
+impl AuthFailure {
+    /// The value in the access log. Operators match it in filters, so it never changes.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            AuthFailure::NoCredentials => "no_credentials",
+            AuthFailure::MalformedCredentials => "malformed_credentials",
+            AuthFailure::UnknownUser => "unknown_user",
+            AuthFailure::WrongPassword => "wrong_password",
+            AuthFailure::PasswordTooLong => "password_too_long",
+            AuthFailure::TooManyChecks => "too_many_checks",
+            AuthFailure::UsersUnavailable => "users_unavailable",
+            AuthFailure::UnknownKey => "unknown_key",
+            AuthFailure::WrongAlgorithm => "wrong_algorithm",
+            AuthFailure::BadSignature => "bad_signature",
+            AuthFailure::NoExpiry => "no_expiry",
+            AuthFailure::TokenExpired => "token_expired",
+            AuthFailure::TokenNotYetValid => "token_not_yet_valid",
+            AuthFailure::WrongIssuer => "wrong_issuer",
+            AuthFailure::WrongAudience => "wrong_audience",
+            AuthFailure::WrongClaim => "wrong_claim",
+            AuthFailure::InsufficientScope => "insufficient_scope",
+            AuthFailure::KeysUnavailable => "keys_unavailable",
+            AuthFailure::ServiceRefused => "service_refused",
+            AuthFailure::ServiceUnavailable => "service_unavailable",
+        }
+    }
+}

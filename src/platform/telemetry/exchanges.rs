@@ -1,0 +1,100 @@
+//! The latencies of a rule's target, and the bytes that it exchanged with clients.
+//!
+//! Written with relaxed additions on the traffic threads. About 440 bytes, for targets with traffic.
+
+use std::fmt::Write;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tradewind_model::latencies::{BUCKETS, Latencies};
+use tradewind_model::responses::{PLACES, Responses};
+
+/// What a target of a rule responded.
+#[derive(Debug)]
+pub struct Exchanges {
+    latencies: [AtomicU64; BUCKETS],
+    micros: AtomicU64,
+    received: AtomicU64,
+    sent: AtomicU64,
+    responses: [AtomicU64; PLACES],
+}
+
+impl Default for Exchanges {
+    fn default() -> Exchanges {
+        Exchanges {
+            latencies: std::array::from_fn(|_| AtomicU64::default()),
+            micros: AtomicU64::default(),
+            received: AtomicU64::default(),
+            sent: AtomicU64::default(),
+            responses: std::array::from_fn(|_| AtomicU64::default()),
+        }
+    }
+}
+
+impl Exchanges {
+    /// The target responded this long after the head of the request.
+    pub fn responded(&self, latency: Duration) {
+        self.latencies[Latencies::bucket(latency)].fetch_add(1, Relaxed);
+        self.micros.fetch_add(u64::try_from(latency.as_micros()).unwrap_or(0), Relaxed);
+    }
+
+    /// A request ended; so many bytes of bodies were received from the client and sent to it.
+    pub fn exchanged(&self, received: u64, sent: u64) {
+        if received > 0 {
+            self.received.fetch_add(received, Relaxed);
+        }
+        if sent > 0 {
+            self.sent.fetch_add(sent, Relaxed);
+        }
+    }
+
+    /// A response ended so: a place in `Responses`.
+    pub fn ended(&self, place: usize) {
+        self.responses[place].fetch_add(1, Relaxed);
+    }
+
+    /// How all responses so far ended.
+    pub(super) fn responses(&self) -> Responses {
+        Responses(self.responses.each_ref().map(|count| count.load(Relaxed)))
+    }
+
+    /// All latencies so far.
+    pub(crate) fn latencies(&self) -> Latencies {
+        Latencies(self.latencies.each_ref().map(|count| count.load(Relaxed)))
+    }
+
+    /// Bytes of bodies received from clients, and sent to them.
+    pub(super) fn bytes(&self) -> [u64; 2] {
+        [self.received.load(Relaxed), self.sent.load(Relaxed)]
+    }
+
+    /// Adds those of another target.
+    pub(super) fn take_in(&self, other: &Exchanges) {
+        let pairs = self.counts().zip(other.counts());
+        pairs.for_each(|(mine, more)| _ = mine.fetch_add(more.load(Relaxed), Relaxed));
+    }
+
+    fn counts(&self) -> impl Iterator<Item = &AtomicU64> {
+        let sums = [&self.micros, &self.received, &self.sent];
+        self.latencies.iter().chain(sums).chain(&self.responses)
+    }
+
+    /// Writes the series of a Prometheus histogram: every second bound, which are powers of two.
+    pub(super) fn write(&self, name: &str, labels: &str, out: &mut String) {
+        let mut total = 0;
+        for (bucket, count) in self.latencies().0.iter().enumerate() {
+            total += count;
+            if let Some(bound) = Latencies::upper_bound(bucket).filter(|_| bucket % 2 == 0) {
+                let bound = bound.as_secs_f64();
+                let _ = writeln!(out, "{name}_bucket{{{labels},le=\"{bound}\"}} {total}");
+            }
+        }
+        let sum = Duration::from_micros(self.micros.load(Relaxed)).as_secs_f64();
+        let _ = writeln!(
+            out,
+            "{name}_bucket{{{labels},le=\"+Inf\"}} {total}\n\
+             {name}_sum{{{labels}}} {sum}\n{name}_count{{{labels}}} {total}"
+        );
+    }
+}

@@ -1,0 +1,114 @@
+//! Histograms of durations for Prometheus: one thread writes, all may read, without a lock.
+
+use std::fmt::Write;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use crate::telemetry::metric_text::declare;
+
+/// A counter that one thread at a time writes and all may read.
+#[derive(Debug, Default)]
+pub struct Count(AtomicU64);
+
+/// A histogram with these bounds in seconds.
+#[derive(Debug)]
+pub struct Histogram<const N: usize> {
+    bounds: &'static [f64; N],
+    within: [Count; N],
+    beyond: Count,
+    sum_micros: Count,
+}
+
+/// Bounds for work within this node.
+pub const FROM_50_MICROSECONDS: [f64; 11] =
+    [5e-5, 1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 1e-2, 2.5e-2, 5e-2, 0.1];
+/// Bounds for the propagation between nodes.
+pub const FROM_A_MILLISECOND: [f64; 14] =
+    [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 60.0];
+
+impl Count {
+    /// Only for the one thread that writes.
+    pub fn add(&self, more: u64) {
+        self.0.store(self.get().wrapping_add(more), Relaxed);
+    }
+
+    /// Only for the one thread that writes, and for no more than it has added.
+    pub fn subtract(&self, less: u64) {
+        self.0.store(self.get().wrapping_sub(less), Relaxed);
+    }
+
+    /// The sum so far.
+    pub fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+}
+
+impl<const N: usize> Histogram<N> {
+    /// Bounds must be in ascending order.
+    pub fn new(bounds: &'static [f64; N]) -> Histogram<N> {
+        let within = std::array::from_fn(|_| Count::default());
+        Histogram { bounds, within, beyond: Count::default(), sum_micros: Count::default() }
+    }
+
+    /// Counts one duration.
+    pub fn observe(&self, took: Duration) {
+        let seconds = took.as_secs_f64();
+        let index = self.bounds.iter().position(|bound| seconds <= *bound);
+        index.map_or(&self.beyond, |index| &self.within[index]).add(1);
+        self.sum_micros.add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+    }
+
+    /// Adds the counts of another histogram.
+    pub(crate) fn take_in(&self, other: &Histogram<N>) {
+        self.within.iter().zip(&other.within).for_each(|(mine, theirs)| mine.add(theirs.get()));
+        self.beyond.add(other.beyond.get());
+        self.sum_micros.add(other.sum_micros.get());
+    }
+}
+
+/// Writes a metric with one or several series; each has a label such as `path="peer"`.
+pub fn write<const N: usize>(
+    name: &str,
+    help: &str,
+    series: &[(&str, &Histogram<N>)],
+    out: &mut String,
+) {
+    declare(name, "histogram", help, out);
+    for (label, histogram) in series {
+        let comma = if label.is_empty() { "" } else { "," };
+        let mut total = 0;
+        for (bound, count) in histogram.bounds.iter().zip(&histogram.within) {
+            total += count.get();
+            let _ = writeln!(out, "{name}_bucket{{{label}{comma}le=\"{bound}\"}} {total}");
+        }
+        total += histogram.beyond.get();
+        let sum = Duration::from_micros(histogram.sum_micros.get()).as_secs_f64();
+        let _ = writeln!(out, "{name}_bucket{{{label}{comma}le=\"+Inf\"}} {total}");
+        let braced = if label.is_empty() { String::new() } else { format!("{{{label}}}") };
+        let _ = writeln!(out, "{name}_sum{braced} {sum}\n{name}_count{braced} {total}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_are_told_apart_and_buckets_add_up() {
+        let quick = Histogram::new(&[0.1, 1.0]);
+        let slow = Histogram::new(&[0.1, 1.0]);
+        quick.observe(Duration::from_millis(100));
+        for millis in [1_000, 1_001] {
+            slow.observe(Duration::from_millis(millis));
+        }
+        let mut text = String::new();
+        write("a", "Help.", &[("way=\"1\"", &quick), ("way=\"2\"", &slow)], &mut text);
+        let expected = "# HELP a Help.\n# TYPE a histogram\n\
+            a_bucket{way=\"1\",le=\"0.1\"} 1\na_bucket{way=\"1\",le=\"1\"} 1\n\
+            a_bucket{way=\"1\",le=\"+Inf\"} 1\na_sum{way=\"1\"} 0.1\na_count{way=\"1\"} 1\n\
+            a_bucket{way=\"2\",le=\"0.1\"} 0\na_bucket{way=\"2\",le=\"1\"} 1\n\
+            a_bucket{way=\"2\",le=\"+Inf\"} 2\na_sum{way=\"2\"} 2.001\na_count{way=\"2\"} 2\n";
+        assert_eq!(text, expected);
+    }
+}

@@ -1,0 +1,54 @@
+//! The log of this process: on stderr, as text on a terminal and as JSON elsewhere.
+
+use std::io::IsTerminal;
+
+use tracing_subscriber::EnvFilter;
+
+/// Sets up the log; `RUST_LOG` replaces the level. A second call does nothing.
+pub fn begin(default_level: &str) {
+    let configured = std::env::var(EnvFilter::DEFAULT_ENV).ok();
+    let filter = configured.and_then(|text| EnvFilter::try_new(with_current_targets(&text)).ok());
+    let filter = filter.unwrap_or_else(|| EnvFilter::new(default_level));
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // Tests and the demo may have set it up already.
+    let _ = if std::io::stderr().is_terminal() {
+        builder.with_target(false).try_init()
+    } else {
+        builder.json().flatten_event(true).try_init()
+    };
+}
+
+/// The log targets of version 0.2.0 without `tradewind::`, and today's.
+const FORMER_TARGETS: [(&str, &str); 8] = [
+    ("proxy", "tradewind_proxy"),
+    ("node", "tradewind_node"),
+    ("orchestrator", "tradewind_orchestrator"),
+    ("control_port", "tradewind_control::port"),
+    ("http_client", "tradewind_platform::http_client"),
+    ("storage", "tradewind_platform::storage"),
+    ("telemetry", "tradewind_platform::telemetry"),
+    ("tls", "tradewind_platform::tls"),
+];
+
+/// Translates the directives of `RUST_LOG` that name a former target. A plain `tradewind` needs no
+/// translation, because targets match by prefix.
+fn with_current_targets(directives: &str) -> String {
+    FORMER_TARGETS.iter().fold(directives.to_owned(), |text, (former, current)| {
+        text.replace(&format!("tradewind::{former}"), current)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_former_targets_are_translated() {
+        assert_eq!(
+            with_current_targets("warn,tradewind::node::peers=debug,tradewind::tls=off"),
+            "warn,tradewind_node::peers=debug,tradewind_platform::tls=off"
+        );
+        let current = "h2=off,tradewind=info,tradewind::sync=debug,tradewind_proxy::cache=trace";
+        assert_eq!(with_current_targets(current), current);
+    }
+}

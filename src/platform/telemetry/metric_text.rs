@@ -1,0 +1,42 @@
+//! Metrics in Prometheus text format.
+
+use std::fmt::{Display, Write};
+
+/// Writes the purpose and the kind of a metric; its samples follow.
+pub(crate) fn declare(name: &str, kind: &str, help: &str, out: &mut String) {
+    let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
+}
+
+/// Writes a metric that has one value.
+pub fn value(name: &str, kind: &str, help: &str, value: impl Display, out: &mut String) {
+    declare(name, kind, help, out);
+    let _ = writeln!(out, "{name} {value}");
+}
+
+/// How many requests of shared rate limits a node or an orchestrator could not report to the nodes.
+pub fn usage_dropped(requests: u64, out: &mut String) {
+    let help = "Admitted requests of shared rate limits that did not fit into a report.";
+    value("tradewind_rate_limit_usage_dropped_total", "counter", help, requests, out);
+}
+
+/// When the certificate of a program itself expires, where it has one.
+pub fn own_expiry(expires: Option<u64>, out: &mut String) {
+    if let Some(expires) = expires {
+        let help = "When the certificate for control connections expires, since 1970.";
+        value("tradewind_own_certificate_expiry_timestamp_seconds", "gauge", help, expires, out);
+    }
+}
+
+/// Writes a metric with its samples; each has labels such as `path="peer"`.
+pub fn samples<L: Display, V: Display>(
+    name: &str,
+    kind: &str,
+    help: &str,
+    samples: impl IntoIterator<Item = (L, V)>,
+    out: &mut String,
+) {
+    declare(name, kind, help, out);
+    for (labels, value) in samples {
+        let _ = writeln!(out, "{name}{{{labels}}} {value}");
+    }
+}

@@ -1,0 +1,24 @@
+//! Metrics, logs and the clock.
+
+pub mod access_line;
+pub mod access_log;
+mod access_writer;
+pub mod auth_failure;
+pub mod cache_counters;
+pub mod clock;
+pub(crate) mod exchanges;
+pub mod histogram;
+pub mod json_text;
+pub mod logs;
+pub mod metric_text;
+mod otlp_proto;
+pub mod prefetch;
+pub(crate) mod protection_counters;
+pub mod refusals;
+pub mod request_metrics;
+pub mod request_record;
+pub(crate) mod rule_metrics;
+pub mod service;
+pub mod tap;
+mod timestamps;
+pub mod tracer;

@@ -1,0 +1,140 @@
+//! Counts the requests that a node refuses, for its metrics and its traffic summaries.
+//!
+//! A traffic thread counts in a table of its own, so a flood of refusals makes no thread wait for
+//! another. Readers move those counts into the node's totals. A request that is not refused never
+//! comes here.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tradewind_model::clients::ClientSet;
+use tradewind_model::ids::RuleId;
+use tradewind_model::refusal::{RefusalCause, RefusalReason, Refusals};
+
+use crate::telemetry::metric_text;
+
+/// Entries of one table. Further refusals are counted by their cause alone.
+const ENTRIES_MAX: usize = 2_000;
+/// Series of the metric, before further rules are counted together.
+const SERIES_MAX: usize = 1_000;
+
+/// What the access log says about a refusal, besides the rule or site that decided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    pub cause: RefusalCause,
+    /// The filter that refused the request, as rules name it.
+    pub filter: Option<&'static str>,
+}
+
+/// The refusals of one traffic thread that no reader has collected yet.
+#[derive(Debug, Default)]
+pub struct ThreadRefusals(Mutex<RefusalTable>);
+
+/// The refusals of all threads.
+#[derive(Debug, Default)]
+pub(super) struct NodeRefusals {
+    since_summary: RefusalTable,
+    since_start: BTreeMap<RefusalReason, u64>,
+}
+
+/// Refusals by the rule that the request was for, and by their reason.
+#[derive(Debug, Default)]
+struct RefusalTable(BTreeMap<(Option<RuleId>, RefusalReason), (u64, ClientSet)>);
+
+impl ThreadRefusals {
+    /// Counts a refused request for a rule.
+    pub fn count(&self, rule: Option<RuleId>, reason: RefusalReason, client: ClientSet) {
+        self.table().add(rule, reason, 1, client);
+    }
+
+    fn table(&self) -> MutexGuard<'_, RefusalTable> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl NodeRefusals {
+    /// Takes over what a thread has counted.
+    pub(super) fn collect(&mut self, thread: &ThreadRefusals) {
+        let counted = std::mem::take(&mut *thread.table());
+        for ((rule, reason), (requests, clients)) in counted.0 {
+            let mut series = reason.clone();
+            if self.since_start.len() >= SERIES_MAX && !self.since_start.contains_key(&series) {
+                series.by = None;
+            }
+            *self.since_start.entry(series).or_default() += requests;
+            self.since_summary.add(rule, reason, requests, clients);
+        }
+    }
+
+    /// The refusals since the last call, each with the rule that the requests were for.
+    pub(super) fn take(&mut self) -> Vec<(Option<RuleId>, Refusals)> {
+        let entries = std::mem::take(&mut self.since_summary).0.into_iter();
+        let refusals = entries.map(|((rule, reason), (requests, clients))| {
+            (rule, Refusals { reason, requests, clients })
+        });
+        refusals.collect()
+    }
+
+    /// Removes the series of a deleted rule or site.
+    pub(super) fn forget(&mut self, id: &RuleId) {
+        for cause in RefusalCause::ALL {
+            self.since_start.remove(&RefusalReason { cause, by: Some(id.clone()) });
+        }
+    }
+
+    /// Writes the counts as Prometheus text.
+    pub(super) fn write(&self, out: &mut String) {
+        let counts = self.since_start.iter().map(|(RefusalReason { cause, by }, count)| {
+            let unnamed = if cause.needs_rule() { "_other" } else { "_none" };
+            let rule = by.as_ref().map_or(unnamed, RuleId::as_str);
+            (format!("rule=\"{rule}\",cause=\"{}\"", cause.as_str()), count)
+        });
+        let help = "Requests that the node refused, by the rule or site that decided.";
+        metric_text::samples("tradewind_refused_requests_total", "counter", help, counts, out);
+    }
+}
+
+impl RefusalTable {
+    fn add(
+        &mut self,
+        rule: Option<RuleId>,
+        reason: RefusalReason,
+        requests: u64,
+        clients: ClientSet,
+    ) {
+        let mut key = (rule, reason);
+        if self.0.len() >= ENTRIES_MAX && !self.0.contains_key(&key) {
+            key = (None, RefusalReason { cause: key.1.cause, by: None });
+        }
+        let (count, known_clients) = self.0.entry(key).or_default();
+        *count += requests;
+        known_clients.merge(clients);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_of_very_many_rules_are_all_counted_in_bounded_tables() {
+        let (thread, mut node) = (ThreadRefusals::default(), NodeRefusals::default());
+        let id = |number: usize| RuleId::parse(&format!("r{number:04}"));
+        for number in 0..3_000 {
+            let reason = RefusalReason { cause: RefusalCause::Access, by: id(number) };
+            thread.count(id(number), reason, ClientSet::default());
+        }
+        node.collect(&thread);
+        let taken = node.take();
+        assert_eq!(taken.len(), ENTRIES_MAX);
+        assert_eq!(taken.iter().map(|(_, one)| one.requests).sum::<u64>(), 3_000);
+        assert!(node.take().is_empty(), "a refusal is in one summary only");
+
+        node.forget(&id(0).unwrap());
+        let mut shown = String::new();
+        node.write(&mut shown);
+        assert!(shown.contains("{rule=\"r0001\",cause=\"access\"} 1\n"), "{shown}");
+        assert!(shown.contains("{rule=\"_other\",cause=\"access\"} 2001\n"), "{shown}");
+        assert!(!shown.contains("r0000"));
+    }
+}

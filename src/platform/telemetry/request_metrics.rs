@@ -1,0 +1,455 @@
+//! The metrics of requests and connections, and their Prometheus text.
+//!
+//! Cost: a few relaxed additions a request. Each thread has counters of its own, which are summed
+//! when they are read, and no look-up of a series. Only the
+//! busiest rules have series of their own. Hosts are never a label.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::refusal::{Refusals, StatusClasses};
+
+use crate::telemetry::cache_counters::{self, ReasonCounts};
+use crate::telemetry::exchanges::Exchanges;
+use crate::telemetry::histogram::{self, Count, FROM_50_MICROSECONDS, Histogram};
+use crate::telemetry::metric_text::{self, declare};
+use crate::telemetry::refusals::{NodeRefusals, ThreadRefusals};
+use crate::telemetry::request_record::StickyResult;
+pub use crate::telemetry::rule_metrics::{AttemptEnd, Counted, CountedAt, RuleCounters};
+use crate::telemetry::rule_metrics::{Sums, write_attempts, write_requests};
+
+/// The metrics of one node.
+#[derive(Debug, Default)]
+pub struct RequestMetrics {
+    /// Exact at any moment and not summed up, since load shedding depends on it.
+    pub in_flight: AtomicI64,
+    pub connections: AtomicI64,
+    /// Idle connections that hold no buffer.
+    pub resting: AtomicI64,
+    /// Requests refused because of load shedding.
+    pub shed: AtomicU64,
+    /// Connections closed because too many were open.
+    pub turned_away: AtomicU64,
+    /// Spans that the collector did not take in time.
+    pub spans_dropped: Arc<AtomicU64>,
+    /// Connections of load balancers that sent no PROXY header.
+    pub unannounced: AtomicU64,
+    /// Bytes of bodies that were spliced.
+    pub spliced_bytes: AtomicU64,
+    /// Failed TLS handshakes.
+    pub unsecured: AtomicU64,
+    /// Requests of other nodes, which count them.
+    pub relayed: AtomicU64,
+    /// Responses for which there was no memory for the best encoder.
+    pub compression_shortages: AtomicU64,
+    /// Responses that the cache did not store.
+    pub unstored: ReasonCounts,
+    tallies: Mutex<Vec<Arc<Tally>>>,
+    /// Requests that no rule matched, and those refused before routing.
+    pub unrouted: RuleCounters,
+    rules: Mutex<Rules>,
+    refusals: Mutex<NodeRefusals>,
+}
+
+/// The counters of one thread, in cache lines that no other thread writes: threads that write the
+/// same line wait for each other.
+#[derive(Debug)]
+#[repr(align(128))]
+pub struct Tally {
+    /// Requests with a response, in the order of `StatusClasses`.
+    by_status: [Count; 4],
+    pub duration: Histogram<14>,
+    pub overhead: Histogram<11>,
+    pub refusals: ThreadRefusals,
+    /// Responses of rules with a sticky cookie, in the order of `StickyResult`.
+    pub sticky: [Count; 3],
+    /// Connections to targets that are idle now.
+    pub idle_target_connections: Count,
+    /// Idle connections to targets that were closed because there were too many.
+    pub evicted_target_connections: Count,
+}
+
+/// All rules, and which series show them.
+#[derive(Debug, Default)]
+struct Rules {
+    all: BTreeMap<RuleId, (Arc<dyn Counted>, Series)>,
+    /// What `_other` counts in addition to its current rules, wrapping. Keeps `_other` from falling
+    /// when its rules change: Prometheus takes a falling counter for a restarted one.
+    apart: Sums,
+}
+
+type CountedRule = (RuleId, Arc<dyn Counted>);
+
+/// The series that showed a rule last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Series {
+    None,
+    Own,
+    Other,
+}
+
+/// The OpenTelemetry boundaries for HTTP durations, in seconds.
+const DURATION_BOUNDS: [f64; 14] =
+    [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1.0, 2.5, 5.0, 7.5, 10.0];
+/// Rules with series of their own.
+const BUSIEST: usize = 100;
+
+impl Default for Tally {
+    fn default() -> Tally {
+        Tally {
+            by_status: Default::default(),
+            duration: Histogram::new(&DURATION_BOUNDS),
+            overhead: Histogram::new(&FROM_50_MICROSECONDS),
+            refusals: ThreadRefusals::default(),
+            sticky: Default::default(),
+            idle_target_connections: Count::default(),
+            evicted_target_connections: Count::default(),
+        }
+    }
+}
+
+impl Tally {
+    /// Counts a request whose response has begun.
+    pub fn answered(&self, status: u16) {
+        self.by_status[StatusClasses::place(status)].add(1);
+    }
+}
+
+impl Rules {
+    /// The busiest rules, which have series of their own, and the sums of all others.
+    fn shown(&mut self) -> (Vec<CountedRule>, Sums) {
+        let totals: Vec<u64> = self.all.values().map(|(rule, _)| rule.counters().total()).collect();
+        let mut order = totals.clone();
+        let last = (order.len() > BUSIEST)
+            .then(|| *order.select_nth_unstable_by(BUSIEST - 1, |a, b| b.cmp(a)).1);
+        let last = last.unwrap_or(0);
+        let mut equals = BUSIEST - totals.iter().filter(|total| **total > last).count();
+        let (mut own, mut other) = (Vec::new(), Sums::default());
+        for ((id, (rule, series)), total) in self.all.iter_mut().zip(totals) {
+            let is_busy = total > last || total == last && equals > 0;
+            equals -= usize::from(is_busy && total == last);
+            let now = if is_busy { Series::Own } else { Series::Other };
+            match (std::mem::replace(series, now), now) {
+                (Series::Other, Series::Own) => {
+                    self.apart.change(&rule.counters().sums(), u64::wrapping_add);
+                }
+                (Series::Own, Series::Other) => {
+                    self.apart.change(&rule.counters().sums(), u64::wrapping_sub);
+                }
+                _ => {}
+            }
+            match now {
+                Series::Own => own.push((id.clone(), rule.clone())),
+                _ => other.change(&rule.counters().sums(), u64::wrapping_add),
+            }
+        }
+        other.change(&self.apart, u64::wrapping_add);
+        (own, other)
+    }
+}
+
+impl RequestMetrics {
+    /// The counters of one more thread.
+    pub fn tally(&self) -> Arc<Tally> {
+        let tally = Arc::<Tally>::default();
+        self.tallies.lock().unwrap_or_else(PoisonError::into_inner).push(tally.clone());
+        tally
+    }
+
+    /// The sums over all threads.
+    fn together(&self) -> Tally {
+        let sum = Tally::default();
+        for tally in &*self.tallies.lock().unwrap_or_else(PoisonError::into_inner) {
+            sum.by_status.iter().zip(&tally.by_status).for_each(|(sum, own)| sum.add(own.get()));
+            sum.sticky.iter().zip(&tally.sticky).for_each(|(sum, own)| sum.add(own.get()));
+            sum.idle_target_connections.add(tally.idle_target_connections.get());
+            sum.evicted_target_connections.add(tally.evicted_target_connections.get());
+            sum.duration.take_in(&tally.duration);
+            sum.overhead.take_in(&tally.overhead);
+        }
+        sum
+    }
+
+    /// Requests with a response since the start.
+    pub fn answered(&self) -> u64 {
+        self.by_status().total()
+    }
+
+    /// The same by the class of their status.
+    pub fn by_status(&self) -> StatusClasses {
+        StatusClasses(self.together().by_status.each_ref().map(Count::get))
+    }
+
+    /// The refusals since the last call, each with the rule that the requests were for.
+    pub fn take_refusals(&self) -> Vec<(Option<RuleId>, Refusals)> {
+        self.collected_refusals().take()
+    }
+
+    /// The refusals, with those that the threads have counted meanwhile.
+    fn collected_refusals(&self) -> MutexGuard<'_, NodeRefusals> {
+        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        for tally in &*self.tallies.lock().unwrap_or_else(PoisonError::into_inner) {
+            refusals.collect(&tally.refusals);
+        }
+        refusals
+    }
+
+    /// Shows these counters for a rule.
+    pub fn count(&self, id: RuleId, counted: Arc<dyn Counted>) {
+        let mut rules = self.rules.lock().unwrap_or_else(PoisonError::into_inner);
+        rules.all.insert(id, (counted, Series::None));
+    }
+
+    /// Removes the series of a deleted rule.
+    pub fn forget(&self, id: &RuleId) {
+        self.collected_refusals().forget(id);
+        let mut rules = self.rules.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((rule, Series::Other)) = rules.all.remove(id) {
+            rules.apart.change(&rule.counters().sums(), u64::wrapping_add);
+        }
+    }
+
+    /// Writes all metrics as Prometheus text.
+    pub fn write(&self, out: &mut String) {
+        let (own, other) = self.rules.lock().unwrap_or_else(PoisonError::into_inner).shown();
+        let name = "tradewind_requests_total";
+        declare(name, "counter", "Requests answered.", out);
+        for (id, rule) in &own {
+            write_requests(name, id.as_str(), &rule.counters().sums(), out);
+        }
+        write_requests(name, "_other", &other, out);
+        write_requests(name, "_none", &self.unrouted.sums(), out);
+        let name = "tradewind_upstream_attempts_total";
+        declare(name, "counter", "Attempts at targets.", out);
+        for (id, rule) in &own {
+            for (address, counts) in rule.counters().attempts() {
+                write_attempts(name, id.as_str(), &address.to_string(), counts, out);
+            }
+        }
+        write_attempts(name, "_other", "_other", other.attempts, out);
+        write_exchanges(&own, out);
+        let name = "tradewind_cache_requests_total";
+        declare(name, "counter", "Requests of rules with a cache, by what the cache did.", out);
+        for (id, rule) in &own {
+            cache_counters::write_results(name, id.as_str(), &rule.counters().sums().cache, out);
+        }
+        cache_counters::write_results(name, "_other", &other.cache, out);
+        self.unstored.write(out);
+        self.collected_refusals().write(out);
+        let together = self.together();
+        write_target_connections(&together, out);
+        let Tally { duration, overhead, sticky, .. } = together;
+        write_sticky(&sticky, out);
+        let help = "From the request's head to the response's last byte.";
+        histogram::write("tradewind_request_duration_seconds", help, &[("", &duration)], out);
+        let help = "To the response head, without the time spent waiting for the target.";
+        histogram::write("tradewind_proxy_overhead_seconds", help, &[("", &overhead)], out);
+        self.write_totals(out);
+    }
+
+    /// Writes the gauges and counters that have no labels.
+    fn write_totals(&self, out: &mut String) {
+        let gauges = [
+            ("tradewind_requests_in_flight", &self.in_flight, "Requests under way."),
+            ("tradewind_connections", &self.connections, "Open connections of clients."),
+            ("tradewind_connections_resting", &self.resting, "Idle ones without a buffer."),
+        ];
+        for (name, gauge, help) in gauges {
+            metric_text::value(name, "gauge", help, gauge.load(Relaxed), out);
+        }
+        let counters = [
+            (
+                "tradewind_requests_shed_total",
+                &self.shed,
+                "Requests refused at the limits on requests and memory.",
+            ),
+            (
+                "tradewind_connections_refused_total",
+                &self.turned_away,
+                "Connections closed because too many were open.",
+            ),
+            (
+                "tradewind_proxy_headers_missing_total",
+                &self.unannounced,
+                "Connections of load balancers without a PROXY header.",
+            ),
+            ("tradewind_spliced_bytes_total", &self.spliced_bytes, "Bytes of spliced bodies."),
+            (
+                "tradewind_tls_handshakes_failed_total",
+                &self.unsecured,
+                "TLS handshakes of clients that failed.",
+            ),
+            (
+                "tradewind_relayed_requests_total",
+                &self.relayed,
+                "Requests that other nodes have sent here for targets of this region.",
+            ),
+            (
+                "tradewind_compression_memory_shortages_total",
+                &self.compression_shortages,
+                "Responses that were compressed less well, or not at all, for lack of memory.",
+            ),
+            (
+                "tradewind_trace_spans_dropped_total",
+                &*self.spans_dropped,
+                "Spans that the collector did not take in time.",
+            ),
+        ];
+        for (name, counter, help) in counters {
+            metric_text::value(name, "counter", help, counter.load(Relaxed), out);
+        }
+    }
+}
+
+fn write_target_connections(sum: &Tally, out: &mut String) {
+    let (name, help) = ("tradewind_target_connections_idle", "Idle connections to targets.");
+    metric_text::value(name, "gauge", help, sum.idle_target_connections.get(), out);
+    let name = "tradewind_target_connections_evicted_total";
+    let help = "Idle connections to targets that were closed because there were too many.";
+    metric_text::value(name, "counter", help, sum.evicted_target_connections.get(), out);
+}
+
+fn write_sticky(counts: &[Count; 3], out: &mut String) {
+    let labels = StickyResult::ALL.iter().map(|result| format!("result=\"{}\"", result.as_str()));
+    let samples = labels.zip(counts.iter().map(Count::get));
+    let help = "Responses of targets under rules with a sticky cookie.";
+    metric_text::samples("tradewind_sticky_requests_total", "counter", help, samples, out);
+}
+
+/// Writes the latencies and bytes of each target of these rules.
+fn write_exchanges(rules: &[CountedRule], out: &mut String) {
+    let mut series: Vec<(String, Arc<Exchanges>)> = Vec::new();
+    for (id, rule) in rules {
+        series.extend(
+            rule.counters().exchanges_by_target().into_iter().map(|(target, exchanges)| {
+                (format!("rule=\"{id}\",target=\"{target}\""), exchanges)
+            }),
+        );
+    }
+    let name = "tradewind_target_response_seconds";
+    let help = "From the request's head to the head of the target's response.";
+    declare(name, "histogram", help, out);
+    series.iter().for_each(|(labels, exchanges)| exchanges.write(name, labels, out));
+    let counters = [
+        ("tradewind_request_body_bytes_total", "Bytes of bodies from clients."),
+        ("tradewind_response_body_bytes_total", "Bytes of bodies to clients."),
+    ];
+    for (direction, (name, help)) in counters.into_iter().enumerate() {
+        let bytes = series.iter().map(|(labels, of)| (labels, of.bytes()[direction]));
+        metric_text::samples(name, "counter", help, bytes, out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use http::Version;
+    use tradewind_model::rule::{Scheme, TargetAddress};
+
+    use super::*;
+
+    impl Counted for RuleCounters {
+        fn counters(&self) -> &RuleCounters {
+            self
+        }
+    }
+
+    #[test]
+    fn rules_beyond_the_busiest_are_counted_together() {
+        let metrics = RequestMetrics::default();
+        for number in 0..BUSIEST + 20 {
+            let rule: Arc<RuleCounters> = Arc::default();
+            metrics.count(RuleId::parse(&format!("r{number}")).unwrap(), rule.clone());
+            let target = Arc::new(TargetAddress {
+                scheme: Scheme::Http,
+                host: "a".into(),
+                port: 1,
+                via: None,
+            });
+            for _ in 0..=usize::from(number < BUSIEST) {
+                rule.request(Version::HTTP_11, "GET", 200);
+                let counted_at = rule.targets(vec![target.clone()]);
+                rule.attempt(&counted_at[0], AttemptEnd::Success);
+            }
+        }
+        let mut shown = String::new();
+        metrics.write(&mut shown);
+        let lines = |start: &str| shown.lines().filter(|line| line.starts_with(start)).count();
+        assert_eq!(lines("tradewind_requests_total{"), BUSIEST + 1);
+        assert_eq!(lines("tradewind_upstream_attempts_total{"), BUSIEST + 1);
+        let other = "tradewind_requests_total{rule=\"_other\",method=\"GET\",code_class=\"2xx\",\
+                     protocol=\"http/1.1\"} 20";
+        assert!(shown.contains(other), "{shown}");
+        let other = "{rule=\"_other\",target=\"_other\",outcome=\"success\"} 20";
+        assert!(shown.contains(other), "{shown}");
+    }
+
+    /// Prometheus takes a counter that falls for one that began anew, and adds all of it.
+    #[test]
+    fn what_is_counted_together_only_rises_whichever_rules_it_is_of() {
+        let metrics = RequestMetrics::default();
+        let id = |number: usize| RuleId::parse(&format!("r{number}")).unwrap();
+        let target = |port| {
+            Arc::new(TargetAddress { scheme: Scheme::Http, host: "a".into(), port, via: None })
+        };
+        let rules: Vec<Arc<RuleCounters>> = (0..=BUSIEST).map(|_| Arc::default()).collect();
+        let ask = |number: usize, times| {
+            let counted_at = rules[number].targets(vec![target(1)]);
+            for _ in 0..times {
+                rules[number].request(Version::HTTP_2, "POST", 200);
+                rules[number].attempt(&counted_at[0], AttemptEnd::Success);
+            }
+        };
+        for (number, rule) in rules.iter().enumerate() {
+            metrics.count(id(number), rule.clone());
+            ask(number, if number == 0 { 1 } else { 10 + number });
+        }
+        let other = || {
+            let mut shown = String::new();
+            metrics.write(&mut shown);
+            let of = |name: &str| {
+                let start = format!("{name}{{rule=\"_other\"");
+                let line = shown.lines().find(|line| line.starts_with(&start)).unwrap();
+                line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()
+            };
+            [of("tradewind_requests_total"), of("tradewind_upstream_attempts_total")]
+        };
+        assert_eq!(other(), [1, 1]);
+        ask(0, 20);
+        assert_eq!(other(), [21, 21], "it has series of its own from now on, another one none");
+        ask(1, 1);
+        assert_eq!(other(), [22, 22]);
+        rules[1].targets(vec![target(2)]);
+        assert_eq!(other(), [22, 22], "with another target");
+        metrics.forget(&id(1));
+        assert_eq!(other(), [22, 22], "a rule that is gone");
+        metrics.forget(&id(2));
+        assert_eq!(other(), [22, 22], "one that was not among them");
+    }
+
+    #[test]
+    fn what_each_thread_counts_is_shown_together() {
+        let metrics = RequestMetrics::default();
+        let threads: Vec<_> = (1..=3)
+            .map(|took| {
+                let tally = metrics.tally();
+                std::thread::spawn(move || {
+                    tally.answered(200);
+                    tally.duration.observe(Duration::from_secs(took));
+                })
+            })
+            .collect();
+        threads.into_iter().for_each(|thread| thread.join().unwrap());
+        assert_eq!(metrics.answered(), 3);
+        let mut shown = String::new();
+        metrics.write(&mut shown);
+        for line in ["bucket{le=\"1\"} 1", "bucket{le=\"2.5\"} 2", "sum 6", "count 3"] {
+            let line = format!("tradewind_request_duration_seconds_{line}\n");
+            assert!(shown.contains(&line), "{line}{shown}");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! What is known of a request when it has ended: read by the access log and the metrics.
+//!
+//! Plain values. `proxy/exchange/recorder.rs` fills them in while the request runs.
+
+use std::time::Duration;
+
+use http::Version;
+use tradewind_model::ids;
+use tradewind_model::moment::Moment;
+use tradewind_model::responses::Responses;
+
+use super::auth_failure::AuthFailure;
+use super::cache_counters::CacheUse;
+use super::refusals::Refusal;
+
+/// One request, from the end of its head to the last byte of its response.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestRecord {
+    /// When its head was complete.
+    pub begun: Moment,
+    pub protocol: Version,
+    /// None: no rule matched, or the rule has no version.
+    pub rule_version: Option<ids::Version>,
+    /// Attempts at targets.
+    pub attempts: u32,
+    /// 0: the request ended without a response.
+    pub status: u16,
+    /// Bytes of the request body that were passed on, or that a tunnel carried to the target.
+    pub received: u64,
+    /// Bytes of the response body that were passed on, or that a tunnel carried to the client.
+    pub sent: u64,
+    /// To the last byte of the response, or of an upload that took longer.
+    pub duration: Duration,
+    /// To the head of a target's response, without the time spent waiting for targets.
+    pub overhead: Option<Duration>,
+    /// To the head of a target's response.
+    pub responded: Option<Duration>,
+    pub outcome: Outcome,
+    /// Why authentication has refused the request.
+    pub auth_failure: Option<AuthFailure>,
+    /// Present if this node has refused the request.
+    pub refusal: Option<Refusal>,
+    /// Present if the request came to the cache of its rule.
+    pub cache: Option<CacheUse>,
+    /// Present if a target of a rule with a sticky cookie has responded.
+    pub sticky: Option<StickyResult>,
+}
+
+/// How a request ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The whole response of a target was passed on.
+    Forwarded,
+    /// The rule or the proxy itself responded: fixed response, redirect, OPTIONS.
+    Local,
+    /// The request was refused, or no target responded: the response names the error.
+    Failed,
+    /// The connection or stream became a tunnel, which is closed now.
+    Tunnelled,
+    /// The response of the target broke off or took too long.
+    Truncated,
+    /// The client closed its connection or stopped reading, or this node shut down.
+    Cancelled,
+}
+
+/// Whether the target that responded is the one that the sticky cookie named.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StickyResult {
+    /// It is.
+    Kept,
+    /// The request had no cookie that could be read.
+    New,
+    /// The cookie named another target, or one that the rule no longer has.
+    Moved,
+}
+
+impl StickyResult {
+    pub(crate) const ALL: [StickyResult; 3] =
+        [StickyResult::Kept, StickyResult::New, StickyResult::Moved];
+
+    /// Its word in the access log and in metrics.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            StickyResult::Kept => "kept",
+            StickyResult::New => "new",
+            StickyResult::Moved => "moved",
+        }
+    }
+}
+
+impl RequestRecord {
+    /// A request whose head is complete; without a response it counts as cancelled.
+    pub fn new(begun: Moment, protocol: Version) -> RequestRecord {
+        RequestRecord {
+            begun,
+            protocol,
+            rule_version: None,
+            attempts: 0,
+            status: 0,
+            received: 0,
+            sent: 0,
+            duration: Duration::ZERO,
+            overhead: None,
+            responded: None,
+            outcome: Outcome::Cancelled,
+            auth_failure: None,
+            refusal: None,
+            cache: None,
+            sticky: None,
+        }
+    }
+
+    /// The place of a target's response in `Responses`; none where the client left before its end.
+    pub fn place(&self) -> Option<usize> {
+        let is_complete = self.outcome != Outcome::Truncated;
+        let place = || Responses::place(self.status, self.sent, is_complete);
+        (self.outcome != Outcome::Cancelled).then(place)
+    }
+}
+
+impl Outcome {
+    /// Whether there was a response and all of it was passed on.
+    pub fn is_complete(self) -> bool {
+        !matches!(self, Outcome::Truncated | Outcome::Cancelled)
+    }
+}

@@ -1,0 +1,388 @@
+//! The counters of one rule: requests by protocol, method and status, attempts by target and
+//! result.
+//!
+//! Written with relaxed additions on the traffic threads, without a lock and without a look-up.
+
+use std::fmt::{Debug, Write};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use http::Version;
+use tradewind_model::cache_traffic::CacheResult;
+use tradewind_model::clients::ClientSample;
+use tradewind_model::latencies::Latencies;
+use tradewind_model::refusal::SiteRequests;
+use tradewind_model::responses::Responses;
+use tradewind_model::rule::TargetAddress;
+use tradewind_model::traffic::{Attempts, Requests};
+
+use crate::telemetry::cache_counters::CacheCounters;
+use crate::telemetry::exchanges::Exchanges;
+use crate::telemetry::protection_counters::{LimitedClients, SiteCounters};
+
+/// Holds the counters of a rule among other things.
+pub trait Counted: Debug + Send + Sync {
+    /// The counters.
+    fn counters(&self) -> &RuleCounters;
+}
+
+/// The counters of one rule; they outlive its versions. Those that nearly all requests write are
+/// last, in one cache line: successes of the first target, and successful GET requests.
+#[derive(Debug, Default)]
+#[repr(C)]
+pub struct RuleCounters {
+    targets: Box<Mutex<Targets>>,
+    others: OnceLock<Box<Others>>,
+    /// The status of the last response from 500 on.
+    failed_with: AtomicU16,
+    /// The last result of `answered`, wrapping.
+    summarized: [AtomicU32; 2],
+    /// GET over HTTP/1.1, the only requests of most rules. Those with a status 2xx are in `served`.
+    usual: Classes,
+    first: TargetCounters,
+    served: AtomicU64,
+}
+
+/// Counters that few rules need.
+#[derive(Debug, Default)]
+struct Others {
+    requests: [[Classes; METHODS.len()]; PROTOCOLS.len() - 1],
+    /// Those over HTTP/3, the last protocol.
+    http3: OnceLock<Box<[Classes; METHODS.len()]>>,
+    /// Attempts at former targets of the rule.
+    attempts: [AtomicU64; OUTCOMES.len()],
+    site: SiteCounters,
+    limited: OnceLock<Box<LimitedClients>>,
+    cache: OnceLock<Box<CacheCounters>>,
+}
+
+/// Requests by the first digit of their status, from 1 on.
+type Classes = [AtomicU64; CLASSES];
+
+/// The targets of a rule, in the order of their addresses.
+#[derive(Debug, Default)]
+struct Targets {
+    list: Box<[(Arc<TargetAddress>, CountedAt)]>,
+    /// Whether the counters beside those of the rule are taken. They belong to its first target and
+    /// to no later one: an attempt at the first may still be running when it is removed.
+    first_taken: bool,
+}
+
+/// Where the attempts at a target of a rule are counted: in `RuleCounters`, or on their own.
+#[derive(Clone, Debug)]
+pub enum CountedAt {
+    Rule,
+    Own(Arc<TargetCounters>),
+}
+
+/// The counters of one rule's target.
+#[derive(Debug, Default)]
+pub struct TargetCounters {
+    /// None before its first response: most of very many rules have no traffic.
+    exchanges: OnceLock<Arc<Exchanges>>,
+    outcomes: [AtomicU64; OUTCOMES.len()],
+}
+
+/// How an attempt ended, as a label.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttemptEnd {
+    /// A 5xx or a broken connection.
+    Failure,
+    /// No connection.
+    ConnectError,
+    /// No response head in time.
+    Timeout,
+    /// The client cancelled the request.
+    Aborted,
+    /// A response head below 500.
+    Success,
+}
+
+/// Requests and attempts of each kind.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sums {
+    requests: [[[u64; CLASSES]; METHODS.len()]; PROTOCOLS.len()],
+    pub(super) attempts: [u64; OUTCOMES.len()],
+    pub(super) cache: [u64; CacheResult::ALL.len()],
+}
+
+const CLASSES: usize = 5;
+/// A rule with more targets has one histogram for all of them.
+const SHOWN_TARGETS: usize = 16;
+/// The class of the statuses 2xx.
+const SERVED: usize = 1;
+/// The class of the statuses from 500 on.
+const FAILED: usize = 4;
+const METHODS: [&str; 8] = ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "other"];
+/// The protocols of clients; HTTP/1.0 counts as HTTP/1.1.
+const PROTOCOLS: [&str; 3] = ["http/1.1", "http/2", "http/3"];
+const OUTCOMES: [&str; 5] = ["failure", "connect_error", "timeout", "aborted", "success"];
+
+impl RuleCounters {
+    /// Counts a request whose response has begun.
+    pub fn request(&self, protocol: Version, method: &str, status: u16) {
+        let row = METHODS.iter().position(|known| *known == method).unwrap_or(METHODS.len() - 1);
+        let class = usize::from((status / 100).saturating_sub(1)).min(FAILED);
+        if class == FAILED {
+            self.failed_with.store(status, Relaxed);
+        }
+        let count = match (protocol, row, class) {
+            (Version::HTTP_3, ..) => &self.others().http3.get_or_init(Box::default)[row][class],
+            (Version::HTTP_2, ..) => &self.others().requests[1][row][class],
+            (_, 0, SERVED) => &self.served,
+            (_, 0, _) => &self.usual[class],
+            _ => &self.others().requests[0][row][class],
+        };
+        count.fetch_add(1, Relaxed);
+    }
+
+    /// Counts an attempt at a target.
+    pub fn attempt(&self, at: &CountedAt, end: AttemptEnd) {
+        self.at(at).outcomes[end as usize].fetch_add(1, Relaxed);
+    }
+
+    /// The latencies and the traffic of a target.
+    pub fn exchanges<'a>(&'a self, at: &'a CountedAt) -> &'a Exchanges {
+        self.at(at).exchanges.get_or_init(Arc::default)
+    }
+
+    fn at<'a>(&'a self, at: &'a CountedAt) -> &'a TargetCounters {
+        match at {
+            CountedAt::Rule => &self.first,
+            CountedAt::Own(own) => own,
+        }
+    }
+
+    /// How the attempts at a target ended, and its latencies.
+    pub fn readings(&self, at: &CountedAt) -> (Attempts, Latencies) {
+        let target = self.at(at);
+        let [failed, unconnected, timed_out, _, succeeded] = target.counts();
+        let attempts = Attempts { succeeded, failed, unconnected, timed_out };
+        let latencies = target.exchanges.get().map(|held| held.latencies());
+        (attempts, latencies.unwrap_or_default())
+    }
+
+    /// How the responses of a target ended.
+    pub fn responses(&self, at: &CountedAt) -> Responses {
+        self.at(at).exchanges.get().map(|held| held.responses()).unwrap_or_default()
+    }
+
+    /// All requests so far, and those answered with a status from 500 on.
+    pub fn answered(&self) -> Requests {
+        let others = self.others.get().into_iter();
+        let others = others.flat_map(|others| others.classes());
+        let failed = others.chain([&self.usual]).map(|classes| classes[FAILED].load(Relaxed));
+        Requests { answered: self.total(), failed: failed.sum() }
+    }
+
+    /// The requests since the last call, for the one task that summarises them.
+    pub fn newly_answered(&self) -> Requests {
+        let Requests { answered, failed } = self.answered();
+        let [answered, failed] = [answered, failed].map(|count| count as u32);
+        let [before, failed_before] = &self.summarized;
+        Requests {
+            answered: answered.wrapping_sub(before.swap(answered, Relaxed)).into(),
+            failed: failed.wrapping_sub(failed_before.swap(failed, Relaxed)).into(),
+        }
+    }
+
+    /// Where a site counts the requests that it applies to.
+    pub fn site(&self) -> &SiteCounters {
+        &self.others().site
+    }
+
+    /// The requests that this site has applied to since the last call, if there were any.
+    pub fn take_site_requests(&self) -> Option<SiteRequests> {
+        Some(self.others.get()?.site.take()).filter(|requests| *requests != SiteRequests::default())
+    }
+
+    /// Where the clients are noted that rate limits check.
+    pub fn limited_clients(&self) -> &LimitedClients {
+        self.others().limited.get_or_init(Box::default)
+    }
+
+    /// The clients that rate limits have checked since the last call.
+    pub fn take_limited_clients(&self) -> ClientSample {
+        let limited = self.others.get().and_then(|others| others.limited.get());
+        limited.map(|clients| clients.take()).unwrap_or_default()
+    }
+
+    /// Where a rule with a cache counts its results.
+    pub fn cache(&self) -> &CacheCounters {
+        self.others().cache.get_or_init(Box::default)
+    }
+
+    /// The same, if a request of the rule has used the cache.
+    pub fn used_cache(&self) -> Option<&CacheCounters> {
+        self.others.get()?.cache.get().map(Box::as_ref)
+    }
+
+    /// The status of the last response from 500 on; 0 where there was none.
+    pub fn failed_with(&self) -> u16 {
+        self.failed_with.load(Relaxed)
+    }
+
+    /// The counter that most requests write.
+    pub fn usually_written(&self) -> &AtomicU64 {
+        &self.served
+    }
+
+    fn others(&self) -> &Others {
+        self.others.get_or_init(Box::default)
+    }
+
+    /// All requests so far.
+    pub(super) fn total(&self) -> u64 {
+        let others = self.others.get().into_iter();
+        let others = others.flat_map(|others| others.classes());
+        let rest = others.chain([&self.usual]).flatten().chain([&self.served]);
+        rest.map(|count| count.load(Relaxed)).sum()
+    }
+
+    /// Sets the targets of the rule; returns where each is counted.
+    pub fn targets(&self, now: Vec<Arc<TargetAddress>>) -> Vec<CountedAt> {
+        let mut targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        let Targets { list, first_taken } = &mut *targets;
+        let counters = |address: &Arc<TargetAddress>| match list
+            .binary_search_by(|held| held.0.cmp(address))
+        {
+            Ok(at) => list[at].1.clone(),
+            Err(_) if !std::mem::replace(first_taken, true) => CountedAt::Rule,
+            Err(_) => CountedAt::Own(Arc::default()),
+        };
+        let found: Vec<CountedAt> = now.iter().map(counters).collect();
+        let mut held: Vec<_> = now.into_iter().zip(found.iter().cloned()).collect();
+        held.sort_by(|one, other| one.0.cmp(&other.0));
+        for (address, at) in std::mem::replace(list, held.into()) {
+            if list.binary_search_by(|held| held.0.cmp(&address)).is_err() {
+                let counts = self.counts(&at).into_iter().zip(&self.others().attempts);
+                counts.for_each(|(count, sum)| _ = sum.fetch_add(count, Relaxed));
+            }
+        }
+        found
+    }
+
+    fn counts(&self, at: &CountedAt) -> [u64; OUTCOMES.len()] {
+        self.at(at).counts()
+    }
+
+    /// Each target with how its attempts ended.
+    pub(super) fn attempts(&self) -> Vec<(Arc<TargetAddress>, [u64; OUTCOMES.len()])> {
+        let targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        targets.list.iter().map(|(address, at)| (address.clone(), self.counts(at))).collect()
+    }
+
+    /// The latencies and the traffic of each target that ever responded; those of all targets
+    /// together as `_all` where there are many.
+    pub(super) fn exchanges_by_target(&self) -> Vec<(String, Arc<Exchanges>)> {
+        let targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = targets.list.iter().filter_map(|(address, at)| {
+            Some((address.to_string(), self.at(at).exchanges.get()?.clone()))
+        });
+        if targets.list.len() <= SHOWN_TARGETS {
+            return held.collect();
+        }
+        let all = Exchanges::default();
+        held.for_each(|(_, exchanges)| all.take_in(&exchanges));
+        vec![("_all".to_string(), Arc::new(all))]
+    }
+
+    /// All counts, former targets included.
+    pub(super) fn sums(&self) -> Sums {
+        // Holds the lock throughout: a target that is removed meanwhile is counted once.
+        let targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sums = Sums::default();
+        if let Some(others) = self.others.get() {
+            let load = |counts: &Classes| counts.each_ref().map(|count| count.load(Relaxed));
+            let load = |rows: &[Classes; METHODS.len()]| rows.each_ref().map(load);
+            let http3 = others.http3.get().map(|rows| load(rows));
+            let [http1, http2] = others.requests.each_ref().map(load);
+            sums.requests = [http1, http2, http3.unwrap_or_default()];
+            sums.attempts = others.attempts.each_ref().map(|count| count.load(Relaxed));
+        }
+        if let Some(cache) = self.used_cache() {
+            sums.cache = cache.requests().by_result;
+        }
+        sums.requests[0][0] = self.usual.each_ref().map(|count| count.load(Relaxed));
+        sums.requests[0][0][SERVED] = self.served.load(Relaxed);
+        for (_, at) in &targets.list {
+            sums.attempts.iter_mut().zip(self.counts(at)).for_each(|(sum, count)| *sum += count);
+        }
+        sums
+    }
+}
+
+impl Others {
+    /// The requests by status, over all protocols and methods.
+    fn classes(&self) -> impl Iterator<Item = &Classes> {
+        let http3 = self.http3.get().into_iter().flat_map(|rows| rows.iter());
+        self.requests.iter().flatten().chain(http3)
+    }
+}
+
+impl Sums {
+    /// Combines each count with the other one's.
+    pub(super) fn change(&mut self, by: &Sums, how: fn(u64, u64) -> u64) {
+        let requests = self.requests.as_flattened_mut().as_flattened_mut();
+        let theirs = by.requests.as_flattened().as_flattened();
+        let all = requests.iter_mut().chain(&mut self.attempts).chain(&mut self.cache);
+        let theirs = theirs.iter().chain(&by.attempts).chain(&by.cache);
+        all.zip(theirs).for_each(|(mine, by)| *mine = how(*mine, *by));
+    }
+}
+
+impl TargetCounters {
+    fn counts(&self) -> [u64; OUTCOMES.len()] {
+        std::array::from_fn(|outcome| self.outcomes[outcome].load(Relaxed))
+    }
+}
+
+pub(super) fn write_requests(name: &str, rule: &str, sums: &Sums, out: &mut String) {
+    for (protocol, rows) in PROTOCOLS.iter().zip(&sums.requests) {
+        for (method, counts) in METHODS.iter().zip(rows) {
+            for (class, count) in (1..).zip(counts).filter(|(_, count)| **count > 0) {
+                let of = format!("rule=\"{rule}\",method=\"{method}\",code_class=\"{class}xx\"");
+                let _ = writeln!(out, "{name}{{{of},protocol=\"{protocol}\"}} {count}");
+            }
+        }
+    }
+}
+
+pub(super) fn write_attempts(
+    name: &str,
+    rule: &str,
+    target: &str,
+    counts: [u64; OUTCOMES.len()],
+    out: &mut String,
+) {
+    for (outcome, count) in OUTCOMES.iter().zip(counts).filter(|(_, count)| *count > 0) {
+        let labels = format!("rule=\"{rule}\",target=\"{target}\",outcome=\"{outcome}\"");
+        let _ = writeln!(out, "{name}{{{labels}}} {count}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::rule::Scheme;
+
+    use super::*;
+
+    #[test]
+    fn a_target_never_gets_what_was_on_its_way_to_another() {
+        let rule = RuleCounters::default();
+        let target = |port| {
+            Arc::new(TargetAddress { scheme: Scheme::Http, host: "a".into(), port, via: None })
+        };
+        let first = rule.targets(vec![target(1)]).remove(0);
+        let both = rule.targets(vec![target(2), target(1)]);
+        rule.attempt(&first, AttemptEnd::Success);
+        rule.attempt(&both[1], AttemptEnd::Timeout);
+        rule.attempt(&both[0], AttemptEnd::Success);
+        assert_eq!(rule.attempts(), [(target(1), [0, 0, 1, 0, 1]), (target(2), [0, 0, 0, 0, 1])]);
+        rule.targets(vec![target(3)]);
+        rule.attempt(&first, AttemptEnd::Success);
+        rule.attempt(&both[0], AttemptEnd::Success);
+        assert_eq!(rule.attempts(), [(target(3), [0; OUTCOMES.len()])]);
+    }
+}

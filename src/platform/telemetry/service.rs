@@ -1,0 +1,34 @@
+//! Tells a service manager that this process is ready or stopping (systemd's notify protocol).
+//!
+//! Does nothing without `NOTIFY_SOCKET` in the environment.
+
+use std::os::unix::net::UnixDatagram;
+
+/// This process is ready, and the one to watch: after a hand-over the process id is another one.
+pub fn ready() -> String {
+    format!("READY=1\nMAINPID={}", std::process::id())
+}
+
+/// Sends the state to the service manager, if there is one.
+pub fn notify(state: &str) {
+    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
+    if let Err(error) = send(&path.to_string_lossy(), state) {
+        tracing::warn!(%error, "cannot notify the service manager (NOTIFY_SOCKET)");
+    }
+}
+
+fn send(path: &str, state: &str) -> std::io::Result<()> {
+    let socket = UnixDatagram::unbound()?;
+    match path.strip_prefix('@') {
+        #[cfg(target_os = "linux")]
+        Some(name) => {
+            use std::os::linux::net::SocketAddrExt;
+            let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
+            socket.send_to_addr(state.as_bytes(), &address)?;
+        }
+        _ => {
+            socket.send_to(state.as_bytes(), path)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,368 @@
+//! A certificate with its chain and its key, as TLS presents it, from the files that hold them.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey};
+use tradewind_model::limits;
+use webpki::EndEntityCert;
+use x509_parser::error::X509Error;
+
+use crate::tls::files::{chain_file, key_file};
+use crate::tls::pem::{Pem, PemError};
+use crate::tls::x509::unsupported_key_curve;
+
+/// The files of one certificate as they were read.
+pub struct CertificateFiles {
+    /// The certificate, the key if it has a file of its own, and the rest of the chain if it has.
+    contents: Vec<(PathBuf, Vec<u8>)>,
+}
+
+/// Why a file holds no certificate that can be used.
+#[derive(Debug)]
+pub enum CertificateError {
+    Read(std::io::Error),
+    /// The file, or this one that belongs to it, cannot be read as PEM.
+    Pem(Option<PathBuf>, PemError),
+    /// There is no certificate; other blocks have these labels.
+    NoCertificate(Vec<String>),
+    /// There is no key in the file, and none beside it.
+    NoKey,
+    /// Only a password opens the key in this file.
+    EncryptedKey(PathBuf),
+    /// The key in this file is of a kind that the TLS library does not have.
+    UnsupportedKey(PathBuf, Option<&'static str>),
+    /// The key in this file belongs to none of the certificates.
+    OtherKey(PathBuf),
+    /// The certificate is not of X.509 version 3.
+    Version,
+    /// The certificate authority cannot verify anything: its key is on this curve.
+    UnsupportedAuthority(&'static str),
+    /// The certificate has no DNS name, so clients accept it for no host.
+    NoNames,
+    /// The certificate, its issuers and its key exceed `limits::UPLOAD_BYTES`.
+    TooLarge,
+    /// A certificate is malformed.
+    X509(X509Error),
+    Tls(rustls::Error),
+}
+
+/// A file that cannot be used, and why.
+#[derive(Debug, thiserror::Error)]
+#[error("{} {why}", path.display())]
+pub struct UnusableFile {
+    path: PathBuf,
+    why: CertificateError,
+}
+
+impl CertificateError {
+    /// Names the file that has this error.
+    pub fn at(self, path: &Path) -> UnusableFile {
+        UnusableFile { path: path.to_path_buf(), why: self }
+    }
+}
+
+impl CertificateFiles {
+    /// Reads a certificate file, and what belongs to it.
+    pub fn read(path: &Path) -> Result<CertificateFiles, CertificateError> {
+        let beside = [key_file(path), chain_file(path)];
+        let paths = [path.to_path_buf()].into_iter().chain(beside.into_iter().flatten());
+        let read = |path: PathBuf| {
+            let content = std::fs::read(&path).map_err(CertificateError::Read)?;
+            Ok((path, content))
+        };
+        Ok(CertificateFiles { contents: paths.map(read).collect::<Result<_, _>>()? })
+    }
+
+    /// Reads a certificate file, with the key in a file of any name.
+    pub fn read_with_key(path: &Path, key: &Path) -> Result<CertificateFiles, UnusableFile> {
+        let paths = [path.to_path_buf(), key.to_path_buf()].into_iter().chain(chain_file(path));
+        let read = |path: PathBuf| match std::fs::read(&path) {
+            Ok(content) => Ok((path, content)),
+            Err(why) => Err(CertificateError::Read(why).at(&path)),
+        };
+        Ok(CertificateFiles { contents: paths.map(read).collect::<Result<_, _>>()? })
+    }
+
+    /// The two entries of a Kubernetes Secret.
+    pub fn of_secret(chain: Vec<u8>, key: Vec<u8>) -> CertificateFiles {
+        CertificateFiles { contents: vec![("tls.crt".into(), chain), ("tls.key".into(), key)] }
+    }
+
+    /// A digest that shows whether the files have changed.
+    pub(crate) fn digest(&self) -> blake3::Hash {
+        digest(self.contents.iter().map(|(_, content)| &content[..]))
+    }
+
+    /// The certificate that the key belongs to, and the others as its chain.
+    pub(crate) fn certified_key(&self) -> Result<CertifiedKey, CertificateError> {
+        self.with_private_key().map(|(certified, _)| certified)
+    }
+
+    /// The same, together with the private key as the files have it.
+    pub(super) fn with_private_key(
+        &self,
+    ) -> Result<(CertifiedKey, PrivateKeyDer<'static>), CertificateError> {
+        let (mut certificates, mut keys, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        let mut encrypted = None;
+        for (index, (path, content)) in self.contents.iter().enumerate() {
+            let pem = Pem::read(content).map_err(|why| {
+                let beside = (index > 0).then(|| path.clone());
+                CertificateError::Pem(beside, why)
+            })?;
+            if pem.has_encrypted_key {
+                encrypted = Some(path);
+            }
+            // A key file may have the certificate, too: it comes first only where there is no other.
+            certificates.extend(pem.certificates);
+            keys.extend(pem.keys.into_iter().map(|key| (index, path, key)));
+            others.extend(pem.others);
+        }
+        if certificates.is_empty() {
+            return Err(CertificateError::NoCertificate(others));
+        }
+        if keys.is_empty() {
+            let encrypted = encrypted.map(|path| CertificateError::EncryptedKey(path.clone()));
+            return Err(encrypted.unwrap_or(CertificateError::NoKey));
+        }
+        // The key beside a certificate comes before one in its file.
+        keys.sort_by_key(|(index, ..)| *index == 0);
+        let mut failure = None;
+        for (_, path, key) in keys {
+            match load(path, key.clone_key()).and_then(|key| matched(&certificates, key, path)) {
+                Ok(certified) => return Ok((certified, key)),
+                Err(why) => _ = failure.get_or_insert(why),
+            }
+        }
+        Err(failure.unwrap_or(CertificateError::NoKey))
+    }
+}
+
+/// A digest that shows whether files have changed.
+pub(crate) fn digest<'a>(contents: impl IntoIterator<Item = &'a [u8]>) -> blake3::Hash {
+    let mut hasher = blake3::Hasher::new();
+    for content in contents {
+        hasher.update(&(content.len() as u64).to_be_bytes()).update(content);
+    }
+    hasher.finalize()
+}
+
+/// Pairs a chain that is already in order with the key of its first certificate.
+pub fn from_der(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, rustls::Error> {
+    CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())
+}
+
+fn load(path: &Path, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, CertificateError> {
+    let curve = unsupported_key_curve(&key);
+    let loaded = aws_lc_rs::default_provider().key_provider.load_private_key(key);
+    loaded.map_err(|_| CertificateError::UnsupportedKey(path.to_path_buf(), curve))
+}
+
+/// Puts the certificate of the key first, and each issuer after what it issued. What belongs to no
+/// other certificate comes last.
+fn matched(
+    certificates: &[CertificateDer<'static>],
+    key: Arc<dyn SigningKey>,
+    key_path: &Path,
+) -> Result<CertifiedKey, CertificateError> {
+    let public = key.public_key();
+    let is_of_key = |der: &CertificateDer<'_>| {
+        parsed(der).is_some_and(|it| Some(it.subject_public_key_info()) == public)
+    };
+    // With the key of an authority, its certificate would be presented in place of the server's.
+    let has_issued = |der: &CertificateDer<'_>| {
+        let Some(issuer) = parsed(der) else { return false };
+        certificates
+            .iter()
+            .filter_map(parsed)
+            .any(|other| other.issuer() == issuer.subject() && other.subject() != other.issuer())
+    };
+    let is_meant = |der: &CertificateDer<'_>| is_of_key(der) && !has_issued(der);
+    let Some(first) = certificates.iter().position(is_meant) else {
+        let is_readable = certificates.iter().any(|der| parsed(der).is_some());
+        let other_key = CertificateError::OtherKey(key_path.to_path_buf());
+        return Err(if is_readable { other_key } else { CertificateError::Version });
+    };
+    let mut left: Vec<&CertificateDer<'static>> = certificates.iter().collect();
+    let mut chain = vec![left.remove(first)];
+    left.retain(|der| **der != *chain[0]);
+    while let Some(last) = chain.last().and_then(|der| parsed(der)) {
+        let issued = |der: &&CertificateDer<'static>| {
+            parsed(der).is_some_and(|issuer| issuer.subject() == last.issuer())
+        };
+        let Some(next) = left.iter().position(issued) else { break };
+        let next = left.remove(next);
+        left.retain(|der| **der != *next);
+        chain.push(next);
+    }
+    Ok(CertifiedKey::new(chain.into_iter().chain(left).cloned().collect(), key))
+}
+
+fn parsed<'a>(der: &'a CertificateDer<'a>) -> Option<EndEntityCert<'a>> {
+    EndEntityCert::try_from(der).ok()
+}
+
+impl std::fmt::Display for CertificateError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            CertificateError::Read(why) => write!(f, "cannot be read: {why}"),
+            CertificateError::Pem(None, why) => write!(f, "cannot be used: {why}"),
+            CertificateError::Pem(Some(path), why) => {
+                write!(f, "cannot be used: {}: {why}", path.display())
+            }
+            CertificateError::NoCertificate(others) if others.is_empty() => {
+                f.write_str("contains no certificate")
+            }
+            CertificateError::NoCertificate(others) => {
+                write!(f, "contains no certificate, only: {}", others.join(", "))
+            }
+            CertificateError::NoKey => f.write_str(
+                "has no private key: put it in the same file, or beside it in a file of the same \
+                 name that ends in .key",
+            ),
+            CertificateError::EncryptedKey(path) => {
+                let path = path.display();
+                write!(
+                    f,
+                    "has an encrypted private key in {path}: write it without a password, with \
+                     `openssl pkey -in {path} -out FILE`"
+                )
+            }
+            CertificateError::UnsupportedKey(path, curve) => write!(
+                f,
+                "has a private key in {} that TLS here does not support ({}): use RSA of 2048 to \
+                 8192 bits, P-256, P-384, P-521 or Ed25519",
+                path.display(),
+                curve.unwrap_or("unknown or damaged")
+            ),
+            CertificateError::OtherKey(path) => write!(
+                f,
+                "does not match the private key in {}: use the key that the certificate was \
+                 requested with",
+                path.display()
+            ),
+            CertificateError::Version => {
+                f.write_str("has a certificate that is not of X.509 version 3")
+            }
+            CertificateError::UnsupportedAuthority(curve) => write!(
+                f,
+                "has only CAs with keys on the curve {curve}, which TLS here cannot \
+                 verify: use a CA with RSA, P-256, P-384, P-521 or Ed25519"
+            ),
+            CertificateError::NoNames => f.write_str(
+                "has no DNS name among its subject alternative names, and clients ignore the common \
+                 name: request a certificate that lists the hosts there",
+            ),
+            CertificateError::TooLarge => write!(
+                f,
+                "is larger than {} KiB: keep only the certificate, its issuers and its key",
+                limits::UPLOAD_BYTES >> 10
+            ),
+            CertificateError::X509(why) => write!(
+                f,
+                "has a CERTIFICATE block that is not an X.509 certificate ({why}): check it with \
+                 `openssl x509 -text`"
+            ),
+            CertificateError::Tls(why) => write!(f, "is not usable: {why}"),
+        }
+    }
+}
+
+impl std::error::Error for CertificateError {}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+    use tradewind_test_support::repository_path;
+
+    use super::*;
+
+    /// A certificate for `shop.example`, its intermediate authority and the root, and the keys.
+    fn chain() -> ([String; 3], [String; 3]) {
+        let keys = [(); 3].map(|()| KeyPair::generate().unwrap());
+        let parameters = |name: &str, is_ca| {
+            let mut parameters = CertificateParams::new(vec![name.to_string()]).unwrap();
+            parameters.distinguished_name.push(DnType::CommonName, name);
+            parameters.is_ca = is_ca;
+            parameters
+        };
+        let ca = || IsCa::Ca(BasicConstraints::Unconstrained);
+        let [leaf_key, middle_key, root_key] = &keys;
+        let root = parameters("root", ca());
+        let middle = parameters("middle", ca());
+        let leaf = parameters("shop.example", IsCa::NoCa);
+        let by_root = Issuer::from_params(&root, root_key);
+        let by_middle = Issuer::from_params(&middle, middle_key);
+        let all = [
+            leaf.signed_by(leaf_key, &by_middle).unwrap(),
+            middle.signed_by(middle_key, &by_root).unwrap(),
+            root.self_signed(root_key).unwrap(),
+        ];
+        (all.map(|certificate| certificate.pem()), keys.each_ref().map(KeyPair::serialize_pem))
+    }
+
+    fn read(path: &Path) -> Result<CertifiedKey, String> {
+        CertificateFiles::read(path)
+            .and_then(|files| files.certified_key())
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_chain_is_presented_in_its_order_however_the_file_has_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("all.pem");
+        let (all, [key, ..]) = chain();
+        let expected: Vec<CertificateDer<'_>> =
+            all.iter().flat_map(|text| Pem::read(text.as_bytes()).unwrap().certificates).collect();
+        for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            let [first, second, third] = order.map(|index| all[index].trim_end());
+            // Joined without a line break, and with one certificate twice.
+            std::fs::write(&path, format!("{first}{second}{third}{first}{key}")).unwrap();
+            assert_eq!(read(&path).unwrap().cert, expected, "{order:?}");
+        }
+        // As certbot has them, where only the certificate is named.
+        let at = |name: &str| directory.path().join(name);
+        std::fs::write(at("cert.pem"), &all[0]).unwrap();
+        std::fs::write(at("chain.pem"), &all[1]).unwrap();
+        std::fs::write(at("privkey.pem"), key).unwrap();
+        assert_eq!(read(&at("cert.pem")).unwrap().cert, expected[..2]);
+    }
+
+    #[test]
+    fn a_key_on_p521_is_accepted_for_a_server_and_for_a_ca() {
+        let path = &repository_path("tests/data/certificates/p521.pem");
+        read(path).unwrap();
+        assert!(crate::tls::client::Trust::read(Some(path)).is_ok());
+    }
+
+    #[test]
+    fn what_cannot_be_used_is_refused_with_the_cause() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("site.pem");
+        let (all, [key, middle, _]) = chain();
+        let [other, ..] = chain().1;
+        let encrypted = key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
+        let unsupported = include_str!("../../../tests/data/certificates/secp256k1.pem");
+        for (text, cause) in [
+            (format!("{}{other}", all[0]), "does not match the private key in"),
+            (format!("{}{}{middle}", all[0], all[1]), "does not match the private key in"),
+            (format!("{}{encrypted}", all[0]), "openssl pkey -in"),
+            (all[0].clone(), "has no private key"),
+            (key.clone(), "contains no certificate"),
+            (unsupported.to_string(), "does not support (secp256k1)"),
+            (key.replace("PRIVATE KEY", "PUBLIC KEY"), "contains no certificate, only: PUBLIC KEY"),
+        ] {
+            std::fs::write(&path, text).unwrap();
+            let failure = read(&path).unwrap_err();
+            assert!(failure.contains(cause), "{failure}");
+        }
+        std::fs::write(&path, format!("{}{other}", all[0])).unwrap();
+        std::fs::write(path.with_extension("key"), key).unwrap();
+        read(&path).expect("the key beside it comes first");
+    }
+}

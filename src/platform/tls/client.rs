@@ -1,0 +1,106 @@
+//! Builds the TLS configuration of a client. Servers are always verified.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::client::Resumption;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, RootCertStore};
+
+use super::certified_key::{CertificateError, UnusableFile};
+use super::pem::Pem;
+use super::sessions::Sessions;
+use super::verifier::PrivateCaVerifier;
+use super::x509::X509;
+
+/// The servers that a client accepts.
+#[derive(Clone)]
+pub enum Trust {
+    /// Servers with a certificate of a public CA.
+    Public,
+    /// Servers with a certificate of one of these CAs, or with one of these certificates itself.
+    Private(Vec<CertificateDer<'static>>),
+    /// Servers that `Public` or `Private` accepts.
+    PublicAndPrivate(Vec<CertificateDer<'static>>),
+    /// Members of the cluster, which all use TLS 1.3.
+    Cluster(Arc<dyn ServerCertVerifier>),
+}
+
+impl Trust {
+    /// Trusts the CAs in a PEM file, or the public CAs if there is no file.
+    pub(crate) fn read(path: Option<&Path>) -> Result<Trust, UnusableFile> {
+        let Some(path) = path else { return Ok(Trust::Public) };
+        let text = std::fs::read(path).map_err(|why| CertificateError::Read(why).at(path))?;
+        Trust::from_pem(&[(path.to_path_buf(), text)])
+    }
+
+    /// Trusts the CAs in the contents of PEM files, except those whose keys are not supported.
+    pub fn from_pem(files: &[(PathBuf, Vec<u8>)]) -> Result<Trust, UnusableFile> {
+        let (mut trusted, mut unsupported) = (Vec::new(), None);
+        for (path, text) in files {
+            let pem = Pem::read(text).map_err(|why| CertificateError::Pem(None, why).at(path))?;
+            if pem.certificates.is_empty() {
+                return Err(CertificateError::NoCertificate(pem.others).at(path));
+            }
+            for der in pem.certificates {
+                let parsed =
+                    X509::parse(&der).map_err(|why| CertificateError::X509(why).at(path))?;
+                match parsed.unsupported_curve() {
+                    None => trusted.push(der),
+                    Some(curve) => {
+                        let file = path.display();
+                        tracing::warn!(%file, %curve, "skipped a CA: its key is not supported");
+                        unsupported = Some(CertificateError::UnsupportedAuthority(curve).at(path));
+                    }
+                }
+            }
+        }
+        match unsupported {
+            Some(error) if trusted.is_empty() => Err(error),
+            _ => Ok(Trust::Private(trusted)),
+        }
+    }
+
+    /// Trusts the public CAs in addition to the private ones.
+    pub(crate) fn with_public(self) -> Trust {
+        match self {
+            Trust::Private(authorities) => Trust::PublicAndPrivate(authorities),
+            other => other,
+        }
+    }
+}
+
+/// A configuration without ALPN that presents `identity` to servers that request a certificate.
+pub fn config(trust: Trust, identity: Option<CertifiedKey>) -> Result<ClientConfig, rustls::Error> {
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider.clone());
+    let public_roots = || RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+    let builder = match trust {
+        Trust::Public => {
+            builder.with_safe_default_protocol_versions()?.with_root_certificates(public_roots())
+        }
+        Trust::Private(authorities) => {
+            let verifier = PrivateCaVerifier::new(RootCertStore::empty(), authorities, provider)?;
+            let builder = builder.with_safe_default_protocol_versions()?;
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        }
+        Trust::PublicAndPrivate(authorities) => {
+            let verifier = PrivateCaVerifier::new(public_roots(), authorities, provider)?;
+            let builder = builder.with_safe_default_protocol_versions()?;
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        }
+        Trust::Cluster(verifier) => {
+            let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?;
+            builder.dangerous().with_custom_certificate_verifier(verifier)
+        }
+    };
+    let mut config = match identity {
+        None => builder.with_no_client_auth(),
+        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+    };
+    config.resumption = Resumption::store(Arc::new(Sessions::default()));
+    Ok(config)
+}

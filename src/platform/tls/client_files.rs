@@ -1,0 +1,156 @@
+//! The TLS configuration of a client from files of CAs and of its certificate, reloaded on a change.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arc_swap::ArcSwap;
+use rustls::ClientConfig;
+
+use super::certified_key::{CertificateError, CertificateFiles, UnusableFile, digest};
+use super::client::{self, Trust};
+use super::file_watch::FileWatch;
+use super::files::{authority_files, certificate_files, certificate_inputs};
+
+/// A client's TLS configuration, which can be reloaded from its files.
+pub struct ClientFiles {
+    authorities: Vec<PathBuf>,
+    identity: Option<PathBuf>,
+    current: ArcSwap<Configs>,
+    /// The files as they were before the last successful reload.
+    watch: Mutex<Option<FileWatch>>,
+}
+
+/// The TLS configuration of one moment.
+pub struct Configs {
+    /// Offers HTTP/2 and HTTP/1.1.
+    pub any: Arc<ClientConfig>,
+    /// Offers only HTTP/1.1, for exchanges that HTTP/2 cannot carry.
+    pub http1: Arc<ClientConfig>,
+    /// Also trusts the public CAs, and has neither ALPN nor a client certificate.
+    pub issuers: Arc<ClientConfig>,
+    /// The digest of the files.
+    content: blake3::Hash,
+}
+
+/// The files as read.
+struct Contents {
+    authorities: Vec<(PathBuf, Vec<u8>)>,
+    identity: Option<(PathBuf, CertificateFiles)>,
+}
+
+impl ClientFiles {
+    /// Trusts `authorities` (PEM files or their directories; none: the public root certificates),
+    /// and authenticates with `identity` (a certificate chain and its key, in one file or beside each
+    /// other) where a server requests it.
+    pub fn new(
+        authorities: &[PathBuf],
+        identity: Option<&Path>,
+    ) -> Result<ClientFiles, UnusableFile> {
+        let configs = Configs::new(&Contents::read(authorities, identity)?)?;
+        let (authorities, identity) = (authorities.to_vec(), identity.map(Path::to_path_buf));
+        Ok(ClientFiles {
+            authorities,
+            identity,
+            current: ArcSwap::from_pointee(configs),
+            watch: Mutex::default(),
+        })
+    }
+
+    /// Reads the files again if they have changed, and returns whether they have. New connections use
+    /// them. After an error the previous configuration stays in use.
+    pub fn reload(&self) -> Result<bool, UnusableFile> {
+        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+        if watch.as_mut().is_some_and(|watch| !watch.poll()) {
+            return Ok(false);
+        }
+        *watch = None;
+        let next_watch = self.watch_files();
+        let contents = Contents::read(&self.authorities, self.identity.as_deref())?;
+        let has_changed = contents.digest() != self.current.load().content;
+        if has_changed {
+            self.current.store(Arc::new(Configs::new(&contents)?));
+        }
+        *watch = Some(next_watch);
+        Ok(has_changed)
+    }
+
+    fn watch_files(&self) -> FileWatch {
+        let configured: Vec<PathBuf> =
+            self.authorities.iter().chain(&self.identity).cloned().collect();
+        let authorities = self.authorities.iter().filter_map(|path| authority_files(path).ok());
+        let identity = self.identity.as_deref().map(certificate_inputs);
+        FileWatch::new(&configured, authorities.chain(identity).flatten().collect())
+    }
+
+    /// The configurations for a new connection.
+    pub fn current(&self) -> Arc<Configs> {
+        self.current.load_full()
+    }
+}
+
+impl Configs {
+    fn new(contents: &Contents) -> Result<Configs, UnusableFile> {
+        let trust = if contents.authorities.is_empty() {
+            Trust::Public
+        } else {
+            Trust::from_pem(&contents.authorities)?
+        };
+        let identity = match &contents.identity {
+            Some((path, files)) => Some(files.certified_key().map_err(|why| why.at(path))?),
+            None => None,
+        };
+        let source = contents.authorities.first().map_or(Path::new("TLS"), |(path, _)| path);
+        let unusable = |why| CertificateError::Tls(why).at(source);
+        let issuers =
+            Arc::new(client::config(trust.clone().with_public(), None).map_err(unusable)?);
+        let mut any = client::config(trust, identity).map_err(unusable)?;
+        any.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let mut http1 = any.clone();
+        http1.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok(Configs {
+            any: Arc::new(any),
+            http1: Arc::new(http1),
+            issuers,
+            content: contents.digest(),
+        })
+    }
+}
+
+impl Contents {
+    fn read(authorities: &[PathBuf], identity: Option<&Path>) -> Result<Contents, UnusableFile> {
+        let mut contents = Contents { authorities: Vec::new(), identity: None };
+        for path in authorities {
+            let files = authority_files(path).map_err(unreadable(path))?;
+            if files.is_empty() {
+                // Without any authority, the public ones would be trusted.
+                return Err(no_certificate(path));
+            }
+            for file in files {
+                let text = std::fs::read(&file).map_err(unreadable(&file))?;
+                contents.authorities.push((file, text));
+            }
+        }
+        if let Some(path) = identity {
+            let files = certificate_files(path).map_err(unreadable(path))?;
+            let file = files.first().ok_or_else(|| no_certificate(path))?;
+            let read = CertificateFiles::read(file).map_err(|why| why.at(file))?;
+            contents.identity = Some((file.clone(), read));
+        }
+        Ok(contents)
+    }
+
+    fn digest(&self) -> blake3::Hash {
+        let identity = self.identity.as_ref().map(|(_, files)| files.digest());
+        let authorities = self.authorities.iter().map(|(_, text)| &text[..]);
+        digest(authorities.chain(identity.as_ref().map(|hash| &hash.as_bytes()[..])))
+    }
+}
+
+fn no_certificate(path: &Path) -> UnusableFile {
+    CertificateError::NoCertificate(Vec::new()).at(path)
+}
+
+fn unreadable(path: &Path) -> impl Fn(io::Error) -> UnusableFile {
+    move |error| CertificateError::Read(error).at(path)
+}

@@ -1,0 +1,46 @@
+//! Builds the TLS configuration of a server. Early data is never accepted: it could be replayed.
+
+use std::sync::Arc;
+
+use rustls::crypto::aws_lc_rs;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, ResolvesServerCert};
+use rustls::version::TLS13;
+use rustls::{DEFAULT_VERSIONS, ServerConfig};
+
+/// The kind of port, which determines the TLS versions, the protocols and who may connect.
+pub enum Port {
+    /// A traffic port over TCP.
+    Tcp,
+    /// A traffic port over QUIC.
+    Quic,
+    /// A control port, with the verifier for client certificates.
+    Control(Arc<dyn ClientCertVerifier>),
+}
+
+/// The configuration of a port that presents the certificate that `certificates` selects.
+pub fn config(
+    port: Port,
+    certificates: impl ResolvesServerCert + 'static,
+) -> Result<ServerConfig, rustls::Error> {
+    let only_tls13 = [&TLS13];
+    let (versions, protocols): (&[_], &[&str]) = match port {
+        Port::Tcp => (DEFAULT_VERSIONS, &["h2", "http/1.1", "http/1.0"]),
+        Port::Quic => (&only_tls13, &["h3"]),
+        Port::Control(_) => (&only_tls13, &["h2", "http/1.1"]),
+    };
+    let clients: Arc<dyn ClientCertVerifier> = match &port {
+        Port::Control(verifier) => verifier.clone(),
+        Port::Tcp | Port::Quic => Arc::new(NoClientAuth),
+    };
+    let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_protocol_versions(versions)?
+        .with_client_cert_verifier(clients)
+        .with_cert_resolver(Arc::new(certificates));
+    config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+    if matches!(port, Port::Tcp | Port::Quic) {
+        // Tickets can be resumed on every traffic thread, without a session cache.
+        config.ticketer = aws_lc_rs::Ticketer::new()?;
+    }
+    Ok(config)
+}

@@ -1,0 +1,507 @@
+//! The server certificates of a node, selected by the server name that a client requests (SNI).
+//!
+//! Of several certificates for a name the valid one that lasts longest is used. An expired one is
+//! used only where no other covers the name, and a self-signed upload only where no other valid one does.
+//!
+//! They are read from PEM files, and again when these change. Where a file is not valid its last
+//! valid certificate stays in use, and other files are not affected. The fleet may have further
+//! ones: those of files come first. Open connections keep their certificate. Each certificate has a TLS
+//! configuration of its own, so that a session is never resumed with another certificate.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use arc_swap::ArcSwap;
+use rustls::ServerConfig;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tradewind_model::certificate::Upload;
+
+use crate::tls::certified_key::{self, CertificateError, CertificateFiles};
+use crate::tls::file_watch::FileWatch;
+use crate::tls::files::{certificate_files, certificate_inputs};
+use crate::tls::on_demand::Demand;
+use crate::tls::server::{self, Port};
+use crate::tls::x509::X509;
+
+/// The certificates of a node, which can be reloaded.
+pub struct Certificates {
+    /// None where all are those of the fleet.
+    paths: Vec<PathBuf>,
+    current: ArcSwap<CertificateSet>,
+    /// Held while `current` is replaced: files and the fleet change on their own.
+    replacing: Mutex<()>,
+    /// The files as they were before they were last read, and when that was.
+    watch: Mutex<(FileWatch, Instant)>,
+    /// A line for each file that could not be used then.
+    unusable: ArcSwap<Vec<String>>,
+    /// How clients can get further ones.
+    demand: OnceLock<Arc<Demand>>,
+}
+
+/// The certificates of one moment.
+pub(crate) struct CertificateSet {
+    /// Those of files, then those of the fleet. Clients that request no name, or an unknown one, get the
+    /// certificate for the name of the first that is valid.
+    all: Vec<Arc<Certificate>>,
+    /// How many are of files.
+    of_files: usize,
+    /// The certificates with a name, those that last longest first.
+    exact: HashMap<String, Vec<usize>>,
+    /// The same for wildcards: `example.com` for `*.example.com`.
+    wildcard: HashMap<String, Vec<usize>>,
+}
+
+/// One certificate, with its key.
+pub struct Certificate {
+    /// The file, or the name that the fleet ordered it for.
+    path: PathBuf,
+    /// The digest of the file's content.
+    content: blake3::Hash,
+    /// DNS names in lower case; wildcards include their `*.`.
+    names: Vec<String>,
+    /// The name for which an uploaded certificate is selected; others are selected for all their names.
+    only_for: Option<String>,
+    /// Whether clients that request no name, or an unknown one, may get it.
+    may_be_default: bool,
+    /// Whether it is a self-signed upload. Such placeholders often last for ten years.
+    is_placeholder: bool,
+    /// From when on it is valid, in seconds since 1970.
+    begins: u64,
+    /// When it expires, in seconds since 1970.
+    expires: u64,
+    config: Arc<ServerConfig>,
+}
+
+/// The certificate of one connection.
+pub struct Identity {
+    set: Arc<CertificateSet>,
+    certificate: Arc<Certificate>,
+    /// Whether the certificate covers the name that the client requested.
+    matched: bool,
+}
+
+/// A line for each file that is not valid. Its last valid certificate stays in use.
+#[derive(Debug)]
+pub struct Unusable(Vec<String>);
+
+impl Certificates {
+    /// Reads files with a certificate chain and its key each (or the key in a file beside it), and
+    /// directories of such files. Fails only if no certificate is usable; `warnings` names the others.
+    pub fn read(paths: Vec<PathBuf>) -> Result<Certificates, Unusable> {
+        let certificates = Certificates::new(paths);
+        match certificates.reload() {
+            Err(unusable) if certificates.current.load().all.is_empty() => Err(unusable),
+            _ => Ok(certificates),
+        }
+    }
+
+    /// Without files: there are none until the fleet has some.
+    pub fn of_fleet() -> Certificates {
+        Certificates::new(Vec::new())
+    }
+
+    fn new(paths: Vec<PathBuf>) -> Certificates {
+        Certificates {
+            paths,
+            current: ArcSwap::from_pointee(CertificateSet::new(Vec::new(), &[])),
+            replacing: Mutex::default(),
+            watch: Mutex::new(watch(&[])),
+            unusable: ArcSwap::default(),
+            demand: OnceLock::new(),
+        }
+    }
+
+    /// Whether there are no files.
+    pub fn are_of_fleet(&self) -> bool {
+        self.paths.is_empty()
+    }
+
+    /// Replaces the certificates of the fleet.
+    pub fn set_fleet(&self, fleet: &[Arc<Certificate>]) {
+        let _alone = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.current.load();
+        let of_files = before.all[..before.of_files].to_vec();
+        self.current.store(Arc::new(CertificateSet::new(of_files, fleet)));
+        if let Some(demand) = self.demand.get() {
+            demand.certificates_changed();
+        }
+    }
+
+    /// From now on certificates may be ordered on demand.
+    pub fn offer(&self, demand: Arc<Demand>) {
+        // It is offered once, at the start.
+        let _ = self.demand.set(demand);
+    }
+
+    /// Waits for the certificate of a name that has none, where one is ordered on demand.
+    pub async fn wait_for(&self, name: Option<&str>) {
+        let (Some(demand), Some(name)) = (self.demand.get(), name) else { return };
+        let name = name.to_ascii_lowercase();
+        let name = name.trim_end_matches('.');
+        let has = || self.current.load().with_name(name).next().is_some();
+        if !has() {
+            Box::pin(demand.wait(name, has)).await;
+        }
+    }
+
+    /// Reads the files again; true if they have changed. Valid files are used even if others are
+    /// not valid.
+    pub fn reload(&self) -> Result<bool, Unusable> {
+        if self.are_of_fleet() {
+            return Ok(false);
+        }
+        let _alone = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        *self.watch.lock().unwrap_or_else(PoisonError::into_inner) = watch(&self.paths);
+        let before = self.current.load();
+        let (of_files, fleet) = before.all.split_at(before.of_files);
+        let (all, flaws) = read_all(&self.paths, of_files);
+        let same = |(new, old): (&Arc<Certificate>, &Arc<Certificate>)| Arc::ptr_eq(new, old);
+        let changed = all.len() != of_files.len() || !all.iter().zip(of_files).all(same);
+        if changed && !all.is_empty() {
+            self.current.store(Arc::new(CertificateSet::new(all, fleet)));
+        }
+        self.unusable.store(Arc::new(flaws.clone()));
+        if flaws.is_empty() { Ok(changed) } else { Err(Unusable(flaws)) }
+    }
+
+    /// Like `reload`, but reads the files only if their metadata has changed.
+    pub fn reload_if_changed(&self) -> Result<bool, Unusable> {
+        let unusable = self.unusable.load_full();
+        let is_due = {
+            let (watch, read_at) = &mut *self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+            watch.poll() || !unusable.is_empty() && read_at.elapsed() >= RETRY_INTERVAL
+        };
+        if is_due {
+            self.reload()
+        } else if unusable.is_empty() {
+            Ok(false)
+        } else {
+            Err(Unusable(unusable.to_vec()))
+        }
+    }
+
+    /// Selects the certificate for a client that requests this name, or no name. There may be none yet.
+    pub fn choose(&self, name: Option<&str>) -> Option<Identity> {
+        let set = self.current.load_full();
+        let name = name.map(str::to_ascii_lowercase);
+        let now = seconds(SystemTime::now());
+        let found = name.and_then(|name| set.find(name.trim_end_matches('.'), now));
+        let certificate = set.all.get(found.or_else(|| set.default(now))?)?.clone();
+        Some(Identity { set, certificate, matched: found.is_some() })
+    }
+
+    /// When the certificate of each file expires, in seconds since 1970, and the first one of the fleet.
+    pub fn expiries(&self) -> BTreeMap<PathBuf, u64> {
+        let set = self.current.load();
+        let (of_files, fleet) = set.all.split_at(set.of_files);
+        let expiry = |it: &Arc<Certificate>| (it.path.clone(), it.expires);
+        let first = fleet.iter().map(|certificate| certificate.expires).min();
+        let first = first.map(|expires| (PathBuf::from(FLEET), expires));
+        of_files.iter().map(expiry).chain(first).collect()
+    }
+
+    /// The certificates of files that clients get now, with when each begins and expires, in seconds since
+    /// 1970.
+    pub fn used(&self) -> Vec<(PathBuf, u64, u64)> {
+        let (set, now) = (self.current.load(), seconds(SystemTime::now()));
+        let used = (0..set.of_files).filter(|index| set.is_used(*index, now));
+        let used = used.map(|index| &set.all[index]);
+        used.map(|it| (it.path.clone(), it.begins, it.expires)).collect()
+    }
+
+    /// The names for which clients get the certificate of a file, with when it begins and expires, in
+    /// seconds since 1970.
+    pub fn names_of_files(&self) -> Vec<(String, u64, u64)> {
+        let (set, now) = (self.current.load(), seconds(SystemTime::now()));
+        let mut names = Vec::new();
+        for (index, file) in set.all[..set.of_files].iter().enumerate() {
+            let served = file.names.iter().filter(|name| set.find(name, now) == Some(index));
+            names.extend(served.map(|name| (name.clone(), file.begins, file.expires)));
+        }
+        names
+    }
+
+    /// A line for each file that cannot be used, and for each certificate of a file that is not valid at
+    /// this time or that no client gets.
+    pub fn warnings(&self, at: SystemTime) -> Vec<String> {
+        [self.unusable.load().to_vec(), self.current.load().warnings(seconds(at))].concat()
+    }
+}
+
+impl Identity {
+    /// The TLS configuration of this connection.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        self.certificate.config.clone()
+    }
+
+    /// The file of its certificate.
+    pub fn file(&self) -> &Path {
+        &self.certificate.path
+    }
+
+    /// Whether the connection may carry requests for this host (lower case, no port): its
+    /// certificate covers the name, or the client got the default one and no other covers the name
+    /// either (RFC 9110, section 15.5.20).
+    pub fn serves(&self, host: &str) -> bool {
+        let covers = self.certificate.names.iter().any(|name| match name.strip_prefix("*.") {
+            Some(suffix) => host.split_once('.').is_some_and(|(_, rest)| rest == suffix),
+            None => name == host,
+        });
+        covers || !self.matched && self.set.with_name(host).next().is_none()
+    }
+}
+
+impl CertificateSet {
+    fn new(mut all: Vec<Arc<Certificate>>, fleet: &[Arc<Certificate>]) -> CertificateSet {
+        let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
+        let of_files = all.len();
+        all.extend_from_slice(fleet);
+        let mut longest_first: Vec<usize> = (0..all.len()).collect();
+        longest_first.sort_by_key(|index| Reverse(all[*index].expires));
+        for index in longest_first {
+            for name in all[index].selected_for() {
+                let with_name: &mut Vec<usize> = match name.strip_prefix("*.") {
+                    Some(suffix) => wildcard.entry(suffix.to_string()).or_default(),
+                    None => exact.entry(name.clone()).or_default(),
+                };
+                with_name.push(index);
+            }
+        }
+        CertificateSet { all, of_files, exact, wildcard }
+    }
+
+    /// The certificates for a name, the preferred one first: those of files, then those of the fleet. A
+    /// wildcard matches one label (RFC 9525, section 6.3).
+    fn with_name(&self, name: &str) -> impl Iterator<Item = usize> {
+        let wildcard = name.split_once('.').and_then(|(_, rest)| self.wildcard.get(rest));
+        let all = self.exact.get(name).into_iter().chain(wildcard).flatten().copied();
+        let of_files = all.clone().filter(|index| *index < self.of_files);
+        of_files.chain(all.filter(|index| *index >= self.of_files))
+    }
+
+    /// The certificate for a name: the first that is valid, or else the first.
+    fn find(&self, name: &str, now: u64) -> Option<usize> {
+        self.first_valid(self.with_name(name), now).or_else(|| self.with_name(name).next())
+    }
+
+    /// The first of these that is valid. A placeholder counts only if no other one is.
+    fn first_valid(&self, indexes: impl Iterator<Item = usize>, now: u64) -> Option<usize> {
+        let mut placeholder = None;
+        for index in indexes.filter(|index| self.all[*index].is_valid(now)) {
+            if !self.all[index].is_placeholder {
+                return Some(index);
+            }
+            placeholder = placeholder.or(Some(index));
+        }
+        placeholder
+    }
+
+    /// The certificate for clients that request no name, or an unknown one.
+    fn default(&self, now: u64) -> Option<usize> {
+        let mut allowed = (0..self.all.len()).filter(|index| self.all[*index].may_be_default);
+        let valid = self.first_valid(allowed.clone(), now);
+        let first = valid.or_else(|| allowed.next())?;
+        let name = self.all[first].selected_for().first();
+        let preferred = name.and_then(|name| self.find(name, now));
+        Some(preferred.filter(|index| self.all[*index].may_be_default).unwrap_or(first))
+    }
+
+    fn is_used(&self, index: usize, now: u64) -> bool {
+        let mut names = self.all[index].names.iter();
+        Some(index) == self.default(now) || names.any(|name| self.find(name, now) == Some(index))
+    }
+
+    fn warnings(&self, now: u64) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (index, certificate) in self.all[..self.of_files].iter().enumerate() {
+            // `*.example.com` finds the certificates with this wildcard, like any other label.
+            let mut chosen = certificate.names.iter().filter_map(|name| self.find(name, now));
+            let is_used = self.is_used(index, now);
+            let instead = chosen.next().filter(|_| !is_used).map(|other| &self.all[other].path);
+            let why = if certificate.expires < now {
+                format!("expired on {}", date(certificate.expires))
+            } else if certificate.begins > now {
+                format!("is not valid before {}", date(certificate.begins))
+            } else if is_used {
+                continue;
+            } else {
+                "is not used".to_string()
+            };
+            let path = certificate.path.display();
+            lines.push(match instead {
+                Some(other) => format!("{path} {why}; clients get {}", other.display()),
+                None if is_used => format!("{path} {why}, and clients still get it"),
+                None => format!("{path} {why}; it has no DNS name"),
+            });
+        }
+        lines
+    }
+}
+
+impl Certificate {
+    fn selected_for(&self) -> &[String] {
+        self.only_for.as_ref().map_or(self.names.as_slice(), std::slice::from_ref)
+    }
+
+    fn is_valid(&self, now: u64) -> bool {
+        (self.begins..=self.expires).contains(&now)
+    }
+
+    /// Reads a file. Returns `before` if its content is the same, so that its sessions can still be
+    /// resumed.
+    fn read(
+        path: &Path,
+        before: Option<&Arc<Certificate>>,
+    ) -> Result<Arc<Certificate>, CertificateError> {
+        let files = CertificateFiles::read(path)?;
+        let content = files.digest();
+        match before.filter(|before| before.content == content) {
+            Some(same) => Ok(same.clone()),
+            None => parse(path, content, files.certified_key()?).map(Arc::new),
+        }
+    }
+
+    /// One that the fleet has for a name.
+    pub fn of_fleet(
+        name: &str,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Certificate, Unusable> {
+        let name = Path::new(name);
+        // Files are compared by their content; these have versions.
+        let content = blake3::Hash::from_bytes([0; 32]);
+        let parsed = certified_key::from_der(chain, key).map_err(CertificateError::Tls);
+        let parsed = parsed.and_then(|certified| parse(name, content, certified));
+        parsed.map_err(|why| Unusable(vec![why.at(name).to_string()]))
+    }
+
+    /// Limits it to the name for which it was uploaded. The certificate of a Secret never becomes the
+    /// default, because a team would then have its certificate served for the hosts of others.
+    pub fn limited_to(self, upload: &Upload) -> Certificate {
+        let only_for = Some(upload.name().to_owned());
+        let (may_be_default, is_placeholder) = (upload.is_manual(), upload.is_self_signed);
+        Certificate { only_for, may_be_default, is_placeholder, ..self }
+    }
+}
+
+fn parse(
+    path: &Path,
+    content: blake3::Hash,
+    certified: CertifiedKey,
+) -> Result<Certificate, CertificateError> {
+    let first = certified.end_entity_cert().map_err(CertificateError::Tls)?;
+    let certificate = X509::parse(first).map_err(CertificateError::X509)?;
+    let names = certificate.dns_names();
+    let (begins, expires) = certificate.validity();
+    let config = server::config(Port::Tcp, SingleCertAndKey::from(certified))
+        .map_err(CertificateError::Tls)?;
+    let (path, config) = (path.to_path_buf(), Arc::new(config));
+    Ok(Certificate {
+        path,
+        content,
+        names,
+        only_for: None,
+        may_be_default: true,
+        is_placeholder: false,
+        begins,
+        expires,
+        config,
+    })
+}
+
+/// Refuses every handshake, with an alert: there is no certificate yet.
+pub fn refusal() -> Result<Arc<ServerConfig>, rustls::Error> {
+    server::config(Port::Tcp, NoCertificate).map(Arc::new)
+}
+
+#[derive(Debug)]
+struct NoCertificate;
+
+impl ResolvesServerCert for NoCertificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+}
+
+/// Seconds since 1970.
+fn seconds(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+/// A time in seconds since 1970, as people read it.
+fn date(seconds: u64) -> String {
+    // Later times cannot be written.
+    let time = UNIX_EPOCH + Duration::from_secs(seconds.min(LAST_DATE));
+    httpdate::fmt_http_date(time)
+}
+
+/// How often files are read while one is unusable: an I/O error can end without a change of the file.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// How metrics name the certificates of the fleet.
+const FLEET: &str = "fleet";
+/// The end of the year 9999, the last that certificates and dates of HTTP have.
+const LAST_DATE: u64 = 253_402_300_799;
+
+fn watch(paths: &[PathBuf]) -> (FileWatch, Instant) {
+    let inputs = paths.iter().flat_map(|path| certificate_inputs(path)).collect();
+    (FileWatch::new(paths, inputs), Instant::now())
+}
+
+/// Reads all certificates, and returns the errors. Where a path is not valid its certificates from
+/// `before` are returned.
+fn read_all(
+    paths: &[PathBuf],
+    before: &[Arc<Certificate>],
+) -> (Vec<Arc<Certificate>>, Vec<String>) {
+    let previous: BTreeMap<&Path, &Arc<Certificate>> =
+        before.iter().map(|certificate| (certificate.path.as_path(), certificate)).collect();
+    // `path` may be a directory.
+    let below = |path: &Path| -> Vec<Arc<Certificate>> {
+        previous
+            .iter()
+            .filter(|(at, _)| at.starts_with(path))
+            .map(|(_, it)| (*it).clone())
+            .collect()
+    };
+    let (mut all, mut flaws) = (Vec::new(), Vec::new());
+    for path in paths {
+        let files = certificate_files(path).unwrap_or_else(|why| {
+            all.extend(below(path));
+            flaws.push(CertificateError::Read(why).at(path).to_string());
+            Vec::new()
+        });
+        for file in files {
+            match Certificate::read(&file, previous.get(file.as_path()).copied()) {
+                Ok(certificate) => all.push(certificate),
+                Err(why) => {
+                    all.extend(below(&file));
+                    flaws.push(why.at(&file).to_string());
+                }
+            }
+        }
+    }
+    if all.is_empty() && flaws.is_empty() {
+        let why = CertificateError::NoCertificate(Vec::new());
+        flaws.push(why.at(&paths.first().cloned().unwrap_or_default()).to_string());
+    }
+    (all, flaws)
+}
+
+impl std::fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Certificates({:?})", self.paths)
+    }
+}
+
+impl std::fmt::Display for Unusable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0.join("; "))
+    }
+}
+
+impl std::error::Error for Unusable {}

@@ -1,0 +1,69 @@
+//! The request that `GET /v1/explain` asks about, from its query.
+
+use http::header::{HOST, HeaderName, HeaderValue};
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{Method, Request, Uri, Version};
+use percent_encoding::percent_decode_str;
+
+use crate::phases::explain::request::ClientAddress;
+
+/// The request that a query describes:
+/// `?method=GET&url=http://shop.example/api&header=x-beta:%201&client=203.0.113.9`.
+pub fn described_request(query: &str) -> Result<Request<()>, String> {
+    let mut request = Request::new(());
+    // The one version that allows requests without a Host.
+    *request.version_mut() = Version::HTTP_10;
+    let mut url = None;
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let spaced = value.replace('+', " ");
+        let value = percent_decode_str(&spaced).decode_utf8_lossy();
+        match name {
+            "method" => {
+                *request.method_mut() = Method::from_bytes(value.as_bytes())
+                    .map_err(|_| format!("{value:?} is not a method"))?;
+            }
+            "url" => url = Some(value.parse::<Uri>().map_err(|_| unreadable(&value))?),
+            "header" => {
+                let (name, value) = header(&value)
+                    .ok_or_else(|| format!("the header {value:?} is not NAME: VALUE"))?;
+                request.headers_mut().append(name, value);
+            }
+            "client" => {
+                let address = value.parse().map_err(|_| format!("{value:?} is not an address"))?;
+                request.extensions_mut().insert(ClientAddress(address));
+            }
+            other => return Err(format!("the parameter {other:?} is not known")),
+        }
+    }
+    let url = url.ok_or("the parameter url is missing")?;
+    // Of a request to a server, as `curl -H host:… URL` sends it, the host is the header's.
+    let url = match request.headers_mut().remove(HOST) {
+        Some(host) => with_host(url, &host).ok_or("the Host cannot be read")?,
+        None => url,
+    };
+    *request.uri_mut() = url;
+    Ok(request)
+}
+
+fn unreadable(url: &str) -> String {
+    if url.is_ascii() {
+        return format!("{url:?} is not a URL such as http://shop.example/path");
+    }
+    "the url has letters that are not ASCII: write the host as browsers send it, such as \
+     xn--mnchen-3ya.example, and encode the path"
+        .to_owned()
+}
+
+fn with_host(url: Uri, host: &HeaderValue) -> Option<Uri> {
+    let mut parts = url.into_parts();
+    parts.authority = Some(Authority::try_from(host.as_bytes()).ok()?);
+    parts.scheme = parts.scheme.or(Some(Scheme::HTTP));
+    parts.path_and_query = parts.path_and_query.or_else(|| Some(PathAndQuery::from_static("/")));
+    Uri::from_parts(parts).ok()
+}
+
+fn header(text: &str) -> Option<(HeaderName, HeaderValue)> {
+    let (name, value) = text.split_once(':')?;
+    Some((name.trim().parse().ok()?, value.trim().parse().ok()?))
+}

@@ -1,0 +1,351 @@
+//! The deterministic state machines of nodes and orchestrators.
+
+pub use tradewind_engine::Engine;
+
+pub mod adoption {
+    pub use tradewind_engine::adoption::Adoption;
+}
+
+pub mod auth_problems {
+    pub use tradewind_engine::auth_problems::auth_problems;
+}
+
+pub mod cache_figures {
+    pub use tradewind_engine::cache_figures::{CacheSums, RuleCacheSums};
+}
+
+pub mod certificate_states {
+    pub use tradewind_engine::certificate_states::{
+        CertificateState, CertificateStates, CertificateStatus,
+    };
+}
+
+pub mod clocks {
+    pub use tradewind_engine::clocks::Clocks;
+}
+
+pub mod colleagues {
+    pub use tradewind_engine::colleagues::Colleagues;
+}
+
+pub mod commits {
+    pub use tradewind_engine::commits::{
+        Answer, Commits, Decision, Filed, FiledKind, Intent, IntentResult, Outcome, Write,
+    };
+}
+
+pub mod config {
+    pub use tradewind_engine::config::{
+        EngineConfig, Keep, NamedOrchestrators, Pace, Status, StoredState, Topology,
+    };
+}
+
+pub mod credentials {
+    pub use tradewind_engine::credentials::{
+        former_key_problem, old_token_problems, peer_auth_problem,
+    };
+}
+
+pub mod expiry {
+    pub use tradewind_engine::expiry::{certificate_problems, token_problems};
+}
+
+pub mod fence {
+    pub use tradewind_engine::fence::{Fence, HeadVerdict, judge_head};
+}
+
+pub mod filed {
+    pub use tradewind_engine::filed::{Filed, FiledKind};
+}
+
+pub mod fleet_certificates {
+    pub use tradewind_engine::fleet_certificates::{
+        account_failure, certificate_problems, of_other_ca, older_nodes, skipped_hosts, superseded,
+    };
+}
+
+pub mod fleet_traffic {
+    pub use tradewind_engine::fleet_traffic::{
+        FleetTraffic, Median, NodeTraffic, Refused, RuleSums, STEP, Step, Sums, TargetPlace, WINDOW,
+    };
+}
+
+pub mod followers {
+    pub use tradewind_engine::followers::{
+        Follower, Followers, Forgetting, Gate, Since, StreamId, reconnect_spread,
+    };
+}
+
+pub mod groups {
+    pub use tradewind_engine::groups::{
+        Group, RECONNECT_GRACE, departed, group_problems, groups, groups_with_token_of,
+    };
+}
+
+pub mod known_heads {
+    pub use tradewind_engine::known_heads::{KnownHeads, Line};
+}
+
+pub mod level_problems {
+    pub use tradewind_engine::level_problems::{level_problems, standbys_in_use};
+}
+
+pub mod log_copy {
+    pub use tradewind_engine::log_copy::TakenOver;
+}
+
+pub mod log_entry {
+    pub use tradewind_engine::log_entry::LogEntry;
+}
+
+pub mod merge {
+    pub use tradewind_engine::merge::{Merge, merge};
+}
+
+pub mod node_state {
+    pub use tradewind_engine::node_state::{
+        Condition, NodeState, Observation, SAME_NAME, Severity, conditions, is_lost,
+        longest_silence, node_state,
+    };
+}
+
+pub mod overview {
+    pub use tradewind_engine::overview::{Failure, Overview, Rules, TargetOverview, TargetState};
+}
+
+pub mod port {
+    pub use tradewind_engine::port::{
+        Changed, Effect, Event, Expected, HandWrite, Input, OverrideWrite, PullWhat, Pulled,
+        StreamMessage, Ticket, WriteRefused, Written,
+    };
+}
+
+pub mod problems {
+    pub use tradewind_engine::problems::{Problem, node_problems};
+}
+
+pub mod propagation {
+    pub use tradewind_engine::propagation::{Propagation, Spread};
+}
+
+pub mod protection {
+
+    pub mod auth_services {
+        pub use tradewind_engine::protection::auth_services::{
+            REMEDY, auth_service_warning, protected_auth_service,
+        };
+    }
+
+    pub mod older_jwt {
+        pub use tradewind_engine::protection::older_jwt::refused_tokens;
+        pub use tradewind_model::outline::is_compared_differently;
+    }
+
+    pub mod older_nodes {
+        pub use tradewind_engine::protection::older_nodes::{
+            Held, NodesTooOld, check_formats, check_sites, has_older_nodes, open_hosts,
+        };
+    }
+
+    pub mod order {
+        pub use tradewind_engine::protection::order::{order_overrides, prerequisites};
+    }
+
+    pub mod outline {
+        pub use tradewind_model::outline::{
+            Outline, OutlineReader, Protection, ProtectionKind, RuleChange,
+        };
+    }
+
+    pub mod scope {
+        pub use tradewind_engine::protection::scope::{Scope, ServedHosts, SiteIndex};
+    }
+
+    pub mod warnings {
+        pub use tradewind_engine::protection::warnings::{
+            UNENFORCED_REMEDY, Warning, applies_nowhere, removed_protection, unenforced_protection,
+        };
+    }
+}
+
+pub mod purges {
+
+    pub mod cursor {
+        pub use tradewind_engine::purges::cursor::Cursor;
+    }
+
+    pub mod issuer {
+        pub use tradewind_engine::purges::issuer::{
+            BATCH_INTERVAL, BatchSigner, Issuer, MAX_QUEUED_BYTES, Receipt,
+        };
+    }
+
+    pub mod logs {
+        pub use tradewind_engine::purges::logs::{
+            Inserted, LOG_RETENTION, MAX_PAGE_BATCHES, PurgeLogs, RETAINED_BYTES,
+        };
+    }
+
+    pub mod port {
+        pub use tradewind_engine::purges::port::{PurgeEffect, PurgeInput, PurgeRefused};
+    }
+
+    pub mod progress {
+        pub use tradewind_engine::purges::progress::{MAX_NAMES, NodeNames, Progress};
+    }
+}
+
+pub mod readiness {
+    pub use tradewind_engine::readiness::{
+        DrainedRegion, NotReadyNodes, ReadyRule, RequiredRule, drain_notices, drain_problems,
+        ignored_rule_problems, not_ready_problems, not_ready_regions, refused_check_problems,
+        unreported_nodes,
+    };
+}
+
+pub mod recovery {
+    pub use tradewind_engine::recovery::{
+        Consent, Offer, RecoverError, Recovered, named_ledger, offered_ledger,
+    };
+}
+
+pub mod refusal_problems {
+    pub use tradewind_engine::refusal_problems::{
+        ERROR_PERIOD, Versions, refusal_problems, suspects,
+    };
+}
+
+pub mod refusals {
+
+    pub mod changes {
+        pub use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion, Versions};
+    }
+
+    pub mod figures {
+        pub use tradewind_engine::refusals::figures::{
+            RefusalFigures, RefusalStep, RefusalSums, RefusedShare,
+        };
+    }
+
+    pub mod history {
+        pub use tradewind_engine::refusals::history::RefusalHistory;
+    }
+}
+
+pub mod refused_clients {
+    pub use tradewind_engine::refused_clients::refused_clients;
+}
+
+pub mod relay_problems {
+    pub use tradewind_engine::relay_problems::{relay_problems, relay_problems_of_rule};
+}
+
+pub mod relay_regions {
+    pub use tradewind_engine::relay_regions::{RelayRegions, relay_address};
+}
+
+pub mod relay_states {
+    pub use tradewind_engine::relay_states::{
+        RelayCondition, RelayOverview, cut_off_nodes, relay_overviews,
+    };
+}
+
+pub mod relay_warnings {
+    pub use tradewind_engine::relay_warnings::{RelayUse, relay_warnings};
+}
+
+pub mod relays {
+    pub use tradewind_engine::relays::{
+        AnnouncedRelay, AnnouncedRelays, announced, for_node, is_revoked,
+    };
+
+    pub mod directory {
+        pub use tradewind_engine::relays::directory::{KnownRelay, RelayDirectory, RelayId};
+        pub use tradewind_model::relay::ProbeAnswer;
+    }
+
+    pub mod health {
+        pub use tradewind_model::relay::RelayState;
+    }
+
+    pub mod parents {
+        pub use tradewind_engine::relays::parents::ParentHealth;
+    }
+
+    pub mod purged {
+        pub use tradewind_model::required_purges::{MAX_LISTED_LOGS, RequiredPurges};
+    }
+}
+
+pub mod releases {
+    pub use tradewind_engine::releases::mixed_releases;
+}
+
+pub mod rollout {
+
+    pub mod comparison {
+        pub use tradewind_engine::rollout::comparison::{Verdict, judge, slower, worse};
+    }
+
+    pub mod decision {
+        pub use tradewind_engine::rollout::decision::{
+            ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide,
+        };
+    }
+
+    pub mod evidence {
+        pub use tradewind_engine::rollout::evidence::{Part, against};
+    }
+
+    pub mod figures {
+        pub use tradewind_engine::rollout::figures::{
+            FEW, Group, Groups, Others, RolloutTraffic, Single,
+        };
+    }
+
+    pub mod stages {
+        pub use tradewind_engine::rollout::stages::{
+            Member, Step, included, next, replacement, with_node,
+        };
+    }
+}
+
+pub mod sync_sources {
+    pub use tradewind_engine::sync_sources::{
+        SourceState, SourceStatus, SyncSources, TooManySources, source_problems,
+    };
+}
+
+pub mod times {
+    pub use tradewind_engine::times::{PACE, Pace, TIMES, Times};
+}
+
+pub mod traffic_problems {
+    pub use tradewind_engine::traffic_problems::traffic_problems;
+}
+
+pub mod uploads {
+    pub use tradewind_engine::uploads::{
+        displaced_problem, expiry_problems, exposed_problem, older_nodes_problem,
+    };
+}
+
+pub mod usage {
+    pub use tradewind_engine::usage::{SeenReports, UsageGossip, UsageSums};
+}
+
+pub mod usage_delay {
+    pub use tradewind_engine::usage_delay::{NodeDelays, SenderDelay};
+}
+
+pub mod write {
+    pub use tradewind_engine::write::{Answer, Intent, IntentResult, Outcome, Write};
+}
+
+pub mod write_error {
+    pub use tradewind_engine::write_error::{Fault, FaultKind, Faults, WriteError};
+}
+
+pub mod write_memory {
+    pub use tradewind_engine::write_memory::{Remembered, WriteMemory, WritePrint};
+}

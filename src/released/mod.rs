@@ -1,0 +1,35 @@
+//! The public paths of released versions, wherever their items are defined today.
+//!
+//! Items are listed by name, so that an item which becomes `pub` for another crate of the workspace
+//! is not published. `tests/it/library.rs` holds this list to what was released.
+
+#![allow(deprecated, reason = "former names stay available")]
+
+pub mod engine;
+pub mod model;
+pub mod orchestrator;
+pub mod routing;
+
+/// The protobuf messages and services.
+pub mod wire {
+    #[cfg(fuzzing)]
+    pub use tradewind_control::wire::fuzzing;
+    pub use tradewind_proto::v1 as proto;
+
+    /// Why bytes are not a valid message.
+    pub mod error {
+        pub use tradewind_proto::error::WireError;
+    }
+}
+
+/// The traffic path, which has public items only for fuzzing.
+pub mod proxy {
+    #[cfg(fuzzing)]
+    pub use tradewind_proxy::fuzzing;
+}
+
+/// Has no public items: a program runs a node through [`crate::cli::main`].
+pub mod node {}
+
+/// Has no public items.
+pub mod telemetry {}

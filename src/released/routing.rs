@@ -1,0 +1,168 @@
+//! Which rule and which target a request goes to.
+
+pub mod budget {
+    pub use tradewind_routing::budget::Budget;
+}
+
+pub mod cache {
+
+    pub mod conditions {
+        pub use tradewind_routing::cache::conditions::{
+            add_validators, confirms, has_validator, is_for_target, is_not_modified,
+            not_modified_head, range_applies, remove,
+        };
+    }
+
+    pub mod credentials {
+        pub use tradewind_routing::cache::credentials::{Audience, Credentials};
+    }
+
+    pub mod freshness {
+        pub use tradewind_routing::cache::freshness::{
+            DEFAULT_STALE_IF_ERROR, Freshness, MAX_UNCONFIRMED, MAX_UNCONFIRMED_ALONE, Timing,
+            is_error,
+        };
+    }
+
+    pub mod resource {
+        pub use tradewind_routing::cache::resource::Resource;
+    }
+
+    pub mod settings {
+        pub use tradewind_routing::cache::settings::{CacheSettings, ParentChoice};
+    }
+
+    pub mod stamps {
+        pub use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
+    }
+
+    pub mod stored_head {
+        pub use tradewind_routing::cache::stored_head::{copy, updated};
+    }
+
+    pub mod tags {
+        pub use tradewind_routing::cache::tags::{MAX_TAGS, Tags, remove_fields};
+    }
+
+    pub mod terms {
+        pub use tradewind_routing::cache::terms::{CacheRequest, Terms};
+    }
+
+    pub mod unstored {
+        pub use tradewind_routing::cache::unstored::Unstored;
+    }
+
+    pub mod vary {
+        pub use tradewind_routing::cache::vary::{RequestFields, Variant, reduce_accept_encoding};
+    }
+}
+
+pub mod captures {
+    pub use tradewind_routing::captures::{Captured, Capturing, SUBDOMAIN, names};
+}
+
+pub mod cell {
+    pub use tradewind_routing::cell::{Attempt, Standing, TTL, TargetCell, Witness};
+}
+
+pub mod condition {
+    pub use tradewind_routing::condition::{Condition, Conditions, FurtherMatcher, Unmet};
+}
+
+pub mod estimate {
+    pub use tradewind_routing::estimate::{Cost, Snapshot, TTL, Typical};
+}
+
+pub mod explain {
+    pub use tradewind_routing::explain::{Explained, explain, explain_levels};
+}
+
+pub mod expression {
+    pub use tradewind_routing::expression::{
+        RegexRefused, can_match_a_path, compile, compile_capturing, compile_search, compiled_bytes,
+        compiled_search_bytes,
+    };
+}
+
+pub mod handicap {
+    pub use tradewind_routing::handicap::Handicap;
+}
+
+pub mod hash {
+    pub use tradewind_routing::hash::identity;
+}
+
+pub mod levels {
+    pub use tradewind_routing::levels::{LeftOut, Level, Levels, keeps_client, weights};
+}
+
+pub mod matcher {
+    pub use tradewind_routing::matcher::{
+        Asked, MatchInput, Rank, RegexRefused, allows, compile, covers, normal,
+    };
+}
+
+pub mod outcome {
+    pub use tradewind_routing::outcome::Outcome;
+}
+
+pub mod parents {
+    pub use tradewind_routing::parents::{
+        Distances, Legs, NoParent, Placement, RegionChoice, TRIED_PARENTS, rank,
+    };
+}
+
+pub mod pick {
+    pub use tradewind_routing::pick::{
+        Candidate, ChosenSet, Criteria, How, NoneReady, Picked, Steering, choose_set, pick,
+        pick_steered, stops_before_priority, unmeasured, unmeasured_steered,
+    };
+}
+
+pub mod pools {
+    pub use tradewind_routing::pools::{PoolUsers, Pools};
+}
+
+pub mod prior {
+    pub use tradewind_routing::prior::{PeerReport, PeerWord, Prior, triangulate};
+}
+
+pub mod rate_limit {
+    pub use tradewind_routing::rate_limit::Bucket;
+}
+
+pub mod readiness {
+    pub use tradewind_routing::readiness::{FAILURE_DELAY, Hysteresis, RECOVERY_DELAY, Usability};
+}
+
+pub mod readings {
+    pub use tradewind_routing::readings::Readings;
+}
+
+pub mod regex_sizes {
+    pub use tradewind_routing::regex_sizes::{RegexSizes, of_rule};
+}
+
+pub mod rejected {
+    pub use tradewind_routing::rejected::{Mismatch, Rejected, is_for_host, rejected};
+}
+
+pub mod selector {
+    pub use tradewind_routing::selector::{Selector, SetNumber};
+}
+
+pub mod sets {
+    pub use tradewind_routing::sets::{SetName, SetNumber, number};
+}
+
+pub mod shadowing {
+    pub use tradewind_routing::shadowing::Shadowing;
+}
+
+pub mod sticky {
+    pub use tradewind_routing::sticky::{CookieKey, CookieValues, Visit};
+}
+
+pub mod table {
+    pub use tradewind_routing::table::{Matched, Route, Table};
+}

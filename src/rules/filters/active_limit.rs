@@ -1,0 +1,323 @@
+//! A rate limit of an active rule: names the buckets of each request.
+//!
+//! Invariant: every request of a shared limit is counted under the bucket id of release 870e675, so that
+//! mixed fleets share limits. That id depends on the rate, and does not tell a key from an address.
+
+use std::net::IpAddr;
+use std::sync::OnceLock;
+use std::time::Instant;
+
+use http::header::HeaderValue;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rate_limit::{BucketId, RateLimit};
+use tradewind_model::rule::{RequestValue, TemplatePart};
+use tradewind_routing::hash;
+
+use super::active::Stage;
+use super::received_request::{ReceivedRequest, cookie};
+use super::{client_name, template};
+
+/// Whose requests are counted together.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum ClientKey {
+    Address,
+    Header(String),
+    Cookie(String),
+    Template(Vec<TemplatePart>),
+}
+
+impl ClientKey {
+    /// Whether its values may be credentials.
+    fn may_be_secret(&self) -> bool {
+        use RequestValue::{ClientAddress, Host, Method, Path, Query, Scheme};
+        match self {
+            ClientKey::Address => false,
+            ClientKey::Header(_) | ClientKey::Cookie(_) => true,
+            ClientKey::Template(parts) => parts.iter().any(|part| match part {
+                TemplatePart::Text(_) => false,
+                TemplatePart::Value(ClientAddress | Host | Scheme | Method) => false,
+                TemplatePart::Value(Path | Query) | TemplatePart::Captured(_) => true,
+                TemplatePart::Header(_) | TemplatePart::Parameter(_) => true,
+            }),
+        }
+    }
+}
+
+/// A limit of an active rule.
+#[derive(Debug)]
+pub struct ActiveLimit {
+    pub rule: RuleId,
+    /// As the rule has it: `5/min`.
+    pub rate: String,
+    pub limit: RateLimit,
+    /// Whether all nodes count together.
+    pub is_shared: bool,
+    pub is_dry_run: bool,
+    key: ClientKey,
+    /// A hash of what tells its buckets from others.
+    own: blake3::Hash,
+    /// The limits that it has replaced, the newest first.
+    predecessors: OnceLock<Vec<Predecessor>>,
+}
+
+/// An earlier version of a limit, whose buckets have other ids.
+#[derive(Clone, Debug)]
+pub struct Predecessor {
+    pub limit: RateLimit,
+    pub replaced_at: Instant,
+    is_shared: bool,
+    own: blake3::Hash,
+}
+
+/// Whose requests are counted together.
+#[derive(Debug)]
+pub struct LimitClient {
+    /// It may be a secret: see `ActiveLimit::reported`.
+    name: String,
+    /// Whether the name is the value of the limit's key, and not the client's address.
+    is_key: bool,
+}
+
+/// The buckets of one client.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientBuckets {
+    /// Counts the requests of this client only.
+    pub own: BucketId,
+    /// Present for a shared limit with a key, if the client's name looks like an address.
+    pub ambiguous: Option<AmbiguousBuckets>,
+}
+
+/// Further buckets of a name that can be both the key of one client and the address of another.
+#[derive(Clone, Copy, Debug)]
+pub struct AmbiguousBuckets {
+    /// The bucket in which nodes of release 870e675 count both clients.
+    pub common: BucketId,
+    /// The own bucket of the other client.
+    pub namesake: BucketId,
+}
+
+impl ActiveLimit {
+    /// The limit of a rule that has `place` others before it.
+    pub(super) fn new(
+        (rule, place): (RuleId, usize),
+        (rate, limit): (String, RateLimit),
+        key: ClientKey,
+        (is_shared, is_dry_run): (bool, bool),
+    ) -> ActiveLimit {
+        let own = blake3::hash(format!("{rule}\n{place}\n{rate}\n{}", limit.burst).as_bytes());
+        let predecessors = OnceLock::new();
+        ActiveLimit { rule, rate, limit, is_shared, is_dry_run, key, own, predecessors }
+    }
+
+    /// The client of this request.
+    pub fn client(&self, request: &ReceivedRequest<'_>) -> LimitClient {
+        let headers = &request.parts.headers;
+        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
+        let named = match &self.key {
+            ClientKey::Address => None,
+            ClientKey::Header(name) => headers.get(name).map(|value| text(value.as_bytes())),
+            ClientKey::Cookie(name) => cookie(headers, name).map(text),
+            ClientKey::Template(parts) => Some(text(&template::filled(parts, request))),
+        };
+        match named {
+            Some(name) if !name.is_empty() => LimitClient { name, is_key: true },
+            _ => LimitClient { name: network(request.client), is_key: false },
+        }
+    }
+
+    /// Whether clients are told apart by their addresses alone.
+    pub fn is_by_address(&self) -> bool {
+        self.key == ClientKey::Address
+    }
+
+    /// The name of this client in everything that leaves the node.
+    pub fn reported(&self, client: &LimitClient) -> String {
+        if self.key.may_be_secret() {
+            client_name::redact(&client.name)
+        } else {
+            client.name.clone()
+        }
+    }
+
+    /// The buckets of this client.
+    pub fn buckets(&self, client: &LimitClient) -> ClientBuckets {
+        self.buckets_of_version(&self.own, self.is_shared, client)
+    }
+
+    /// The earlier versions of this limit, each with the buckets that this client had in it.
+    pub fn earlier_buckets(
+        &self,
+        client: &LimitClient,
+        is_relevant: impl Fn(&Predecessor) -> bool,
+    ) -> impl Iterator<Item = (&Predecessor, ClientBuckets)> {
+        let predecessors = self.predecessors.get().into_iter().flatten();
+        predecessors.filter(move |earlier| is_relevant(earlier)).map(move |earlier| {
+            (earlier, self.buckets_of_version(&earlier.own, earlier.is_shared, client))
+        })
+    }
+
+    fn buckets_of_version(
+        &self,
+        version: &blake3::Hash,
+        is_shared: bool,
+        client: &LimitClient,
+    ) -> ClientBuckets {
+        let common = bucket_id(version.as_bytes(), client.name.as_bytes());
+        let looks_like_address = !client.is_key || client_name::is_address(&client.name);
+        if self.key == ClientKey::Address || !looks_like_address {
+            return ClientBuckets { own: common, ambiguous: None };
+        }
+        let of_kind = |is_key: bool| bucket_id(&common.0, &[u8::from(is_key)]);
+        let ambiguous =
+            is_shared.then(|| AmbiguousBuckets { common, namesake: of_kind(!client.is_key) });
+        ClientBuckets { own: of_kind(client.is_key), ambiguous }
+    }
+
+    fn succeed(&self, earlier: &ActiveLimit) {
+        let newest = Predecessor {
+            limit: earlier.limit,
+            replaced_at: Instant::now(),
+            is_shared: earlier.is_shared,
+            own: earlier.own,
+        };
+        let older = earlier.predecessors.get().into_iter().flatten().cloned();
+        let others = std::iter::once(newest).chain(older).filter(|it| it.own != self.own);
+        // A limit is activated once, so nothing was set before.
+        let _ = self.predecessors.set(others.take(PREDECESSORS_MAX).collect());
+    }
+}
+
+impl LimitClient {
+    /// Tells apart the clients that have one address and different keys, for statistics.
+    pub fn key_hash(&self) -> u64 {
+        if self.is_key { hash::identity(self.name.as_bytes()) } else { 0 }
+    }
+}
+
+impl Stage<ActiveLimit> {
+    /// Lets the limits of a new version of a rule take over what clients have used of the `earlier` ones.
+    /// Limits with the same key are paired: first unchanged ones, then those with the same unit of time, then
+    /// the others in their order.
+    pub fn succeed(&self, earlier: &Stage<ActiveLimit>) {
+        let likenesses: [fn(&RateLimit, &RateLimit) -> bool; 3] =
+            [|old, new| old == new, |old, new| old.window == new.window, |_, _| true];
+        let mut old_limits: Vec<&ActiveLimit> = earlier.all().collect();
+        let mut new_limits: Vec<&ActiveLimit> = self.all().collect();
+        for is_like in likenesses {
+            new_limits.retain(|new| {
+                let fits =
+                    |old: &&ActiveLimit| old.key == new.key && is_like(&old.limit, &new.limit);
+                let Some(place) = old_limits.iter().position(fits) else { return true };
+                new.succeed(old_limits.remove(place));
+                false
+            });
+        }
+    }
+}
+
+fn bucket_id(prefix: &[u8], name: &[u8]) -> BucketId {
+    let mut block = [0; blake3::BLOCK_LEN];
+    let hash = match block.get_mut(..prefix.len() + name.len()) {
+        // Setting up a `Hasher` costs more than the hash of one block.
+        Some(input) => {
+            input[..prefix.len()].copy_from_slice(prefix);
+            input[prefix.len()..].copy_from_slice(name);
+            blake3::hash(input)
+        }
+        None => blake3::Hasher::new().update(prefix).update(name).finalize(),
+    };
+    BucketId(std::array::from_fn(|at| hash.as_bytes()[at]))
+}
+
+/// The address, or the /64 of an IPv6 address: a client has all of its addresses.
+fn network(address: &HeaderValue) -> String {
+    let text = address.to_str().unwrap_or_default();
+    if !text.as_bytes().contains(&b':') {
+        // An IPv4 address has only one spelling.
+        return text.to_owned();
+    }
+    match text.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        Ok(IpAddr::V6(address)) => {
+            let [a, b, c, d, ..] = address.segments();
+            format!("{}/64", std::net::Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
+        }
+        Ok(address) => address.to_string(),
+        Err(_) => text.to_owned(),
+    }
+}
+
+/// Edits in a row across which a client's use is kept, even if it sends no request between them.
+const PREDECESSORS_MAX: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn client(name: &str, is_key: bool) -> LimitClient {
+        LimitClient { name: name.to_owned(), is_key }
+    }
+
+    fn limit(key: ClientKey) -> ActiveLimit {
+        let window = std::time::Duration::from_secs(60);
+        let rate = ("5/min".to_owned(), RateLimit { count: 5, window, burst: 5 });
+        ActiveLimit::new((RuleId::parse("shop").unwrap(), 0), rate, key, (true, false))
+    }
+
+    #[test]
+    fn a_key_that_may_be_a_credential_is_reported_as_a_digest() {
+        let template = |part| {
+            ClientKey::Template(vec![TemplatePart::Value(RequestValue::ClientAddress), part])
+        };
+        for key in [
+            ClientKey::Header("x-api-key".to_owned()),
+            ClientKey::Cookie("session".to_owned()),
+            template(TemplatePart::Value(RequestValue::Query)),
+            template(TemplatePart::Value(RequestValue::Path)),
+            template(TemplatePart::Captured("key".to_owned())),
+            template(TemplatePart::Header("x-api-key".to_owned())),
+            template(TemplatePart::Parameter("key".to_owned())),
+        ] {
+            let limit = limit(key);
+            assert_eq!(limit.reported(&client("secret", true)), "sha256:2bb80d53");
+            assert_eq!(limit.reported(&client("198.51.100.7", false)), "198.51.100.7");
+        }
+        let by_host = limit(template(TemplatePart::Value(RequestValue::Host)));
+        let name = "198.51.100.7 shop.example";
+        assert_eq!(by_host.reported(&client(name, true)), name);
+    }
+
+    /// Nodes of all releases have to agree on it, or a shared limit counts a client twice.
+    #[test]
+    fn a_bucket_is_named_by_the_whole_key() {
+        let own = blake3::hash(b"shop\n0\n5/min\n5");
+        let released = |name: &str| {
+            let hash = blake3::hash(&[own.as_bytes(), name.as_bytes()].concat());
+            BucketId(*hash.as_bytes().first_chunk().unwrap())
+        };
+        let by_header = limit(ClientKey::Header("x-api-key".to_owned()));
+        assert_eq!(by_header.buckets(&client("secret", true)).own, released("secret"));
+        for long in [32, 33, 2_000].map(|length| "k".repeat(length)) {
+            assert_eq!(by_header.buckets(&client(&long, true)).own, released(&long));
+        }
+        let address = "198.51.100.7";
+        assert_eq!(
+            limit(ClientKey::Address).buckets(&client(address, false)).own,
+            released(address)
+        );
+        for is_key in [true, false] {
+            let ambiguous = by_header.buckets(&client(address, is_key)).ambiguous.unwrap();
+            assert_eq!(ambiguous.common, released(address));
+        }
+    }
+
+    #[test]
+    fn a_client_is_the_network_that_it_has() {
+        for (address, counted) in [
+            ("198.51.100.7", "198.51.100.7"),
+            ("::ffff:198.51.100.7", "198.51.100.7"),
+            ("2001:db8:1:2:3:4:5:6", "2001:db8:1:2::/64"),
+        ] {
+            assert_eq!(network(&HeaderValue::from_static(address)), counted);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! How reports name a client of a rate limit without giving away its API key or session cookie.
+//!
+//! Invariant: `redact` returns an address or a digest, and leaves both unchanged, so that it can be
+//! applied to the reports of every release.
+
+use std::net::IpAddr;
+
+use aws_lc_rs::digest::{SHA256, digest};
+
+/// An address or a network as it is; for anything else the beginning of its SHA-256 digest, which an
+/// operator can compare with that of a known key: `sha256:2bb80d53`.
+pub fn redact(client: &str) -> String {
+    if is_address(client) || is_digest(client) {
+        return client.to_owned();
+    }
+    let digest = digest(&SHA256, client.as_bytes());
+    let bytes = digest.as_ref().iter().take(DIGEST_DIGITS / 2);
+    bytes.fold(DIGEST_PREFIX.to_owned(), |text, byte| text + &format!("{byte:02x}"))
+}
+
+/// Whether this is an address or a network, as the name of a client without a key is.
+pub(super) fn is_address(client: &str) -> bool {
+    client.strip_suffix("/64").unwrap_or(client).parse::<IpAddr>().is_ok()
+}
+
+fn is_digest(client: &str) -> bool {
+    client.strip_prefix(DIGEST_PREFIX).is_some_and(|digits| {
+        digits.len() == DIGEST_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+    })
+}
+
+const DIGEST_PREFIX: &str = "sha256:";
+/// Enough to tell the refused clients apart, and too few to single out a random key.
+const DIGEST_DIGITS: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_addresses_and_digests_stay_readable() {
+        // `printf %s secret | sha256sum`
+        assert_eq!(redact("secret"), "sha256:2bb80d53");
+        for kept in ["198.51.100.7", "2001:db8:1:2::/64", "::1", "sha256:2bb80d53"] {
+            assert_eq!(redact(kept), kept);
+        }
+        for secret in ["198.51.100.7 secret", "sha256:2bb80d53secret", "secret/64", "2bb80d53"] {
+            assert!(is_digest(&redact(secret)), "{secret}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The filters of a rule together with those of its sites.
+//!
+//! Every `access`, `rateLimit` and authentication filter applies. Edits of headers merge by name, and those of the more specific level count. Of
+//! everything else the most specific level that applies counts. Edits of a site are also made to errors of
+//! the proxy itself, for which no rule has any.
+
+use http::HeaderName;
+
+use super::active::{ActiveFilters, EditHead, Stage, Step};
+use super::source::FilterSource;
+
+/// The filters of one level, and how far the numbers of its conditions are moved.
+struct Level<'l> {
+    filters: &'l ActiveFilters,
+    moved: usize,
+    /// Its place among the levels.
+    number: usize,
+}
+
+impl ActiveFilters {
+    /// Those of a rule, if there is one, and of the sites of a host, the most specific first. Of
+    /// `protecting`, only the filters that protect are added. Nothing comes before the response of a rule
+    /// for maintenance.
+    pub fn combined(
+        rule: Option<&ActiveFilters>,
+        sites: &[&ActiveFilters],
+        protecting: &[&ActiveFilters],
+        is_maintenance: bool,
+    ) -> ActiveFilters {
+        let protecting: Vec<ActiveFilters> = protecting.iter().map(|it| it.protection()).collect();
+        let mut conditions = Vec::new();
+        let mut levels: Vec<Level<'_>> = Vec::new();
+        for filters in rule.into_iter().chain(sites.iter().copied()).chain(&protecting) {
+            levels.push(Level { filters, moved: conditions.len(), number: levels.len() });
+            conditions.extend(filters.conditions.iter().cloned());
+        }
+        let (of_rule, of_sites) = levels.split_at(usize::from(rule.is_some()));
+        let answering = if is_maintenance { of_rule } else { &levels };
+        let mut answer = most_specific_first(answering, |filters| &filters.answer);
+        answer.0.sort_by_key(|step| step.order);
+        ActiveFilters {
+            answer,
+            auth: most_specific_first(answering, |filters| &filters.auth),
+            limits: most_specific_first(answering, |filters| &filters.limits),
+            rewrite: most_specific_first(&levels, |filters| &filters.rewrite),
+            request: edits(&levels, |filters| &filters.request),
+            cache: most_specific_first(&levels, |filters| &filters.cache),
+            response: edits(&levels, |filters| &filters.response),
+            cors: most_specific_first(&levels, |filters| &filters.cors),
+            cors_depends_on_origin: levels.iter().any(|it| it.filters.cors_depends_on_origin),
+            own_errors: edits(of_sites, |filters| &filters.response),
+            errors: most_specific_first(&levels, |filters| &filters.errors),
+            compression: most_specific_first(&levels, |filters| &filters.compression),
+            conditions,
+        }
+    }
+
+    /// The `access` filters, without the others.
+    pub fn only_access(self) -> ActiveFilters {
+        let ActiveFilters { conditions, mut answer, .. } = self;
+        answer.0.retain(|step| step.does.protects());
+        ActiveFilters { conditions, answer, ..ActiveFilters::default() }
+    }
+
+    /// The filters that protect, without the others.
+    fn protection(&self) -> ActiveFilters {
+        let own = [Level { filters: self, moved: 0, number: 0 }];
+        let mut answer = most_specific_first(&own, |filters| &filters.answer);
+        answer.0.retain(|step| step.does.protects());
+        ActiveFilters {
+            conditions: self.conditions.clone(),
+            answer,
+            limits: most_specific_first(&own, |filters| &filters.limits),
+            auth: most_specific_first(&own, |filters| &filters.auth),
+            ..ActiveFilters::default()
+        }
+    }
+}
+
+fn most_specific_first<T: ?Sized>(
+    levels: &[Level<'_>],
+    stage: fn(&ActiveFilters) -> &Stage<T>,
+) -> Stage<T> {
+    let steps = |level: &Level<'_>| -> Vec<Step<T>> {
+        stage(level.filters).0.iter().map(|step| step.moved(level)).collect()
+    };
+    Stage(levels.iter().flat_map(steps).collect())
+}
+
+/// The edits of all levels, the most specific one last, without those of a header that a more specific
+/// level edits in any case.
+fn edits(
+    levels: &[Level<'_>],
+    stage: fn(&ActiveFilters) -> &Stage<dyn EditHead>,
+) -> Stage<dyn EditHead> {
+    let mut named: Vec<HeaderName> = Vec::new();
+    let mut kept: Vec<Vec<Step<dyn EditHead>>> = Vec::new();
+    for level in levels {
+        let steps = &stage(level.filters).0;
+        kept.push(steps.iter().map(|step| step.moved(level).without(&named)).collect());
+        let unconditional = steps.iter().filter(|step| step.when.is_none());
+        named.extend(unconditional.flat_map(|step| step.does.names()));
+    }
+    Stage(kept.into_iter().rev().flatten().collect())
+}
+
+impl<T: ?Sized> Step<T> {
+    fn moved(&self, to: &Level<'_>) -> Step<T> {
+        let when = self.when.map(|number| number + to.moved);
+        let source = FilterSource { level: to.number, ..self.source };
+        Step { when, order: self.order, source, does: self.does.clone() }
+    }
+}
+
+impl Step<dyn EditHead> {
+    fn without(self, names: &[HeaderName]) -> Step<dyn EditHead> {
+        let other = if names.is_empty() { None } else { self.does.without(names) };
+        Step { does: other.unwrap_or(self.does), ..self }
+    }
+}

@@ -1,0 +1,94 @@
+//! The head of a compressed response, and that of a 304 which confirms one.
+//!
+//! A cache replaces its stored headers with those of a 304, so a 304 needs the `ETag` and the `Vary` of
+//! its 200 (RFC 9110, section 15.4.5). It seldom states the type and the length by which that was
+//! compressed or not, but the tag in `If-None-Match` shows which form the client has.
+
+use http::StatusCode;
+use http::header::{
+    ACCEPT_ENCODING, CONTENT_ENCODING, ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH,
+};
+
+use super::coding::{AcceptEncoding, Coding, CompressResponse};
+use super::entity_tag::{self, CompressedTag};
+use super::header_removal::remove_matching;
+use super::vary::vary_by;
+
+/// The form of a response that a client has stored.
+enum Stored {
+    /// With the tag that it has.
+    Compressed(HeaderValue),
+    Uncompressed,
+    /// The client asks by date, or with a tag that is the same for all forms.
+    Unknown,
+}
+
+/// Changes the head of a response whose body is compressed.
+pub fn set_coding(head: &mut HeaderMap, coding: Coding) {
+    let tag = head.get(ETAG).and_then(|tag| entity_tag::compressed(tag, coding));
+    describe_compressed(head, tag);
+    head.insert(CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
+}
+
+/// Changes the head of a 304. `restored` are the tags that were replaced in the request's
+/// `If-None-Match`, and `filter` is the compression that applies to it.
+pub fn confirm(
+    head: &mut HeaderMap,
+    request: &HeaderMap,
+    restored: &[CompressedTag],
+    filter: Option<&dyn CompressResponse>,
+) {
+    let filter = filter.filter(|filter| filter.is_suitable(StatusCode::NOT_MODIFIED, head, None));
+    if filter.is_none() && restored.is_empty() {
+        return;
+    }
+    let coding = filter.and_then(|filter| AcceptEncoding::of(request).best(filter.codings()));
+    match (stored_form(head, request, restored), coding) {
+        (Stored::Compressed(tag), _) => describe_compressed(head, Some(tag)),
+        // This client would have got a compressed response if there were one.
+        (Stored::Uncompressed, Some(_)) => return,
+        (Stored::Unknown, Some(coding)) => {
+            let tag = head.get(ETAG).and_then(|tag| entity_tag::compressed(tag, coding));
+            describe_compressed(head, tag);
+        }
+        // A `Vary` too many costs a cache some room; one too few sends a client the wrong coding.
+        (Stored::Uncompressed | Stored::Unknown, None) => {}
+    }
+    vary_by(head, &ACCEPT_ENCODING);
+}
+
+fn stored_form(head: &HeaderMap, request: &HeaderMap, restored: &[CompressedTag]) -> Stored {
+    let Some(tag) = head.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\"")) else {
+        return Stored::Unknown;
+    };
+    let is_sent = |tag: &HeaderValue| {
+        request.get_all(IF_NONE_MATCH).iter().any(|list| entity_tag::is_listed(list, tag))
+    };
+    let sent = restored.iter().find(|sent| sent.original == tag.as_bytes());
+    let compressed = sent.and_then(|sent| entity_tag::compressed(tag, sent.coding));
+    match compressed.or_else(|| entity_tag::weakened(tag).filter(is_sent)) {
+        Some(compressed) => Stored::Compressed(compressed),
+        None if is_sent(tag) => Stored::Uncompressed,
+        None => Stored::Unknown,
+    }
+}
+
+/// Whether a field is about the uncompressed bytes.
+fn is_about_the_bytes(name: &HeaderName) -> bool {
+    matches!(
+        name.as_str(),
+        "accept-ranges"
+            | "content-length"
+            | "content-digest"
+            | "content-md5"
+            | "digest"
+            | "repr-digest"
+    )
+}
+
+fn describe_compressed(head: &mut HeaderMap, tag: Option<HeaderValue>) {
+    remove_matching(head, is_about_the_bytes);
+    if let Some(tag) = tag {
+        head.insert(ETAG, tag);
+    }
+}

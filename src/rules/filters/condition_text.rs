@@ -1,0 +1,66 @@
+//! The conditions of filters in a few words, for `explain` and the dashboard.
+//!
+//! Headers and query parameters appear by name only, because their values may be API keys.
+
+use tradewind_model::rule::{Alternative, PathMatch};
+
+/// How many alternatives, or networks of one alternative, are named.
+const MAX_NAMED: usize = 3;
+/// The longest text for one alternative.
+const MAX_CHARACTERS: usize = 120;
+
+/// Alternatives of which one is enough, such as `/admin or requests from 10.0.0.0/8`.
+pub fn any_of(alternatives: &[Alternative]) -> String {
+    first_few(alternatives.iter().map(of), " or ")
+}
+
+/// One alternative, such as `POST /api from 10.0.0.0/8`.
+pub(crate) fn of(alternative: &Alternative) -> String {
+    let Alternative { path, methods, headers, query, scheme, further } = alternative;
+    let mut parts = Vec::new();
+    if !methods.is_empty() {
+        parts.push(methods.join("/"));
+    }
+    parts.push(match path {
+        Some(PathMatch::Prefix(prefix)) => prefix.clone(),
+        Some(PathMatch::Exact(path)) => format!("exactly {path}"),
+        Some(PathMatch::Regex(pattern)) => format!("paths like {pattern}"),
+        None => "requests".to_owned(),
+    });
+    parts.extend(scheme.map(|scheme| format!("over {}", scheme.as_str())));
+    parts.extend(headers.iter().map(|(name, _)| format!("with a certain header {name}")));
+    parts.extend(query.iter().map(|(name, _)| format!("with a certain parameter {name}")));
+    if let Some(further) = further {
+        if !further.client_addresses.is_empty() {
+            let networks = further.client_addresses.iter().map(ToString::to_string);
+            parts.push(format!("from {}", first_few(networks, ", ")));
+        }
+        parts.extend(further.host.iter().map(|pattern| format!("to hosts like {pattern}")));
+        parts.extend(further.headers.iter().map(|it| format!("by their header {}", it.name)));
+        parts.extend(further.query.iter().map(|it| format!("by their parameter {}", it.name)));
+        if !further.not.is_empty() {
+            parts.push(format!("except {}", any_of(&further.not)));
+        }
+    }
+    let text = parts.join(" ");
+    match text.char_indices().nth(MAX_CHARACTERS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}
+
+/// The end of a sentence about a condition that another reading of the path decides; else empty.
+pub fn read_as(reading: Option<&str>) -> String {
+    reading
+        .map(|path| format!(", because a target may read the path as `{path}`"))
+        .unwrap_or_default()
+}
+
+fn first_few(texts: impl ExactSizeIterator<Item = String>, separator: &str) -> String {
+    let more = texts.len().saturating_sub(MAX_NAMED);
+    let mut named: Vec<String> = texts.take(MAX_NAMED).collect();
+    if more > 0 {
+        named.push(format!("{more} more"));
+    }
+    named.join(separator)
+}

@@ -1,0 +1,145 @@
+//! `access`: which requests are let in.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use tradewind_model::limits::ALTERNATIVES_PER_RULE;
+use tradewind_model::rule::{Alternative, Filter, FilterSettings, same};
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
+use tradewind_routing::protection::evidence;
+use tradewind_routing::protection::evidence::Evidence;
+
+use crate::filters::active::{Activation, Answer, AnswerRequest};
+use crate::filters::condition_text;
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::conditions;
+use crate::schema::problems::{Findings, ProblemCode};
+use crate::schema::section::Section;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "access", needs_targets: false, repeats: false, read, activate, describe };
+
+/// What `access` says.
+#[derive(Debug, PartialEq)]
+struct Access {
+    allow: Vec<Alternative>,
+    deny: Vec<Alternative>,
+    refusal: Refusal,
+}
+
+/// What becomes of a request that is not let in.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Refusal {
+    Status(StatusCode),
+    Close,
+}
+
+/// The same as requests are checked.
+#[derive(Debug)]
+struct ActiveAccess {
+    allow: ProtectingConditions,
+    deny: ProtectingConditions,
+    refusal: Refusal,
+}
+
+fn read(
+    settings: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let [allow, deny] = ["allow", "deny"].map(|key| {
+        conditions::list(settings, (key, ALTERNATIVES_PER_RULE), reading.state, findings)
+    });
+    if !settings.has_content("allow") && !settings.has_content("deny") {
+        let detail = "needs at least one condition in allow or deny";
+        findings.note(&settings.at, ProblemCode::Missing, detail);
+    }
+    let status = settings.whole("status", 400..=599, findings);
+    let closes = settings.flag("close", findings).unwrap_or_default();
+    if closes && settings.has("status") {
+        let detail = "a connection that is closed gets no status";
+        findings.note(&settings.place("status"), ProblemCode::Conflict, detail);
+    }
+    let status = status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
+    let refusal = match closes {
+        true => Refusal::Close,
+        false => Refusal::Status(status.unwrap_or(StatusCode::FORBIDDEN)),
+    };
+    Some(Filter::Other(Arc::new(Access { allow, deny, refusal })))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    let Some(Access { allow, deny, refusal }) = filter.settings() else { return };
+    let allow = ProtectingConditions::new(allow, Sense::Certainly, Expressions::Compiled);
+    let deny = ProtectingConditions::new(deny, Sense::Possibly, Expressions::Compiled);
+    let access = ActiveAccess { allow, deny, refusal: *refusal };
+    activation.answer(Arc::new(access));
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let Access { allow, deny, .. } = filter.settings()?;
+    let denied = (!deny.is_empty()).then(|| format!("denies {}", condition_text::any_of(deny)));
+    let allowed =
+        (!allow.is_empty()).then(|| format!("allows only {}", condition_text::any_of(allow)));
+    Some(denied.into_iter().chain(allowed).collect::<Vec<_>>().join("; "))
+}
+
+/// Why an `access` filter lets a request in or refuses it; `None` for other filters.
+pub fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
+    let Access { allow, deny, .. } = filter.parts().0.settings()?;
+    let matches = |list: &str, alternatives: &[Alternative], index: usize| {
+        format!("it matches `{list}[{index}]` ({})", condition_text::of(&alternatives[index]))
+    };
+    let read_as = condition_text::read_as;
+    match evidence::possibly(deny, request) {
+        Evidence::Met { alternative, reading } => {
+            return Some(matches("deny", deny, alternative) + &read_as(reading.as_deref()));
+        }
+        Evidence::TooManyReadings => return Some(TOO_MANY_READINGS.to_owned()),
+        Evidence::Unmet { .. } if allow.is_empty() => {
+            return Some("it matches nothing in `deny`".to_owned());
+        }
+        Evidence::Unmet { .. } => {}
+    }
+    Some(match evidence::certainly(allow, request) {
+        Evidence::Met { alternative, .. } => matches("allow", allow, alternative),
+        Evidence::Unmet { reading } => {
+            let allowed = condition_text::any_of(allow);
+            format!("it matches nothing in `allow` ({allowed}){}", read_as(reading.as_deref()))
+        }
+        Evidence::TooManyReadings => TOO_MANY_READINGS.to_owned(),
+    })
+}
+
+const TOO_MANY_READINGS: &str = "its path is too long to check every way in which it can be read";
+
+impl FilterSettings for Access {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+
+    fn conditions(&self) -> Vec<&Alternative> {
+        self.allow.iter().chain(&self.deny).collect()
+    }
+
+    fn protects(&self) -> bool {
+        true
+    }
+}
+
+impl AnswerRequest for ActiveAccess {
+    fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>> {
+        let is_let_in =
+            !self.deny.hold(request) && (self.allow.is_empty() || self.allow.hold(request));
+        match self.refusal {
+            _ if is_let_in => None,
+            Refusal::Status(status) => Some(Answer::Refuse(status)),
+            Refusal::Close => Some(Answer::Close),
+        }
+    }
+
+    fn protects(&self) -> bool {
+        true
+    }
+}

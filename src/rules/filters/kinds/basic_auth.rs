@@ -1,0 +1,64 @@
+//! `basicAuth`: asks clients for a name and a password (RFC 7617).
+
+use std::sync::Arc;
+
+use tradewind_model::rule::{Filter, FilterSettings, same};
+
+use super::passwords;
+use crate::filters::active::Activation;
+use crate::filters::auth::{AuthMethod, BasicAuth, file_name, header, some_text};
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::problems::{Findings, ProblemCode};
+use crate::schema::section::Section;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "basicAuth", needs_targets: false, repeats: false, read, activate, describe };
+
+fn read(
+    settings: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let realm = settings.read("realm", some_text, findings);
+    let user = if reading.state.allows_hidden_passwords() {
+        passwords::read_shown_line
+    } else if reading.state.is_new() {
+        passwords::read_line
+    } else {
+        passwords::read_accepted_line
+    };
+    let users = Arc::new(settings.read_list("users", USERS, user, findings));
+    let file = settings.read("usersFile", file_name, findings);
+    if !settings.has_content("users") && !settings.has("usersFile") {
+        let detail = "needs users or usersFile";
+        findings.note(&settings.at, ProblemCode::Missing, detail);
+    }
+    let forwards = settings.flag("forward", findings).unwrap_or_default();
+    let user_header = settings.read("userHeader", header, findings);
+    let realm = realm.unwrap_or_else(|| "Restricted".to_owned()).replace(['"', '\\'], "");
+    let user_header = user_header.and_then(|name| name.parse().ok());
+    Some(Filter::Other(Arc::new(BasicAuth { realm, users, file, forwards, user_header })))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(basic) = filter.settings::<BasicAuth>() {
+        activation.authenticate(AuthMethod::Basic(basic.clone()));
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<BasicAuth>().map(|_| "password".to_owned())
+}
+
+impl FilterSettings for BasicAuth {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+
+    fn protects(&self) -> bool {
+        true
+    }
+}
+
+/// More are better in a file.
+const USERS: usize = 1_000;

@@ -1,0 +1,123 @@
+//! `cache`: reads the settings of the response cache.
+//!
+//! Its decisions are in `routing/cache/`, and its store and request path in `proxy/cache/`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tradewind_model::limits::CONDITIONS;
+use tradewind_model::rule::Filter;
+use tradewind_routing::cache::freshness::MAX_UNCONFIRMED;
+use tradewind_routing::cache::settings::{CacheSettings, ParentChoice};
+
+use crate::filters::active::Activation;
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::quantity::{parse_duration_for, show_duration};
+use crate::schema::section::Section;
+use crate::schema::text;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "cache", needs_targets: true, repeats: false, read, activate, describe };
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let ttl = settings.read("ttl", ttl, findings);
+    let stale_if_error = settings.read("staleIfError", duration, findings);
+    let ignore_query = settings.read_list("ignoreQuery", CONDITIONS, parameter_name, findings);
+    let parent = match settings.read("parent", text::label, findings).as_deref() {
+        None | Some("auto") => ParentChoice::Auto,
+        Some("none") => ParentChoice::None,
+        Some(region) => ParentChoice::Region(region.into()),
+    };
+    let off = settings.flag("off", findings).unwrap_or(false);
+    let others = ["ttl", "staleIfError", "ignoreQuery", "parent"];
+    if off && let Some(key) = others.into_iter().find(|key| settings.has(key)) {
+        let flaw = Flaw::new("has no effect with off: true").code(ProblemCode::Conflict);
+        findings.add(&settings.place(key), flaw.hint("remove off, or all other settings"));
+    }
+    Some(Filter::Other(Arc::new(CacheSettings { ttl, stale_if_error, ignore_query, parent, off })))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(settings) = filter.settings::<CacheSettings>() {
+        activation.cache(Arc::new(settings.clone()));
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let settings = filter.settings::<CacheSettings>()?;
+    Some(match settings.ttl {
+        _ if settings.off => "turns the cache off".to_owned(),
+        Some(ttl) => format!("caches responses, for {} if they state no time", show_duration(ttl)),
+        None => "caches responses".to_owned(),
+    })
+}
+
+fn ttl(text: &str) -> Result<Duration, Flaw> {
+    let ttl = duration(text)?;
+    if ttl.is_zero() {
+        let hint = "leave it out to store only responses that state a lifetime";
+        return Err(Flaw::new("must be longer than zero").hint(hint));
+    }
+    Ok(ttl)
+}
+
+fn duration(text: &str) -> Result<Duration, Flaw> {
+    let time = parse_duration_for(text, |time| time <= MAX_UNCONFIRMED)?;
+    if time > MAX_UNCONFIRMED {
+        let flaw = Flaw::new("is longer than the 30 days for which a node keeps a response");
+        return Err(flaw.hint(format!("write at most {}", show_duration(MAX_UNCONFIRMED))));
+    }
+    Ok(time)
+}
+
+/// Reads the name of a query parameter, or its beginning and a `*`.
+fn parameter_name(text: &str) -> Result<String, Flaw> {
+    let name = text::query_part(text)?;
+    if name.is_empty() || name.strip_suffix('*').unwrap_or(&name).contains(['*', '=']) {
+        let flaw = Flaw::new(format!("{} is not the name of a query parameter", quoted(text)));
+        return Err(flaw.hint("write a name such as fbclid, or a beginning such as \"utm_*\""));
+    }
+    Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::wire::document::rules_from_yaml_or_json;
+
+    /// The problems of a rule with this filter and this action; empty if it is valid.
+    fn problems(settings: &str, action: &str) -> String {
+        let rule = format!("{{ id: a, data: {{ filters: [{{ cache: {settings} }}], {action} }} }}");
+        rules_from_yaml_or_json(&rule).err().map(|all| all.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn invalid_settings_are_refused_with_their_cause() {
+        let targets = "targets: [{ url: 'http://10.0.0.1' }]";
+        for valid in [
+            "{}",
+            "{ off: true }",
+            "{ off: false, ttl: 720h, staleIfError: 0s, ignoreQuery: ['*', a], parent: fra }",
+        ] {
+            assert_eq!(problems(valid, targets), "");
+            assert_eq!(problems(valid, "site: {}, match: { hosts: [a.example] }"), "");
+        }
+        for (invalid, cause) in [
+            ("{ ttl: 0s }", "must be longer than zero"),
+            ("{ ttl: 721h }", "write at most 720h"),
+            ("{ staleIfError: soon }", "is not a duration"),
+            ("{ ignoreQuery: ['a*b'] }", "is not the name of a query parameter"),
+            ("{ ignoreQuery: ['a=1'] }", "is not the name of a query parameter"),
+            ("{ parent: 'a b' }", "letters, digits"),
+            ("{ off: true, ttl: 5m }", "has no effect with off"),
+        ] {
+            let found = problems(invalid, targets);
+            assert!(found.contains(cause), "{invalid}: {found}");
+        }
+        assert!(problems("{}", "respond: { status: 200 }").contains("it needs targets"));
+    }
+}

@@ -1,0 +1,199 @@
+//! `cors`: lets pages of other origins use the responses (Fetch standard, section 3.2).
+//!
+//! Preflights get a response here, without a target. Every other response gets its headers, the
+//! proxy's errors included: browsers hide the status of a response without them. Those of the target are
+//! replaced, as two values for one of them count as none.
+//!
+//! Invariant: a cache can give a stored response to any page. With `*` the headers are the same for every
+//! request, also for one without `Origin`; otherwise the response has `Vary: Origin`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{
+    ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
+    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderValue, ORIGIN,
+};
+use http::{Method, Response, StatusCode};
+use tradewind_model::limits::CONDITIONS;
+use tradewind_model::rule::{Filter, FilterSettings, same};
+use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::preflight::Preflight;
+
+use crate::filters::active::{Activation, Answer, AnswerRequest, CrossOrigin};
+use crate::filters::header_removal::remove_matching;
+use crate::filters::kind::{Kind, Reading};
+use crate::filters::origin::Origin;
+use crate::filters::vary::vary_by;
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::quantity::parse_duration_for;
+use crate::schema::section::Section;
+use crate::schema::text;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "cors", needs_targets: false, repeats: false, read, activate, describe };
+
+/// What `cors` says.
+#[derive(Clone, Debug, PartialEq)]
+struct Cors {
+    origins: Vec<Origin>,
+    methods: Vec<String>,
+    headers: Vec<String>,
+    exposed_headers: Vec<String>,
+    credentials: bool,
+    max_age: Option<Duration>,
+}
+
+/// The settings with their headers made once.
+#[derive(Debug)]
+struct ActiveCors {
+    settings: Cors,
+    allows_any_origin: bool,
+    methods: Option<HeaderValue>,
+    headers: Option<HeaderValue>,
+    exposed_headers: Option<HeaderValue>,
+}
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    settings.require("origins", findings);
+    let origins = settings.read_list("origins", CONDITIONS, Origin::parse, findings);
+    if settings.has_empty_list("origins") {
+        let flaw = Flaw::new("names no origin").hint("\"*\" stands for any");
+        findings.add(&settings.place("origins"), flaw);
+    }
+    let methods = settings.read_list("methods", CONDITIONS, text::method, findings);
+    let headers = settings.read_list("headers", CONDITIONS, text::header_name, findings);
+    let exposed_headers =
+        settings.read_list("exposedHeaders", CONDITIONS, text::header_name, findings);
+    let credentials = settings.flag("credentials", findings).unwrap_or_default();
+    if credentials && origins.contains(&Origin::Any) {
+        let flaw = Flaw::new("would let every site act in the name of its visitors");
+        let flaw = flaw.code(ProblemCode::Conflict).hint("name the origins instead of \"*\"");
+        findings.add(&settings.place("credentials"), flaw);
+    }
+    let max_age = settings.read("maxAge", max_age, findings);
+    Some(Filter::Other(Arc::new(Cors {
+        origins,
+        methods,
+        headers,
+        exposed_headers,
+        credentials,
+        max_age,
+    })))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    let Some(settings) = filter.settings::<Cors>() else { return };
+    let cors = Arc::new(ActiveCors::of(settings));
+    activation.answer(cors.clone());
+    activation.cors(cors);
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<Cors>().map(|_| "sets the CORS headers of the response".to_owned())
+}
+
+impl FilterSettings for Cors {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+}
+
+impl ActiveCors {
+    fn of(settings: &Cors) -> ActiveCors {
+        let list = |names: &[String]| {
+            let value = HeaderValue::try_from(names.join(", ")).ok();
+            value.filter(|_| !names.is_empty())
+        };
+        ActiveCors {
+            methods: list(&settings.methods),
+            headers: list(&settings.headers),
+            exposed_headers: list(&settings.exposed_headers),
+            allows_any_origin: settings.origins.contains(&Origin::Any),
+            settings: settings.clone(),
+        }
+    }
+
+    /// The value of `Access-Control-Allow-Origin` for a request, if its page may use the response.
+    fn allowed(&self, request: &HeaderMap) -> Option<HeaderValue> {
+        if self.allows_any_origin {
+            return Some(HeaderValue::from_static("*"));
+        }
+        let origin = request.get(ORIGIN)?;
+        let text = origin.to_str().ok()?;
+        self.settings.origins.iter().any(|allowed| allowed.includes(text)).then(|| origin.clone())
+    }
+}
+
+impl AnswerRequest for ActiveCors {
+    /// Responds to a preflight. What this origin may do is told by `edit`, as in every response.
+    fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>> {
+        let sent = Preflight::headers_of(request)?;
+        let method = sent.get(ACCESS_CONTROL_REQUEST_METHOD)?;
+        let mut response = Response::new(());
+        *response.status_mut() = StatusCode::NO_CONTENT;
+        if self.allowed(sent).is_some() {
+            let fields = response.headers_mut();
+            let methods = self.methods.as_ref().unwrap_or(method);
+            fields.insert(ACCESS_CONTROL_ALLOW_METHODS, methods.clone());
+            let headers = self.headers.as_ref().or(sent.get(ACCESS_CONTROL_REQUEST_HEADERS));
+            if let Some(headers) = headers {
+                fields.insert(ACCESS_CONTROL_ALLOW_HEADERS, headers.clone());
+            }
+            if let Some(max_age) = self.settings.max_age {
+                fields.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from(max_age.as_secs()));
+            }
+        }
+        Some(Answer::Head(response))
+    }
+
+    fn may_answer(&self, method: &Method) -> bool {
+        method == Method::OPTIONS
+    }
+}
+
+impl CrossOrigin for ActiveCors {
+    /// Decides as a browser does with the response (Fetch standard, section 4.8).
+    fn allows(&self, preflight: &Preflight<'_>) -> bool {
+        let Cors { methods, headers, credentials, .. } = &self.settings;
+        let lists = |list: &[String], name: &str| {
+            list.is_empty() || list.iter().any(|it| it == name || it == "*" && !credentials)
+        };
+        let method = preflight.method.as_str();
+        self.allowed(preflight.headers).is_some()
+            && (matches!(method, "GET" | "HEAD" | "POST") || lists(methods, method))
+            && preflight.announced.iter().all(|name| lists(headers, name))
+    }
+
+    fn edit(&self, head: &mut HeaderMap, request: &HeaderMap) {
+        remove_matching(head, |name| match *name {
+            ACCESS_CONTROL_ALLOW_ORIGIN | ACCESS_CONTROL_ALLOW_CREDENTIALS => true,
+            ACCESS_CONTROL_EXPOSE_HEADERS => self.exposed_headers.is_some(),
+            _ => false,
+        });
+        if !self.allows_any_origin {
+            vary_by(head, &ORIGIN);
+        }
+        let Some(allowed) = self.allowed(request) else { return };
+        head.insert(ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
+        if self.settings.credentials {
+            head.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        }
+        if let Some(names) = &self.exposed_headers {
+            head.insert(ACCESS_CONTROL_EXPOSE_HEADERS, names.clone());
+        }
+    }
+}
+
+fn max_age(text: &str) -> Result<Duration, Flaw> {
+    let age = parse_duration_for(text, |age| age.subsec_nanos() == 0)?;
+    if age.subsec_nanos() > 0 {
+        return Err(Flaw::new(format!("{} is not a number of whole seconds", quoted(text))));
+    }
+    Ok(age)
+}

@@ -1,0 +1,170 @@
+//! `errors`: own pages in place of errors. Clients that ask for JSON get that.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use tradewind_model::limits::{CONDITIONS, ERROR_PAGES, RESPOND_BODY_BYTES};
+use tradewind_model::rule::{Filter, FilterSettings, same};
+
+use crate::filters::active::Activation;
+use crate::filters::error_response::{ErrorResponse, Page, ReplaceError};
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::section::{Normal, Section};
+
+pub(crate) const KIND: Kind =
+    Kind { name: "errors", needs_targets: false, repeats: false, read, activate, describe };
+
+/// What `errors` says.
+#[derive(Clone, Debug, PartialEq)]
+struct Errors(Vec<ErrorPage>);
+
+#[derive(Clone, Debug, PartialEq)]
+struct ErrorPage {
+    statuses: Vec<Statuses>,
+    html: String,
+    replace_targets: bool,
+}
+
+/// One status, or all of a class.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Statuses {
+    One(u16),
+    Client,
+    Server,
+}
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    settings.require("pages", findings);
+    let mut pages = Vec::new();
+    for element in settings.elements("pages", ERROR_PAGES, findings) {
+        let Some(mut page) = element.open(findings) else { continue };
+        page.require("statuses", findings);
+        page.require("html", findings);
+        let statuses = page.read_words("statuses", CONDITIONS, statuses, findings);
+        if page.has_empty_list("statuses") {
+            findings.add(&page.place("statuses"), Flaw::new("names no status").hint(STATUSES));
+        }
+        let html = page.text("html", findings).unwrap_or_default().to_owned();
+        if html.len() > RESPOND_BODY_BYTES {
+            let detail = format!("a page has at most {RESPOND_BODY_BYTES} bytes");
+            findings.note(&page.place("html"), ProblemCode::TooLarge, detail);
+        }
+        let replace_targets = page.flag("replaceTargets", findings).unwrap_or_default();
+        pages.push(ErrorPage { statuses, html, replace_targets });
+    }
+    if settings.has_empty_list("pages") {
+        findings.add(&settings.place("pages"), Flaw::new("has no page"));
+    }
+    Some(Filter::Other(Arc::new(Errors(pages))))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(errors) = filter.settings::<Errors>() {
+        activation.replace_error(Arc::new(errors.clone()));
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let Errors(pages) = filter.settings()?;
+    let statuses: Vec<_> =
+        pages.iter().flat_map(|page| &page.statuses).map(Normal::normal).collect();
+    Some(format!("has error pages for {}", statuses.join(", ")))
+}
+
+impl FilterSettings for Errors {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+}
+
+impl ReplaceError for Errors {
+    fn page(&self, error: &ErrorResponse<'_>) -> Option<Page> {
+        let status = error.status.as_u16();
+        let names = |statuses: &Statuses| match statuses {
+            Statuses::One(one) => *one == status,
+            Statuses::Client => (400..500).contains(&status),
+            Statuses::Server => (500..600).contains(&status),
+        };
+        let page = self.0.iter().find(|page| {
+            (page.replace_targets || !error.of_target) && page.statuses.iter().any(names)
+        })?;
+        Some(if error.as_json { error.json() } else { error.filled(&page.html) })
+    }
+}
+
+fn statuses(text: &str) -> Result<Statuses, Flaw> {
+    let one = || text.parse().ok().filter(|code| text.len() == 3 && (400..600).contains(code));
+    match text {
+        "4xx" => Ok(Statuses::Client),
+        "5xx" => Ok(Statuses::Server),
+        _ => one().map(Statuses::One).ok_or_else(|| {
+            let flaw = Flaw::new(format!("{} is no status of an error", quoted(text)));
+            let ranges = [("400-499", "4xx"), ("500-599", "5xx")];
+            flaw.hint(STATUSES).suggest(text, &["4xx", "5xx"], &ranges)
+        }),
+    }
+}
+
+impl Normal for Statuses {
+    fn normal(&self) -> Cow<'_, str> {
+        match self {
+            Statuses::One(code) => Cow::Owned(code.to_string()),
+            Statuses::Client => Cow::Borrowed("4xx"),
+            Statuses::Server => Cow::Borrowed("5xx"),
+        }
+    }
+}
+
+const STATUSES: &str = "400 to 599, 4xx or 5xx";
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::*;
+
+    fn error(request_id: &str) -> ErrorResponse<'_> {
+        ErrorResponse {
+            status: StatusCode::BAD_GATEWAY,
+            of_target: false,
+            as_json: false,
+            detail: "the target closed the connection",
+            request_id,
+        }
+    }
+
+    fn page(statuses: Statuses, html: &str, replace_targets: bool) -> ErrorPage {
+        ErrorPage { statuses: vec![statuses], html: html.to_owned(), replace_targets }
+    }
+
+    #[test]
+    fn a_page_has_what_is_known_and_keeps_its_other_braces() {
+        let html = "<style>p { color: red }</style><p>{status} {reason}: {detail} {requestId}{x}";
+        let body = error("<b>'7'").filled(html).body;
+        let expected = "<style>p { color: red }</style><p>502 Bad Gateway: the target closed the \
+                        connection &lt;b&gt;&#39;7&#39;{x}";
+        assert_eq!(body, expected);
+    }
+
+    #[test]
+    fn the_first_page_for_a_status_counts_and_errors_of_targets_only_where_that_is_said() {
+        let errors = Errors(vec![
+            page(Statuses::One(502), "one", false),
+            page(Statuses::Server, "all", true),
+        ]);
+        let of = |status, of_target| {
+            let error = ErrorResponse { status, of_target, ..error("7") };
+            errors.page(&error).map(|page| page.body)
+        };
+        assert_eq!(of(StatusCode::BAD_GATEWAY, false).as_deref(), Some("one"));
+        assert_eq!(of(StatusCode::BAD_GATEWAY, true).as_deref(), Some("all"));
+        assert_eq!(of(StatusCode::NOT_FOUND, false), None);
+        let json = errors.page(&ErrorResponse { as_json: true, ..error("7") }).unwrap();
+        assert!(json.body.contains("\"requestId\":\"7\""), "{}", json.body);
+    }
+}

@@ -1,0 +1,113 @@
+//! `forwardAuth`: an auth service decides about each request.
+//!
+//! The service is a rule of its own: that has its targets, timeouts and health checks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits::CONDITIONS;
+use tradewind_model::rule::{Filter, FilterSettings, same};
+
+use crate::filters::active::Activation;
+use crate::filters::auth::{AuthMethod, ForwardAuth, RememberBy, header};
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::quantity::parse_duration_for;
+use crate::schema::section::Section;
+use crate::schema::text;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "forwardAuth", needs_targets: false, repeats: false, read, activate, describe };
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    settings.require("rule", findings);
+    settings.require("path", findings);
+    let rule = settings.read("rule", rule_id, findings);
+    let path = settings.read("path", text::target_path, findings);
+    let copied = settings.read_list("copyHeaders", CONDITIONS, header, findings);
+    let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
+    let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
+    if settings.has_empty_list("copyCookies") {
+        let flaw = Flaw::new("names no cookie").hint("leave it out to pass on all cookies");
+        findings.add(&settings.place("copyCookies"), flaw);
+    }
+    let remembered = settings.read("remember", remembered, findings).unwrap_or_default();
+    let remembered_by = settings
+        .section("rememberBy", findings)
+        .and_then(|mut section| read_remember_by(&mut section, findings));
+    if settings.has("rememberBy") && !settings.has("remember") {
+        let flaw = Flaw::new("has no effect without remember").code(ProblemCode::Conflict);
+        findings.add(&settings.place("rememberBy"), flaw.hint("add a time such as remember: 30s"));
+    }
+    Some(Filter::Other(Arc::new(ForwardAuth {
+        rule: RuleId::parse(&rule?)?,
+        path: path?,
+        copied,
+        copied_cookies,
+        remembered,
+        remembered_by,
+    })))
+}
+
+fn read_remember_by(section: &mut Section<'_>, findings: &mut Findings) -> Option<RememberBy> {
+    let cookies = section.read_list("cookies", CONDITIONS, text::cookie_name, findings);
+    let headers = section.read_list("headers", CONDITIONS, text::header_name, findings);
+    if !section.has_content("cookies") && !section.has_content("headers") {
+        let flaw = Flaw::new("needs cookies or headers").code(ProblemCode::Missing);
+        findings.add(&section.at, flaw.hint("name the credentials that the auth service reads"));
+    }
+    if !section.has("identityHeader") {
+        let flaw = Flaw::new("is required").code(ProblemCode::Missing);
+        let hint = "name the header in which the auth service returns the user";
+        findings.add(&section.place("identityHeader"), flaw.hint(hint));
+    }
+    let identity_header = section.read("identityHeader", text::header_name, findings)?;
+    Some(RememberBy {
+        cookies,
+        headers: headers.iter().filter_map(|name| name.parse().ok()).collect(),
+        identity_header: identity_header.parse().ok()?,
+    })
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(forward) = filter.settings::<ForwardAuth>() {
+        activation.authenticate(AuthMethod::Forward(forward.clone()));
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<ForwardAuth>().map(|forward| format!("auth service {}", forward.rule))
+}
+
+impl FilterSettings for ForwardAuth {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+
+    fn protects(&self) -> bool {
+        true
+    }
+}
+
+fn rule_id(text: &str) -> Result<String, Flaw> {
+    if RuleId::parse(text).is_some() {
+        return Ok(text.to_owned());
+    }
+    let flaw = Flaw::new(format!("{} is not the id of a rule", quoted(text)));
+    Err(flaw.hint("write a rule for the auth service, and its id here"))
+}
+
+fn remembered(text: &str) -> Result<Duration, Flaw> {
+    let time = parse_duration_for(text, |time| time <= LONGEST)?;
+    match time > LONGEST {
+        true => Err(Flaw::new("who logs out stays logged in for so long").hint("at most 5m")),
+        false => Ok(time),
+    }
+}
+
+const LONGEST: Duration = Duration::from_secs(300);

@@ -1,0 +1,304 @@
+//! Edits of header fields, which requests and responses share: what they may be, and how they are
+//! applied.
+//!
+//! Invariant: no edit touches a field that frames a message or belongs to one connection.
+
+use std::sync::Arc;
+
+use http::header::{
+    HeaderMap, HeaderName, HeaderValue, REFERRER_POLICY, STRICT_TRANSPORT_SECURITY,
+    X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+};
+use tradewind_model::limits::HEADER_EDITS;
+use tradewind_model::rule::{HeaderEdits, HeaderText, RequestValue, TemplatePart};
+
+use crate::filters::active::EditHead;
+use crate::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
+use crate::filters::kind::RuleMatch;
+use crate::filters::received_request::ReceivedRequest;
+use crate::filters::template;
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::section::Section;
+use crate::schema::text;
+use crate::schema::tree::Tree;
+
+/// Reads `set`, `add`, `remove` and `security`.
+pub(crate) fn read(
+    settings: &mut Section<'_>,
+    matching: &RuleMatch,
+    findings: &mut Findings,
+) -> HeaderEdits {
+    let set = edited_headers(settings, "set", matching, findings);
+    let add = edited_headers(settings, "add", matching, findings);
+    let remove = settings.read_list("remove", HEADER_EDITS, header_name, findings);
+    for (index, (name, _)) in set.iter().enumerate() {
+        if set[..index].iter().any(|(earlier, _)| earlier == name) {
+            let detail = format!("{} is set twice", quoted(name));
+            findings.note(&settings.place("set"), ProblemCode::Duplicate, detail);
+        }
+    }
+    let security = settings.flag("security", findings).unwrap_or_default();
+    HeaderEdits { set, add, remove, security }
+}
+
+/// Reads a list of headers with their values, which are the same for every request.
+pub(crate) fn fixed_headers(
+    section: &mut Section<'_>,
+    key: &str,
+    findings: &mut Findings,
+) -> Vec<(String, String)> {
+    let mut headers = Vec::new();
+    for (at, tree) in section.list(key, HEADER_EDITS, findings) {
+        let header = Section::open_beside(tree, at, &["name", "value"], &[], findings);
+        let Some(mut header) = header else { continue };
+        header.require("name", findings);
+        header.require("value", findings);
+        let name = header.read("name", header_name, findings);
+        let value = header.read("value", text::header_value, findings);
+        headers.extend(name.zip(value));
+    }
+    headers
+}
+
+/// Reads a list of headers whose values may be made of what the client sent.
+fn edited_headers(
+    section: &mut Section<'_>,
+    key: &str,
+    matching: &RuleMatch,
+    findings: &mut Findings,
+) -> Vec<(String, HeaderText)> {
+    let mut headers = Vec::new();
+    for element in section.elements(key, HEADER_EDITS, findings) {
+        let Some(mut header) = element.open(findings) else { continue };
+        header.require("name", findings);
+        if header.has("value") && header.has("template") {
+            let detail = "only one of value, template may be given";
+            findings.note(&header.at, ProblemCode::Conflict, detail);
+        } else if !header.has("template") {
+            header.require("value", findings);
+        }
+        let name = header.read("name", header_name, findings);
+        let value = header.read("value", text::header_value, findings).map(HeaderText::Fixed);
+        let parse = |text: &str| template::parse(text, matching);
+        let template = header.read("template", parse, findings);
+        headers.extend(name.zip(value.or(template.map(HeaderText::Template))));
+    }
+    headers
+}
+
+/// Every name that is to be edited, valid or not, with its place.
+pub(crate) fn names<'s>(settings: &'s Section<'_>) -> Vec<(String, &'s str)> {
+    let mut names = Vec::new();
+    for key in ["set", "add", "remove"] {
+        let Some(Tree::List(items)) = settings.tree(key) else { continue };
+        for (index, item) in items.iter().enumerate() {
+            let at = format!("{}/{index}", settings.place(key));
+            match item {
+                Tree::Text(name) => names.push((at, name.as_str())),
+                Tree::Map(entries) => names.extend(entries.iter().find_map(|entry| match entry {
+                    (key, Tree::Text(name)) if key == "name" => {
+                        Some((at.clone() + "/name", &**name))
+                    }
+                    _ => None,
+                })),
+                _ => {}
+            }
+        }
+    }
+    names
+}
+
+/// Reads the name of a header that rules may edit.
+fn header_name(name: &str) -> Result<String, Flaw> {
+    let name = text::header_name(name)?;
+    if name == "host" {
+        let flaw = Flaw::new("\"host\" can't be edited");
+        return Err(flaw.hint("a rewrite filter changes the host"));
+    }
+    if NOT_EDITABLE.contains(&name.as_str()) {
+        return Err(Flaw::new(format!("{} is set by the proxy", quoted(&name))));
+    }
+    Ok(name)
+}
+
+/// The edits of an active rule. Names and values were checked when the rule was read.
+#[derive(Clone, Debug)]
+pub(crate) struct ActiveEdits {
+    remove: Vec<HeaderName>,
+    /// The headers whose other spellings are removed if the client has sent them. No edit of a more
+    /// specific level replaces these spellings, so `without` keeps the list.
+    remove_spellings: Vec<HeaderName>,
+    set: Vec<(HeaderName, ActiveText)>,
+    add: Vec<(HeaderName, ActiveText)>,
+    security: bool,
+}
+
+#[derive(Clone, Debug)]
+enum ActiveText {
+    Fixed(HeaderValue),
+    Template(Vec<TemplatePart>),
+}
+
+impl ActiveEdits {
+    pub(crate) fn of(edits: &HeaderEdits) -> ActiveEdits {
+        let field = |(name, text): &(String, HeaderText)| {
+            let text = match text {
+                HeaderText::Fixed(value) => ActiveText::Fixed(HeaderValue::from_str(value).ok()?),
+                HeaderText::Template(parts) => ActiveText::Template(parts.clone()),
+            };
+            Some((name.parse().ok()?, text))
+        };
+        ActiveEdits {
+            remove: edits.remove.iter().filter_map(|name| name.parse().ok()).collect(),
+            remove_spellings: Vec::new(),
+            set: edits.set.iter().filter_map(field).collect(),
+            add: edits.add.iter().filter_map(field).collect(),
+            security: edits.security,
+        }
+    }
+
+    /// The edits of requests, where `remove` also covers what a target may take for the same header.
+    pub(crate) fn of_requests(edits: &HeaderEdits) -> ActiveEdits {
+        let mut active = ActiveEdits::of(edits);
+        active.remove_spellings.clone_from(&active.remove);
+        active.remove_spellings.retain(|name| has_spellings_to_remove(name.as_str()));
+        active
+    }
+}
+
+/// Names the headers that are edited. Their values are left out, because they may be secrets.
+pub(super) fn describe(edits: &HeaderEdits) -> String {
+    let names = |edits: &[(String, HeaderText)]| {
+        edits.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let security = if edits.security { "the usual security headers" } else { "" };
+    let lists = [
+        ("removes", edits.remove.join(", ")),
+        ("sets", names(&edits.set)),
+        ("adds", names(&edits.add)),
+        ("adds", security.to_owned()),
+    ];
+    let given = lists.iter().filter(|(_, names)| !names.is_empty());
+    given.map(|(verb, names)| format!("{verb} {names}")).collect::<Vec<_>>().join("; ")
+}
+
+/// Whether a client can get another spelling of a header to the target. The proxy drops those of the
+/// headers that it writes itself, and `remove: [x_forwarded_for]` must not remove its own header.
+fn has_spellings_to_remove(name: &str) -> bool {
+    let is_own = begins_as(name.as_bytes(), b"x-forwarded-")
+        || is_read_as(name, "x-request-id")
+        || is_read_as(name, "cdn-loop");
+    !is_own && !name.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}
+
+impl EditHead for ActiveEdits {
+    fn edit(&self, head: &mut HeaderMap, request: &ReceivedRequest<'_>) {
+        for name in &self.remove {
+            head.remove(name);
+        }
+        for name in &self.remove_spellings {
+            let sent = request.parts.headers.keys();
+            for spelling in sent.filter(|sent| is_misread_as(sent.as_str(), name.as_str())) {
+                head.remove(spelling);
+            }
+        }
+        for (name, text) in &self.set {
+            if let Some(value) = text.value(request) {
+                head.insert(name, value);
+            }
+        }
+        for (name, text) in &self.add {
+            if let Some(value) = text.value(request) {
+                head.append(name, value);
+            }
+        }
+        if self.security {
+            add_security(head, request.scheme);
+        }
+    }
+
+    fn names(&self) -> Vec<HeaderName> {
+        let texts = self.set.iter().chain(&self.add).map(|(name, _)| name);
+        self.remove.iter().chain(texts).cloned().collect()
+    }
+
+    fn keyed_fields(
+        &self,
+        request: &ReceivedRequest<'_>,
+        is_conditional: bool,
+        visit: &mut dyn FnMut(&HeaderName, &[u8]),
+    ) {
+        if is_conditional {
+            for name in self.remove.iter().chain(&self.remove_spellings) {
+                visit(name, REMOVED);
+            }
+        }
+        let only_address = [TemplatePart::Value(RequestValue::ClientAddress)];
+        for (name, text) in self.set.iter().chain(&self.add) {
+            match text {
+                ActiveText::Fixed(value) => visit(name, value.as_bytes()),
+                ActiveText::Template(parts) if !is_conditional && *parts == only_address => {}
+                ActiveText::Template(parts) => {
+                    let client = &HeaderValue::from_static("{clientAddress}");
+                    visit(name, &template::filled(parts, &ReceivedRequest { client, ..*request }));
+                }
+            }
+        }
+    }
+
+    fn without(&self, names: &[HeaderName]) -> Option<Arc<dyn EditHead>> {
+        if !self.names().iter().any(|name| names.contains(name)) {
+            return None;
+        }
+        let mut rest = self.clone();
+        rest.remove.retain(|name| !names.contains(name));
+        rest.set.retain(|(name, _)| !names.contains(name));
+        rest.add.retain(|(name, _)| !names.contains(name));
+        Some(Arc::new(rest))
+    }
+}
+
+/// Adds what the response does not have: the application knows better.
+fn add_security(head: &mut HeaderMap, scheme: &str) {
+    // In clear text it counts for nothing (RFC 6797, section 7.2).
+    let skipped = usize::from(scheme != "https");
+    for (name, value) in &SECURITY[skipped..] {
+        head.entry(name).or_insert_with(|| value.clone());
+    }
+}
+
+impl ActiveText {
+    fn value(&self, request: &ReceivedRequest<'_>) -> Option<HeaderValue> {
+        match self {
+            ActiveText::Fixed(value) => Some(value.clone()),
+            ActiveText::Template(parts) => {
+                HeaderValue::try_from(template::filled(parts, request)).ok()
+            }
+        }
+    }
+}
+
+/// Stands for a removed header in a cache key. No header can have this value.
+const REMOVED: &[u8] = b"\0";
+
+/// The usual headers for safety; the first one only over TLS.
+static SECURITY: [(HeaderName, HeaderValue); 4] = [
+    (STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=31536000")),
+    (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
+    (X_FRAME_OPTIONS, HeaderValue::from_static("SAMEORIGIN")),
+    (REFERRER_POLICY, HeaderValue::from_static("strict-origin-when-cross-origin")),
+];
+
+// RFC 9110 §7.6.1 and the fields that frame a message: forwarding sets them anew.
+const NOT_EDITABLE: [&str; 10] = [
+    "connection",
+    "content-length",
+    "http2-settings",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "expect",
+];

@@ -1,0 +1,106 @@
+//! `jwt`: requests need a signed token of an issuer (RFC 7519).
+
+use std::sync::Arc;
+
+use http::header::{AUTHORIZATION, HeaderName};
+use tradewind_model::limits::CONDITIONS;
+use tradewind_model::login::KeySource;
+use tradewind_model::rule::{Filter, FilterSettings, same};
+
+use crate::filters::active::Activation;
+use crate::filters::auth::{AuthMethod, TokenAuth, TokenSource, file_name, header, some_text};
+use crate::filters::header_spelling::is_read_as;
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::section::Section;
+use crate::schema::text;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "jwt", needs_targets: false, repeats: false, read, activate, describe };
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let keys = match settings.choice(&["keysUrl", "keysFile"], findings) {
+        Some("keysUrl") => settings.read("keysUrl", url, findings).map(KeySource::Url),
+        Some(_) => settings.read("keysFile", file_name, findings).map(KeySource::File),
+        None => None,
+    };
+    let issuer = settings.read("issuer", some_text, findings);
+    let audience = settings.read_list("audience", CONDITIONS, some_text, findings);
+    let readers = (some_text as fn(&str) -> _, some_text as fn(&str) -> _);
+    let claims = settings.read_pairs("claims", CONDITIONS, "claim", readers, findings);
+    let readers = (some_text as fn(&str) -> _, header as fn(&str) -> _);
+    let copied = settings.read_pairs("copyClaims", CONDITIONS, "claim", readers, findings);
+    let copied = copied.into_iter().filter_map(|(claim, name)| Some((claim, name.parse().ok()?)));
+    let copied: Vec<(String, HeaderName)> = copied.collect();
+    let source = read_source(settings, findings);
+    // The client's own values of these headers are removed before the token is looked for.
+    let is_copied_to = |name: &HeaderName| {
+        copied.iter().any(|(_, header)| is_read_as(header.as_str(), name.as_str()))
+    };
+    if source.header.as_ref().is_some_and(|name| *name != AUTHORIZATION && is_copied_to(name)) {
+        let flaw = Flaw::new("is also a header of copyClaims").code(ProblemCode::Conflict);
+        findings.add(&settings.place("tokenHeader"), flaw.hint("copy the claim to another header"));
+    }
+    Some(Filter::Other(Arc::new(TokenAuth {
+        keys: keys?,
+        source,
+        issuer,
+        audience,
+        claims,
+        copied,
+    })))
+}
+
+fn read_source(settings: &mut Section<'_>, findings: &mut Findings) -> TokenSource {
+    let header = settings.read("tokenHeader", token_header, findings);
+    let cookie = settings.read("tokenCookie", text::cookie_name, findings);
+    if header.is_none() && cookie.is_none() {
+        return TokenSource::default();
+    }
+    TokenSource { header: header.and_then(|name| name.parse().ok()), cookie }
+}
+
+fn token_header(name: &str) -> Result<String, Flaw> {
+    if name.eq_ignore_ascii_case("cookie") {
+        let flaw = Flaw::new("this header holds all cookies");
+        return Err(flaw.hint("name the cookie with the token in tokenCookie"));
+    }
+    header(name)
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(token) = filter.settings::<TokenAuth>() {
+        activation.authenticate(AuthMethod::Token(token.clone()));
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<TokenAuth>().map(|_| "token (JWT)".to_owned())
+}
+
+impl FilterSettings for TokenAuth {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+
+    fn protects(&self) -> bool {
+        true
+    }
+}
+
+/// Reads the URL of a set of keys.
+fn url(text: &str) -> Result<String, Flaw> {
+    let uri = text.parse::<http::Uri>().ok();
+    let is_web = |uri: &http::Uri| {
+        matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some()
+    };
+    if uri.as_ref().is_some_and(is_web) && text.len() <= 2_048 {
+        return Ok(text.to_owned());
+    }
+    let flaw = Flaw::new(format!("{} is not a URL", quoted(text)));
+    Err(flaw.hint("issuers name it as jwks_uri in /.well-known/openid-configuration"))
+}

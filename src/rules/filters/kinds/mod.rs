@@ -1,0 +1,20 @@
+//! The filters that rules can have, a file for each, and what several of them share.
+
+pub(super) mod access;
+pub(super) mod basic_auth;
+pub(super) mod cache;
+pub(super) mod compression;
+pub(super) mod cors;
+pub(super) mod errors;
+pub(super) mod forward_auth;
+pub(super) mod jwt;
+pub(super) mod rate_limit;
+pub(super) mod redirect;
+pub(super) mod request_headers;
+pub(super) mod response_headers;
+pub mod rewrite;
+
+pub mod hash_cost;
+pub(super) mod header_edits;
+pub mod passwords;
+mod url_templates;

@@ -1,0 +1,242 @@
+//! Passwords as `htpasswd` writes them: a name, a colon and a hash.
+//!
+//! Knows bcrypt, the MD5 of Apache (`$apr1$`), and SHA-256 and SHA-512 of crypt. To check one takes from a
+//! millisecond to a second: never on a traffic thread.
+
+use std::borrow::Cow;
+use std::hint::black_box;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use md5::{Digest, Md5};
+use sha_crypt::{Params, PasswordVerifier, ShaCrypt, password_hash};
+use tradewind_model::login::User;
+
+use super::hash_cost::{HashCost, HashKind, MAX_BCRYPT_COST, MAX_SHA_ROUNDS};
+use crate::schema::problems::{Flaw, quoted};
+use crate::schema::section::Normal;
+
+impl Normal for User {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Owned(format!("{}:{}", self.name, self.hash))
+    }
+}
+
+/// Reads one line. Hashes of other kinds are refused, and so are those that take too long to check.
+pub fn read_line(line: &str) -> Result<User, Flaw> {
+    let user = read_accepted_line(line)?;
+    if HashCost::of(&user.hash).is_some_and(|cost| !cost.is_allowed()) {
+        let detail = format!(
+            "the hash of {} takes too long to check: the limits are the cost {MAX_BCRYPT_COST} for \
+             bcrypt and {MAX_SHA_ROUNDS} rounds for SHA crypt",
+            quoted(&user.name)
+        );
+        return Err(Flaw::new(detail).hint(USAGE));
+    }
+    Ok(user)
+}
+
+/// Reads one line of a rule that an earlier release may have accepted with any cost. The other users
+/// of that rule must still get in.
+pub(crate) fn read_accepted_line(line: &str) -> Result<User, Flaw> {
+    let line = line.trim();
+    let Some((name, hash)) = line.split_once(':').filter(|(name, _)| !name.is_empty()) else {
+        // It may be a password.
+        return Err(Flaw::new("a user is NAME:HASH").hint(USAGE));
+    };
+    // A third field is a comment, as for nginx and Apache.
+    let hash = hash.split_once(':').map_or(hash, |(hash, _)| hash);
+    if hash.is_empty() || hash == HIDDEN {
+        let flaw = Flaw::new(format!("the password of {} is not shown here", quoted(name)));
+        return Err(flaw.hint("read the rule with a token that may write it, or give a new hash"));
+    }
+    if !KINDS.iter().any(|kind| hash.starts_with(kind)) || !hash.is_ascii() {
+        let detail = format!("the hash of {} is neither bcrypt, apr1 nor SHA crypt", quoted(name));
+        return Err(Flaw::new(detail).hint(USAGE));
+    }
+    Ok(User { name: name.to_owned(), hash: hash.to_owned() })
+}
+
+/// Reads one line that may have `…` in place of its hash. No password matches such a line.
+pub(crate) fn read_shown_line(line: &str) -> Result<User, Flaw> {
+    match line.split_once(':') {
+        Some((name, HIDDEN)) => Ok(User { name: name.to_owned(), hash: HIDDEN.to_owned() }),
+        _ => read_accepted_line(line),
+    }
+}
+
+/// Whether this is the password. `None` means that nothing was computed, because the hash is malformed
+/// or too expensive.
+pub fn verify(password: &str, hash: &str) -> Option<bool> {
+    let cost = HashCost::of(hash).filter(|cost| cost.is_allowed())?;
+    match cost.kind {
+        HashKind::Bcrypt => bcrypt::verify(password, hash).ok(),
+        HashKind::Apr1 { .. } => {
+            let (salt, expected) = hash.strip_prefix("$apr1$")?.split_once('$')?;
+            let made = apr1(password.as_bytes(), salt.as_bytes());
+            Some(blake3::hash(made.as_bytes()) == blake3::hash(expected.as_bytes()))
+        }
+        HashKind::Sha256 { .. } | HashKind::Sha512 { .. } => {
+            let hash = sha_crypt::PasswordHashRef::new(hash).ok()?;
+            match ShaCrypt::default().verify_password(password.as_bytes(), hash) {
+                Ok(()) => Some(true),
+                Err(password_hash::Error::PasswordInvalid) => Some(false),
+                Err(_) => None,
+            }
+        }
+    }
+}
+
+/// Does the work of `verify` for a hash of this cost, and discards the result.
+pub fn compute_decoy(password: &str, cost: HashCost) {
+    const SALT: [u8; 16] = [b'a'; 16];
+    let password = black_box(password.as_bytes());
+    let rounds = Params::new(cost.work).unwrap_or_default();
+    match cost.kind {
+        HashKind::Bcrypt => _ = black_box(bcrypt::hash_with_salt(password, cost.work, SALT)),
+        HashKind::Apr1 { salt } => _ = black_box(apr1(password, &SALT[..salt])),
+        HashKind::Sha256 { salt } => {
+            black_box(sha_crypt::sha256_crypt(password, &SALT[..salt], rounds));
+        }
+        HashKind::Sha512 { salt } => {
+            black_box(sha_crypt::sha512_crypt(password, &SALT[..salt], rounds));
+        }
+    }
+}
+
+/// Name and password of a header `Authorization: Basic …`.
+pub fn credentials(header: &[u8]) -> Option<(String, String)> {
+    let (scheme, rest) = header.split_at_checked(6)?;
+    let encoded = rest.trim_ascii();
+    let text = BASE64.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case(b"basic "))?;
+    let text = String::from_utf8(text).ok()?;
+    let (name, password) = text.split_once(':')?;
+    Some((name.to_owned(), password.to_owned()))
+}
+
+/// The hash of Apache: a thousand rounds of MD5, and its own alphabet.
+fn apr1(password: &[u8], salt: &[u8]) -> String {
+    let salt = &salt[..salt.len().min(8)];
+    let second =
+        Md5::new().chain_update(password).chain_update(salt).chain_update(password).finalize();
+    let mut first = Md5::new().chain_update(password).chain_update(b"$apr1$").chain_update(salt);
+    let mut left = password.len();
+    while left > 0 {
+        first.update(&second[..left.min(16)]);
+        left = left.saturating_sub(16);
+    }
+    let mut bits = password.len();
+    while bits > 0 {
+        let byte = if bits & 1 == 1 { 0 } else { password[0] };
+        first.update([byte]);
+        bits >>= 1;
+    }
+    let mut hash = first.finalize();
+    for round in 0..1_000 {
+        let mut next = Md5::new();
+        let (odd, by_three, by_seven) = (round & 1 == 1, round % 3 != 0, round % 7 != 0);
+        if odd {
+            next.update(password)
+        } else {
+            next.update(hash)
+        }
+        if by_three {
+            next.update(salt);
+        }
+        if by_seven {
+            next.update(password);
+        }
+        if odd {
+            next.update(hash)
+        } else {
+            next.update(password)
+        }
+        hash = next.finalize();
+    }
+    let places = [(0, 6, 12), (1, 7, 13), (2, 8, 14), (3, 9, 15), (4, 10, 5)];
+    let mut text = String::with_capacity(22);
+    let mut write = |mut value: u32, digits: usize| {
+        for _ in 0..digits {
+            text.push(char::from(ALPHABET[(value & 0x3f) as usize]));
+            value >>= 6;
+        }
+    };
+    for (a, b, c) in places {
+        write(u32::from(hash[a]) << 16 | u32::from(hash[b]) << 8 | u32::from(hash[c]), 4);
+    }
+    write(u32::from(hash[11]), 2);
+    text
+}
+
+/// What stands for a hash that somebody may not see.
+pub(crate) const HIDDEN: &str = "…";
+const USAGE: &str = "make a line with: tradewind password NAME";
+const KINDS: [&str; 7] = ["$2y$", "$2b$", "$2a$", "$2x$", "$apr1$", "$5$", "$6$"];
+const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hashes_of_other_programs_are_known() {
+        // Made with `openssl passwd`.
+        for (password, hash) in [
+            ("secret", "$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi."),
+            ("a-password-of-more-than-sixteen-bytes", "$apr1$ab$cBUHBPxEaWTXAqU/jhEtZ."),
+            ("secret", "$5$saltsalt$0IyaXrmV7.sGNS6tirgqHLqX/G.FBvgkYA.lpPdS5sA"),
+            (
+                "pässword with space",
+                "$6$saltsalt$FHeq5xYXdTEJEhkA0n.SDqxz6bLy6O5kghZgmr7oMtdyYL7qVdlgHEov/\
+                 lwBBpyoKbTns3KX9gn63f0jzfZ.n/",
+            ),
+        ] {
+            let results = (verify(password, hash), verify("another", hash));
+            assert_eq!(results, (Some(true), Some(false)), "{hash}");
+        }
+        let bcrypt = bcrypt::hash("secret", 4).unwrap();
+        assert_eq!(
+            (verify("secret", &bcrypt), verify("Secret", &bcrypt)),
+            (Some(true), Some(false))
+        );
+        for unusable in [HIDDEN, "$2y$nonsense", "$2y$10$short", "$5$", "$6$rounds=999999999$a$bb"]
+        {
+            assert_eq!(verify(HIDDEN, unusable), None, "{unusable}");
+        }
+    }
+
+    #[test]
+    fn a_comment_is_no_part_of_the_hash() {
+        assert_eq!(read_line("anna:$apr1$a$b:Anna Müller: sales").unwrap().hash, "$apr1$a$b");
+    }
+
+    #[test]
+    fn only_hashes_are_taken() {
+        assert_eq!(read_line(" anna:$apr1$a$b ").unwrap().name, "anna");
+        for (line, cause) in [
+            ("anna:secret", "neither bcrypt"),
+            ("secret", "NAME:HASH"),
+            ("anna:…", "not shown here"),
+            ("anna:{SHA}x", "neither bcrypt"),
+            ("anna:$2y$18$a", "takes too long"),
+            ("anna:$6$rounds=999999999$a$b", "takes too long"),
+        ] {
+            let flaw = read_line(line).unwrap_err();
+            assert!(
+                flaw.detail.contains(cause) && !flaw.detail.contains("secret"),
+                "{}",
+                flaw.detail
+            );
+        }
+    }
+
+    #[test]
+    fn credentials_are_read_from_the_header() {
+        let read = |header: &str| credentials(header.as_bytes());
+        assert_eq!(read("Basic YW5uYTpzOmU="), Some(("anna".to_owned(), "s:e".to_owned())));
+        assert_eq!(read("basic YW5uYTpz").unwrap().1, "s");
+        for bad in ["", "Basic", "Bearer YW5uYTpz", "Basic YW5uYQ==", "Basic ?"] {
+            assert_eq!(read(bad), None, "{bad}");
+        }
+    }
+}

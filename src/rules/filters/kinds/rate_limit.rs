@@ -1,0 +1,201 @@
+//! `rateLimit`: how many requests of a client are let in.
+//!
+//! What it says; `active_limit` names the bucket of each request, and `proxy/phases/rate_limit` has the buckets.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tradewind_model::rate_limit::RateLimit;
+use tradewind_model::rule::{Filter, FilterSettings, same};
+
+use crate::filters::active::Activation;
+use crate::filters::active_limit::{ActiveLimit, ClientKey};
+use crate::filters::kind::{Kind, Reading, RuleMatch};
+use crate::filters::template;
+use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::section::{Normal, Section};
+use crate::schema::text;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "rateLimit", needs_targets: false, repeats: true, read, activate, describe };
+
+/// What `rateLimit` says.
+#[derive(Clone, Debug, PartialEq)]
+struct LimitSettings {
+    rate: Rate,
+    burst: u32,
+    key: ClientKey,
+    is_shared: bool,
+    is_dry_run: bool,
+}
+
+/// So many requests in a unit of time.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Rate {
+    count: u32,
+    unit: &'static (&'static str, u64),
+}
+
+fn read(
+    settings: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    settings.require("rate", findings);
+    let rate = settings.read("rate", rate, findings);
+    let burst = settings.whole("burst", 1..=MOST, findings);
+    let key = settings.section("key", findings).map_or(ClientKey::Address, |mut section| {
+        read_key(&mut section, reading.matching, findings).unwrap_or(ClientKey::Address)
+    });
+    let scope = settings.read("scope", scope, findings);
+    let is_dry_run = settings.flag("dryRun", findings).unwrap_or_default();
+    let rate = rate?;
+    let burst = burst.unwrap_or(rate.count);
+    let is_shared = scope == Some(Scope::Fleet);
+    Some(Filter::Other(Arc::new(LimitSettings { rate, burst, key, is_shared, is_dry_run })))
+}
+
+fn read_key(
+    section: &mut Section<'_>,
+    matching: &RuleMatch,
+    findings: &mut Findings,
+) -> Option<ClientKey> {
+    match section.choice(&["header", "cookie", "template"], findings)? {
+        "header" => section.read("header", text::header_name, findings).map(ClientKey::Header),
+        "cookie" => section.read("cookie", text::cookie_name, findings).map(ClientKey::Cookie),
+        _ => {
+            let parse = |text: &str| template::parse(text, matching);
+            section.read("template", parse, findings).map(ClientKey::Template)
+        }
+    }
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    let Some(settings) = filter.settings::<LimitSettings>() else { return };
+    let LimitSettings { rate, burst, key, is_shared, is_dry_run } = settings;
+    let window = Duration::from_secs(rate.unit.1);
+    let limit =
+        (rate.normal().into_owned(), RateLimit { count: rate.count, window, burst: *burst });
+    let (rule, how) = (activation.rule.clone(), (*is_shared, *is_dry_run));
+    activation.limit(|place| ActiveLimit::new((rule, place), limit, key.clone(), how));
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let LimitSettings { rate, key, is_shared, is_dry_run, .. } = filter.settings()?;
+    let key = match key {
+        ClientKey::Address => "client".to_owned(),
+        ClientKey::Header(name) => format!("header {name}"),
+        ClientKey::Cookie(name) => format!("cookie {name}"),
+        ClientKey::Template(parts) => template::show(parts),
+    };
+    let scope = if *is_shared { " across the fleet" } else { "" };
+    let dry_run = if *is_dry_run { " (dry run)" } else { "" };
+    Some(format!("{} per {key}{scope}{dry_run}", rate.normal()))
+}
+
+impl FilterSettings for LimitSettings {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+
+    fn protects(&self) -> bool {
+        !self.is_dry_run
+    }
+
+    fn remembers(&self) -> bool {
+        true
+    }
+}
+
+/// Whose requests count together.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Scope {
+    Node,
+    Fleet,
+}
+
+fn scope(text: &str) -> Result<Scope, Flaw> {
+    match text {
+        "node" => Ok(Scope::Node),
+        "fleet" => Ok(Scope::Fleet),
+        _ => {
+            let others = [("global", "fleet"), ("cluster", "fleet"), ("local", "node")];
+            let flaw = Flaw::new(format!("{} is not node or fleet", quoted(text)));
+            Err(flaw.suggest(text, &["node", "fleet"], &others))
+        }
+    }
+}
+
+impl Normal for Scope {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(if *self == Scope::Fleet { "fleet" } else { "node" })
+    }
+}
+
+/// Reads a rate such as `10/s`.
+fn rate(text: &str) -> Result<Rate, Flaw> {
+    let wrong = || Flaw::new(format!("{} is not a rate", quoted(text)));
+    let usage = "write it such as 10/s, 100/min, 1000/h or 5000/day";
+    let Some((count, unit)) = text.split_once('/') else { return Err(wrong().hint(usage)) };
+    let (count, unit) = (count.trim(), unit.trim());
+    let known = UNITS.iter().find(|(name, _)| *name == unit);
+    if let Some(unit) = known
+        && let Some(count) = count.parse().ok().filter(|count| (1..=MOST).contains(count))
+    {
+        return Ok(Rate { count, unit });
+    }
+    // As nginx has it: 5r/m.
+    let digits =
+        count.trim_end_matches(|letter: char| letter.is_ascii_alphabetic() || letter == ' ');
+    let meant = OTHER_UNITS.iter().find(|(name, _)| *name == unit).map(|(_, meant)| *meant);
+    let meant = meant.or(known.map(|(name, _)| *name)).map(|unit| format!("{digits}/{unit}"));
+    Err(match meant.filter(|meant| meant != text && rate(meant).is_ok()) {
+        Some(meant) => wrong().did_you_mean(&meant),
+        None => wrong().hint(usage),
+    })
+}
+
+impl Normal for Rate {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Owned(format!("{}/{}", self.count, self.unit.0))
+    }
+}
+
+const UNITS: [(&str, u64); 4] = [("s", 1), ("min", 60), ("h", 3_600), ("day", 86_400)];
+/// What else people write, and what it means.
+const OTHER_UNITS: [(&str, &str); 12] = [
+    ("sec", "s"),
+    ("second", "s"),
+    ("m", "min"),
+    ("minute", "min"),
+    ("hour", "h"),
+    ("1s", "s"),
+    ("1m", "min"),
+    ("60s", "min"),
+    ("1h", "h"),
+    ("d", "day"),
+    ("1d", "day"),
+    ("24h", "day"),
+];
+/// The largest count and burst.
+const MOST: u32 = 1_000_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_read_and_others_are_explained() {
+        for text in ["10/s", "5/min", "1000/h", "5000/day"] {
+            assert_eq!(rate(text).unwrap().normal(), text);
+        }
+        let hint = |text: &str| rate(text).unwrap_err().hint.unwrap_or_default();
+        for (text, meant) in [("5r/m", "5/min"), ("10r/s", "10/s"), ("100/minute", "100/min")] {
+            assert!(hint(text).contains(meant), "{text}: {}", hint(text));
+        }
+        for text in ["10", "0/s", "-1/s", "10/week", "ten/s", "2000000/s", "/s"] {
+            assert!(hint(text).contains("write it such as 10/s"), "{text}: {}", hint(text));
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! `redirect`: sends clients elsewhere before the rule responds. A rule that does nothing else has the
+//! field `redirect`, with the same settings.
+
+use std::sync::Arc;
+
+use tradewind_model::rule::{Filter, PathRewrite, Redirect};
+use tradewind_routing::matcher::MatchInput;
+
+use super::rewrite::refuse_prefix;
+use super::url_templates;
+use crate::filters::active::{Activation, Answer, AnswerRequest};
+use crate::filters::kind::{Kind, Reading, RuleMatch};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::section::Section;
+use crate::schema::text;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "redirect", needs_targets: false, repeats: false, read, activate, describe };
+
+fn read(
+    settings: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    Some(Filter::Other(Arc::new(read_redirect(settings, reading.matching, findings))))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(redirect) = filter.settings::<Redirect>() {
+        activation.answer(Arc::new(redirect.clone()));
+        activation.vary_by_templates(filter);
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings::<Redirect>().map(|redirect| format!("redirects with {}", redirect.status))
+}
+
+impl AnswerRequest for Redirect {
+    fn answer(&self, _: &MatchInput<'_>) -> Option<Answer<'_>> {
+        Some(Answer::Redirect(self))
+    }
+}
+
+/// Reads the settings of a redirect.
+pub(crate) fn read_redirect(
+    section: &mut Section<'_>,
+    matching: &RuleMatch,
+    findings: &mut Findings,
+) -> Redirect {
+    section.require_any(findings);
+    refuse_prefix(section, matching, findings);
+    let templates = url_templates::read(section, matching, findings);
+    let scheme = section.read("scheme", text::client_scheme, findings);
+    let host = section.read("host", url_templates::fixed_host, findings);
+    let port = section.whole("port", 1..=u32::from(u16::MAX), findings);
+    let path = section.read("path", redirect_path, findings).map(PathRewrite::Whole);
+    let prefix = section.read("prefix", text::prefix, findings).map(PathRewrite::Prefix);
+    let status = section.whole("status", 0..=u32::MAX, findings);
+    if let Some(status) = status
+        && !REDIRECT_STATUSES.contains(&status)
+    {
+        let detail = format!("{status} is not one of 301, 302, 303, 307, 308");
+        findings.note(&section.place("status"), ProblemCode::Invalid, detail);
+    }
+    Redirect {
+        scheme: scheme.map(|scheme| scheme.as_str().to_owned()),
+        host,
+        port: port.and_then(|port| u16::try_from(port).ok()),
+        path: path.or(prefix),
+        status: status.and_then(|status| u16::try_from(status).ok()).unwrap_or(302),
+        templates,
+    }
+}
+
+fn redirect_path(text: &str) -> Result<String, Flaw> {
+    let path = text::target_path(text)?;
+    if path.starts_with("//") {
+        return Err(Flaw::new(format!("{} would be read as another host", quoted(text))));
+    }
+    Ok(path)
+}
+
+const REDIRECT_STATUSES: [u32; 5] = [301, 302, 303, 307, 308];

@@ -1,0 +1,45 @@
+//! `requestHeaders`: edits the headers that the target receives, those that the proxy adds included.
+
+use std::sync::Arc;
+
+use tradewind_model::rule::Filter;
+
+use super::header_edits::{self, ActiveEdits};
+use crate::filters::active::Activation;
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::section::Section;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "requestHeaders", needs_targets: true, repeats: false, read, activate, describe };
+
+fn read(
+    settings: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let edits = header_edits::read(settings, reading.matching, findings);
+    if edits.security {
+        let flaw = Flaw::new("these headers are for responses").code(ProblemCode::Conflict);
+        findings.add(&settings.place("security"), flaw.hint("write it in responseHeaders"));
+    }
+    // Without these a forwarding loop would not be noticed.
+    for (at, name) in header_edits::names(settings) {
+        if ["via", "cdn-loop"].contains(&name.to_ascii_lowercase().as_str()) {
+            let detail = format!("{} on requests is set by the proxy", quoted(name));
+            findings.note(&at, ProblemCode::Invalid, detail);
+        }
+    }
+    Some(Filter::RequestHeaders(edits))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Filter::RequestHeaders(edits) = filter {
+        activation.edit_request(Arc::new(ActiveEdits::of_requests(edits)));
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let Filter::RequestHeaders(edits) = filter else { return None };
+    Some(super::header_edits::describe(edits))
+}

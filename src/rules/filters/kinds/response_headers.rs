@@ -1,0 +1,43 @@
+//! `responseHeaders`: edits the headers that the client receives from a target, a redirect or a
+//! fixed response.
+
+use std::sync::Arc;
+
+use tradewind_model::rule::Filter;
+
+use super::header_edits::{self, ActiveEdits};
+use crate::filters::active::Activation;
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::problems::Findings;
+use crate::schema::section::Section;
+
+pub(crate) const KIND: Kind = Kind {
+    name: "responseHeaders",
+    needs_targets: false,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
+
+fn read(
+    settings: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let edits = header_edits::read(settings, reading.matching, findings);
+    Some(Filter::ResponseHeaders(edits))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Filter::ResponseHeaders(edits) = filter {
+        // First, so that the rule can replace `Vary`.
+        activation.vary_by_templates(filter);
+        activation.edit_response(Arc::new(ActiveEdits::of(edits)));
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let Filter::ResponseHeaders(edits) = filter else { return None };
+    Some(super::header_edits::describe(edits))
+}

@@ -1,0 +1,88 @@
+//! `rewrite`: another path or Host for the target.
+
+use std::sync::Arc;
+
+use http::Uri;
+use tradewind_model::rule::{Filter, PathRewrite, Rewrite};
+use tradewind_routing::path_prefix;
+
+use super::url_templates;
+use crate::filters::active::Activation;
+use crate::filters::kind::{Kind, Reading, RuleMatch};
+use crate::schema::problems::{Findings, ProblemCode};
+use crate::schema::section::Section;
+use crate::schema::text;
+
+pub(crate) const KIND: Kind =
+    Kind { name: "rewrite", needs_targets: true, repeats: false, read, activate, describe };
+
+fn read(
+    settings: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    settings.require_any(findings);
+    refuse_prefix(settings, reading.matching, findings);
+    let templates = url_templates::read(settings, reading.matching, findings);
+    let host = settings.read("host", url_templates::fixed_host, findings);
+    let whole = settings.read("path", text::path, findings).map(PathRewrite::Whole);
+    let prefix = settings.read("prefix", text::prefix, findings).map(PathRewrite::Prefix);
+    let map_paths = settings.flag("mapPaths", findings).unwrap_or_default();
+    if map_paths && !settings.has("prefix") {
+        let detail = "needs `prefix`: without it there is no path to map";
+        findings.note(&settings.place("mapPaths"), ProblemCode::Conflict, detail);
+    }
+    Some(Filter::Rewrite(Rewrite { host, path: whole.or(prefix), map_paths, templates }))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Filter::Rewrite(rewrite) = filter {
+        activation.rewrite(Arc::new(rewrite.clone()));
+        activation.vary_by_templates(filter);
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    matches!(filter, Filter::Rewrite(_)).then(|| "rewrites the URL".to_owned())
+}
+
+/// Another path is given whole or by its prefix, and that only where there is always one.
+pub(crate) fn refuse_prefix(section: &Section<'_>, matching: &RuleMatch, findings: &mut Findings) {
+    for keys in [&["path", "prefix", "pathTemplate"][..], &["host", "hostTemplate"]] {
+        let given: Vec<&str> = keys.iter().copied().filter(|key| section.has(key)).collect();
+        if given.len() > 1 {
+            let detail = format!("only one of {} may be given", given.join(", "));
+            findings.note(&section.at, ProblemCode::Conflict, detail);
+        }
+    }
+    if section.has("prefix") && !matching.only_prefixes {
+        let detail = "needs a prefix path in every alternative of the match";
+        findings.note(&section.place("prefix"), ProblemCode::Conflict, detail);
+    }
+}
+
+/// The path and query that the target sees, where the path changes; `taken` is the part of the
+/// normal path that the prefix of the rule matched.
+pub fn path_for(rewrite: &Rewrite, sent: &Uri, taken: &str) -> Option<String> {
+    let mut path = match rewrite.path.as_ref()? {
+        PathRewrite::Whole(whole) => whole.clone(),
+        // OPTIONS of the server has no prefix.
+        PathRewrite::Prefix(_) if sent.path() == "*" => "*".to_string(),
+        PathRewrite::Prefix(new) => path_prefix::replace(sent.path(), taken, new),
+    };
+    match sent.query() {
+        // One that is made for the request may have a query of its own.
+        _ if path.contains('?') => path.truncate(path.trim_end_matches('?').len()),
+        Some(query) => {
+            path.push('?');
+            path.push_str(query);
+        }
+        None => {}
+    }
+    Some(path)
+}
+
+/// Whether the prefix that matched is removed from the path, of which the target is told.
+pub fn removes_prefix(rewrite: &Rewrite) -> bool {
+    matches!(rewrite.path, Some(PathRewrite::Prefix(_)))
+}

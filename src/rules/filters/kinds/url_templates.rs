@@ -1,0 +1,92 @@
+//! `hostTemplate` and `pathTemplate`: a host and a path that are made for each request.
+//!
+//! Reads only; the request path fills them in. Invariant: with values that are a label or a segment, they
+//! give a valid host and a valid path.
+
+use tradewind_model::rule::{RequestValue, TemplatePart, UrlTemplates};
+
+use crate::filters::kind::RuleMatch;
+use crate::filters::template;
+use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::section::Section;
+use crate::schema::text;
+use crate::schema::variable::{self, Braces};
+
+/// Reads both.
+pub(crate) fn read(
+    section: &mut Section<'_>,
+    matching: &RuleMatch,
+    findings: &mut Findings,
+) -> Option<Box<UrlTemplates>> {
+    let host = |text: &str| checked(text, matching, host);
+    let path = |text: &str| checked(text, matching, path);
+    let host = section.read("hostTemplate", host, findings);
+    let path = section.read("pathTemplate", path, findings);
+    (host.is_some() || path.is_some()).then(|| Box::new(UrlTemplates { host, path }))
+}
+
+/// Reads `host`, which is the same for every request.
+pub(crate) fn fixed_host(text: &str) -> Result<String, Flaw> {
+    text::authority(text).map_err(|flaw| match variable::find(text) {
+        Some(_) => {
+            flaw.hint("leave it out to keep the requested host, or make one with hostTemplate")
+        }
+        None => flaw,
+    })
+}
+
+/// Reads a template that has to pass `check`. For one with variables of other proxies, the flaw
+/// proposes the template that means the same.
+fn checked(
+    text: &str,
+    matching: &RuleMatch,
+    check: fn(Vec<TemplatePart>, &str) -> Result<Vec<TemplatePart>, Flaw>,
+) -> Result<Vec<TemplatePart>, Flaw> {
+    let read = |text: &str| check(template::parse(text, matching)?, text);
+    read(text).map_err(|flaw| {
+        // Without a query of its own, a path keeps that of the request.
+        let meant = variable::translate(&text.replace("$request_uri", "{path}"), Braces::Values);
+        match meant.filter(|meant| read(meant).is_ok()) {
+            Some(meant) => flaw.did_you_mean(&meant),
+            None => flaw,
+        }
+    })
+}
+
+fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, Flaw> {
+    let of_host = |part: &TemplatePart| match part {
+        TemplatePart::Value(value) => *value == RequestValue::Host,
+        TemplatePart::Text(_) | TemplatePart::Captured(_) => true,
+        // A client must not choose where it is redirected to, or which site of a target it reaches.
+        TemplatePart::Header(_) | TemplatePart::Parameter(_) => false,
+    };
+    if !parts.iter().all(of_host) {
+        let flaw = Flaw::new(format!("{} has a value that is no part of a host", quoted(template)));
+        return Err(flaw.hint("a host template can contain only {host} and captured parts"));
+    }
+    text::authority(&example(&parts, "a")).map_err(|flaw| wrong(template, &flaw))?;
+    Ok(parts)
+}
+
+fn path(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, Flaw> {
+    let example = example(&parts, "/a");
+    text::target_path(&example).map_err(|flaw| wrong(template, &flaw))?;
+    if example.starts_with("//") {
+        return Err(Flaw::new(format!("{} would be read as another host", quoted(template))));
+    }
+    Ok(parts)
+}
+
+/// What a template gives, where the path of the request is `path`.
+fn example(parts: &[TemplatePart], path: &str) -> String {
+    let part = |part: &TemplatePart| match part {
+        TemplatePart::Text(text) => text.clone(),
+        TemplatePart::Value(RequestValue::Path) => path.to_owned(),
+        _ => "a".to_owned(),
+    };
+    parts.iter().map(part).collect()
+}
+
+fn wrong(template: &str, example: &Flaw) -> Flaw {
+    Flaw::new(format!("{} gives no valid URL: {}", quoted(template), example.detail))
+}

@@ -1,0 +1,175 @@
+//! The filters of rules: one file for each, with what its settings may be and what it does.
+//!
+//! A filter is a field of `Filter` in `rule.proto`, a file in `kinds/` and a line in `KINDS`. Requests pass
+//! the filters of their rule at the stages that `ActiveFilters` has, and at each stage in the order
+//! of `KINDS`, whatever the order in the rule.
+
+mod active;
+mod active_limit;
+pub mod client_name;
+mod coding;
+mod combined;
+pub mod compressed_head;
+pub mod condition_text;
+pub mod entity_tag;
+mod error_response;
+mod filter_input;
+pub mod header_removal;
+pub mod header_spelling;
+mod kind;
+mod origin;
+mod received_request;
+mod source;
+mod vary;
+
+mod auth;
+pub mod kinds;
+mod template;
+
+pub use active::{ActiveFilters, Answer, AnswerRequest, EditHead, Stage};
+pub use active_limit::{ActiveLimit, ClientBuckets, LimitClient};
+pub use auth::{AuthMethod, BasicAuth, ForwardAuth, RememberBy, TokenAuth, TokenSource};
+pub use coding::{AcceptEncoding, Coding, CompressResponse};
+pub use error_response::ErrorResponse;
+pub use filter_input::FilterInput;
+use kind::Kind;
+pub(crate) use kind::{Reading, RuleMatch};
+pub use kinds::access::reason as access_reason;
+pub(crate) use kinds::header_edits::fixed_headers;
+pub(crate) use kinds::redirect::read_redirect;
+use kinds::{
+    access, basic_auth, cache, compression, cors, errors, forward_auth, jwt, rate_limit, redirect,
+    request_headers, response_headers, rewrite,
+};
+pub(crate) use origin::is_app_origin;
+pub use received_request::{ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies};
+pub use source::{FilterSource, SourcedStep};
+pub(crate) use template::has_named_value;
+pub use template::show as shown;
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits::ALTERNATIVES_PER_RULE;
+use tradewind_model::rule::{ConditionalFilter, Filter};
+pub use vary::{vary_by, vary_by_templates};
+
+use crate::schema::conditions;
+use crate::schema::problems::{Findings, Flaw, ProblemCode};
+use crate::schema::section::Section;
+use crate::schema::tree::Tree;
+
+/// Every kind of filter, in the order in which requests pass them.
+const KINDS: [Kind; 13] = [
+    access::KIND,
+    redirect::KIND,
+    cors::KIND,
+    rate_limit::KIND,
+    basic_auth::KIND,
+    forward_auth::KIND,
+    jwt::KIND,
+    rewrite::KIND,
+    request_headers::KIND,
+    cache::KIND,
+    response_headers::KIND,
+    errors::KIND,
+    compression::KIND,
+];
+
+/// Reads `filters`.
+pub(crate) fn read(
+    data: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Vec<Filter> {
+    let mut filters: Vec<Filter> = Vec::new();
+    let mut unconditional = Vec::new();
+    for element in data.elements("filters", FILTERS, findings) {
+        let Some(mut section) = element.open(findings) else { continue };
+        let kind = findings.take(&section.at, kind_of(&section));
+        let when = conditions::list(
+            &mut section,
+            ("when", ALTERNATIVES_PER_RULE),
+            reading.state,
+            findings,
+        );
+        if section.has_empty_list("when") {
+            let flaw = Flaw::new("has no condition, so that the filter never applies");
+            findings.add(&section.place("when"), flaw.hint("leave it out for all requests"));
+        }
+        let Some(kind) = KINDS.iter().find(|known| Some(known.name) == kind) else { continue };
+        let settings = section.section(kind.name, findings);
+        let filter = settings.and_then(|mut it| (kind.read)(&mut it, reading, findings));
+        let Some(filter) = filter else { continue };
+        if section.has("when") {
+            filters.push(Filter::Conditional(Box::new(ConditionalFilter { when, filter })));
+        } else if unconditional.contains(&kind.name) && !kind.repeats {
+            let detail = format!("there is a {} filter already", kind.name);
+            let flaw = Flaw::new(detail).code(ProblemCode::Duplicate);
+            findings.add(&section.at, flaw.hint("put both into one, or give one of them `when`"));
+        } else {
+            unconditional.push(kind.name);
+            filters.push(filter);
+        }
+    }
+    filters
+}
+
+/// The key of the one filter that an entry of `filters` has.
+fn kind_of(entry: &Section<'_>) -> Result<&'static str, Flaw> {
+    entry.chosen(&KINDS.map(|kind| kind.name)).map_err(|flaw| match flaw.code {
+        ProblemCode::Conflict => flaw.hint("begin an entry of filters for each"),
+        _ if entry.has("when") => flaw.hint("write `when` in the same entry as its filter"),
+        _ => flaw,
+    })
+}
+
+/// What the filters of this rule do, whose expressions have been compiled before.
+pub fn activate(rule: &RuleId, filters: &[Filter]) -> ActiveFilters {
+    ActiveFilters::of(rule, filters, &KINDS.map(|kind| kind.activate))
+}
+
+/// The key of a filter, and its settings in a few words, without its `when`.
+pub fn describe(filter: &Filter) -> (&'static str, String) {
+    let (filter, _) = filter.parts();
+    let described = KINDS.iter().find_map(|kind| Some((kind.name, (kind.describe)(filter)?)));
+    // Only a program that uses `model` as a library can make a filter of another kind.
+    described.unwrap_or(("filter", String::new()))
+}
+
+/// The keys of all filters, in the order in which requests pass them.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    KINDS.iter().map(|kind| kind.name)
+}
+
+/// The places of filters that do nothing without targets.
+pub(crate) fn needing_targets(data: &Section<'_>) -> Vec<String> {
+    let Some(Tree::List(filters)) = data.tree("filters") else { return Vec::new() };
+    let is_needless = |name: &str| KINDS.iter().any(|it| it.needs_targets && it.name == name);
+    let mut places = Vec::new();
+    for (index, filter) in filters.iter().enumerate() {
+        let Tree::Map(entries) = filter else { continue };
+        let needless = entries.iter().filter(|(name, _)| is_needless(name));
+        places
+            .extend(needless.map(|(name, _)| format!("{}/{index}/{name}", data.place("filters"))));
+    }
+    places
+}
+
+/// Filters of a rule; each request looks at all that are for its stage.
+const FILTERS: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::descriptor::MESSAGES;
+
+    #[test]
+    fn every_field_of_a_filter_is_a_kind() {
+        let message = MESSAGES.named("Filter").unwrap();
+        let fields: Vec<_> = message.declared().filter(|field| field.name != "when").collect();
+        assert!(fields.iter().all(|field| field.optional), "a field is not `optional`");
+        let mut kinds = KINDS.map(|kind| kind.name);
+        let mut fields: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
+        kinds.sort_unstable();
+        fields.sort_unstable();
+        assert_eq!(fields, kinds);
+    }
+}

@@ -1,0 +1,74 @@
+//! A request as its client sent it, for the filters that look at it.
+
+use std::borrow::Cow;
+
+use http::header::{COOKIE, HOST, HeaderMap, HeaderValue};
+use http::request;
+use tradewind_model::rule::RequestValue;
+use tradewind_routing::matcher::MatchInput;
+
+use super::filter_input::FilterInput;
+
+/// A request as its client sent it.
+pub struct ReceivedRequest<'r> {
+    pub parts: &'r request::Parts,
+    /// The address of the client, as trusted proxies tell it.
+    pub client: &'r HeaderValue,
+    /// How the client reached the fleet: `http` or `https`.
+    pub scheme: &'static str,
+    pub input: &'r FilterInput,
+    pub template_headers: &'r dyn TemplateHeaders,
+}
+
+/// The request headers that templates may use.
+pub trait TemplateHeaders {
+    /// The first value of the header with this lower-case name; empty if there is none.
+    fn first(&self, name: &str) -> &[u8];
+}
+
+/// For a request that is only being matched or explained, whose rule has not removed any header yet.
+impl TemplateHeaders for MatchInput<'_> {
+    fn first(&self, name: &str) -> &[u8] {
+        self.headers.and_then(|headers| headers.get(name)).map_or(&[], HeaderValue::as_bytes)
+    }
+}
+
+impl ReceivedRequest<'_> {
+    /// A value for a template.
+    pub(super) fn value(&self, value: RequestValue) -> Cow<'_, str> {
+        let text = |value: &HeaderValue| -> Cow<'_, str> {
+            String::from_utf8_lossy(value.as_bytes()).into_owned().into()
+        };
+        let uri = &self.parts.uri;
+        match value {
+            RequestValue::ClientAddress => text(self.client),
+            RequestValue::Host => match uri.authority() {
+                Some(authority) => authority.as_str().into(),
+                None => self.parts.headers.get(HOST).map(text).unwrap_or_default(),
+            },
+            RequestValue::Scheme => self.scheme.into(),
+            RequestValue::Method => self.parts.method.as_str().into(),
+            RequestValue::Path => uri.path().into(),
+            RequestValue::Query => uri.query().unwrap_or_default().into(),
+        }
+    }
+}
+
+/// The first cookie of this name (RFC 6265, section 5.4).
+pub fn cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h [u8]> {
+    cookies(headers, name).next()
+}
+
+/// All cookies of this name, in the order in which they were sent.
+pub fn cookies<'h>(headers: &'h HeaderMap, name: &str) -> impl Iterator<Item = &'h [u8]> {
+    cookie_pairs(headers).filter_map(move |crumb| {
+        let at = crumb.iter().position(|byte| *byte == b'=')?;
+        (crumb[..at] == *name.as_bytes()).then(|| &crumb[at + 1..])
+    })
+}
+
+/// Each `NAME=VALUE` in the `Cookie` headers of a request.
+pub fn cookie_pairs(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    let fields = headers.get_all(COOKIE).iter();
+    fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';')).map(<[u8]>::trim_ascii)
+}

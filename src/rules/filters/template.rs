@@ -1,0 +1,194 @@
+//! A text with places for what the client sent, and for parts that the conditions of the rule capture:
+//! `{scheme}://{host}{path}`.
+//!
+//! Invariant: what `show` makes of parts, `parse` reads as the same parts.
+
+use std::borrow::Cow;
+
+use percent_encoding::{CONTROLS, percent_encode};
+use tradewind_model::rule::{RequestValue, TemplatePart};
+use tradewind_routing::condition::first_parameter;
+
+use super::kind::RuleMatch;
+use super::received_request::ReceivedRequest;
+use crate::schema::problems::{Flaw, closest, quoted};
+use crate::schema::section::Normal;
+use crate::schema::{text, variable};
+
+/// Reads a template of a rule with these conditions.
+pub(super) fn parse(template: &str, matching: &RuleMatch) -> Result<Vec<TemplatePart>, Flaw> {
+    let template = text::header_value(template)?;
+    let mut parts = Vec::new();
+    let mut text = String::new();
+    let mut rest = &template[..];
+    while let Some(at) = rest.find(['{', '}']) {
+        let (before, brace) = rest.split_at(at);
+        text.push_str(before);
+        if let Some(after) = brace.strip_prefix("{{").or(brace.strip_prefix("}}")) {
+            text.push_str(&brace[..1]);
+            rest = after;
+            continue;
+        }
+        let inside = brace.strip_prefix('{').and_then(|brace| brace.split_once('}'));
+        let Some((name, after)) = inside else {
+            let flaw =
+                Flaw::new(format!("{} has a brace without its other one", quoted(&template)));
+            return Err(flaw.hint("a brace itself is written twice: {{ or }}"));
+        };
+        if !text.is_empty() {
+            parts.push(TemplatePart::Text(std::mem::take(&mut text)));
+        }
+        parts.push(named(name, matching)?);
+        rest = after;
+    }
+    text.push_str(rest);
+    if !text.is_empty() {
+        parts.push(TemplatePart::Text(text));
+    }
+    if parts.is_empty() { Err(Flaw::new("an empty template gives no value")) } else { Ok(parts) }
+}
+
+impl Normal for Vec<TemplatePart> {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Owned(show(self))
+    }
+}
+
+/// The template that gives these parts.
+pub fn show(parts: &[TemplatePart]) -> String {
+    let show = |part: &TemplatePart| match part {
+        TemplatePart::Text(text) => text.replace('{', "{{").replace('}', "}}"),
+        TemplatePart::Value(value) => {
+            let name = VALUES.iter().find(|(_, known)| known == value).map(|(name, _)| *name);
+            format!("{{{}}}", name.unwrap_or_default())
+        }
+        TemplatePart::Captured(name) => format!("{{{name}}}"),
+        TemplatePart::Header(name) => format!("{{{HEADER}{name}}}"),
+        TemplatePart::Parameter(name) => format!("{{{PARAMETER}{name}}}"),
+    };
+    parts.iter().map(show).collect()
+}
+
+/// Whether a template names a header or a query parameter.
+pub(crate) fn has_named_value(template: &str) -> bool {
+    // With this, every other name is taken for a captured part.
+    let matching = RuleMatch { only_prefixes: false, captures: Vec::new(), has_problems: true };
+    let parts = parse(template, &matching).unwrap_or_default();
+    parts.iter().any(TemplatePart::is_named_value)
+}
+
+/// Fills a template with values of this request. Characters that a header cannot hold are
+/// percent-encoded.
+pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> Vec<u8> {
+    let mut text = Vec::new();
+    let encode = |text: &mut Vec<u8>, value: &[u8]| {
+        percent_encode(value, CONTROLS).for_each(|piece| text.extend_from_slice(piece.as_bytes()));
+    };
+    for part in parts {
+        match part {
+            TemplatePart::Text(fixed) => text.extend_from_slice(fixed.as_bytes()),
+            TemplatePart::Value(value) => encode(&mut text, request.value(*value).as_bytes()),
+            TemplatePart::Captured(name) => {
+                encode(&mut text, request.input.captured(name).as_bytes());
+            }
+            // The value of a header is valid in another one.
+            TemplatePart::Header(name) => {
+                text.extend_from_slice(request.template_headers.first(name));
+            }
+            TemplatePart::Parameter(name) => {
+                encode(&mut text, &first_parameter(request.parts.uri.query(), name));
+            }
+        }
+    }
+    // An empty value may leave a space at either end (RFC 9110, section 5.5).
+    text.trim_ascii().to_vec()
+}
+
+fn named(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
+    let captures = &matching.captures;
+    if let Some((_, value)) = VALUES.iter().find(|(known, _)| *known == name) {
+        return Ok(TemplatePart::Value(*value));
+    }
+    // Before the prefixes, because the name of a group may contain a dot.
+    if captures.iter().any(|known| known == name) {
+        return Ok(TemplatePart::Captured(name.to_owned()));
+    }
+    if let Some(header) = name.strip_prefix(HEADER) {
+        return header_part(header);
+    }
+    if let Some(parameter) = name.strip_prefix(PARAMETER) {
+        return parameter_part(parameter);
+    }
+    if matching.has_problems {
+        return Ok(TemplatePart::Captured(name.to_owned()));
+    }
+    let names = VALUES.iter().map(|(name, _)| *name).chain(["header.NAME", "query.NAME"]);
+    let names: Vec<&str> = names.chain(captures.iter().map(String::as_str)).collect();
+    let flaw = Flaw::new(format!("{} is not one of {}", quoted(name), names.join(", ")));
+    let captured = "a part that is captured needs a named group, (?<name>…), in every alternative";
+    let meant = variable::in_template(name).or_else(|| closest(name, &names).map(str::to_owned));
+    Err(flaw.hint(meant.map_or(captured.to_owned(), |name| format!("did you mean {{{name}}}?"))))
+}
+
+fn header_part(name: &str) -> Result<TemplatePart, Flaw> {
+    let name = text::header_name(name)?;
+    if name == "host" {
+        let flaw = Flaw::new("requests over HTTP/2 and HTTP/3 have no header \"host\"");
+        return Err(flaw.hint("did you mean {host}?"));
+    }
+    Ok(TemplatePart::Header(name))
+}
+
+fn parameter_part(name: &str) -> Result<TemplatePart, Flaw> {
+    if name.is_empty() || name.contains(['&', '=', '%', '{']) {
+        let flaw = Flaw::new(format!("{} is not the name of a query parameter", quoted(name)));
+        return Err(flaw.hint("write one name, without percent-encoding, such as {query.page}"));
+    }
+    Ok(TemplatePart::Parameter(name.to_owned()))
+}
+
+/// What stands before the name of a header, and before that of a query parameter.
+const HEADER: &str = "header.";
+const PARAMETER: &str = "query.";
+const VALUES: [(&str, RequestValue); 6] = [
+    ("clientAddress", RequestValue::ClientAddress),
+    ("host", RequestValue::Host),
+    ("scheme", RequestValue::Scheme),
+    ("method", RequestValue::Method),
+    ("path", RequestValue::Path),
+    ("query", RequestValue::Query),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn templates_read_back_as_they_are_shown() {
+        use RequestValue::{ClientAddress, Host, Path, Scheme};
+        let value = TemplatePart::Value;
+        let text = |text: &str| TemplatePart::Text(text.to_owned());
+        let captures = vec!["id".to_owned(), "query.old".to_owned()];
+        let matching = RuleMatch { only_prefixes: false, captures, has_problems: false };
+        for (template, parts) in [
+            ("{clientAddress}", vec![value(ClientAddress)]),
+            ("{scheme}://{host}{path}", vec![value(Scheme), text("://"), value(Host), value(Path)]),
+            ("plain", vec![text("plain")]),
+            ("{id}", vec![TemplatePart::Captured("id".to_owned())]),
+            ("{query.old}", vec![TemplatePart::Captured("query.old".to_owned())]),
+            ("{header.x-a}", vec![TemplatePart::Header("x-a".to_owned())]),
+            ("{query.Ids[]}", vec![TemplatePart::Parameter("Ids[]".to_owned())]),
+            ("{{a}} {host}", vec![text("{a} "), value(Host)]),
+            ("{{{host}}}", vec![text("{"), value(Host), text("}")]),
+        ] {
+            assert_eq!(parse(template, &matching).unwrap(), parts, "{template}");
+            assert_eq!(show(&parts), template);
+        }
+        for bad in ["", "{", "}", "{host", "host}", "{}", "{Host}", "{port}", "{{host}", "\n"] {
+            assert!(parse(bad, &matching).is_err(), "{bad}");
+        }
+        for bad in ["{header.}", "{header.a b}", "{header.Host}", "{query.}", "{query.a=b}"] {
+            assert!(parse(bad, &matching).is_err(), "{bad}");
+        }
+    }
+}

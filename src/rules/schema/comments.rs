@@ -1,0 +1,88 @@
+//! The comments of `rule.proto`: a description and an example for each message and field.
+//!
+//! They are read on first use, for the JSON Schema and for hints: a node that only reads valid
+//! rules does not keep them in memory.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use prost::Message;
+use prost_types::FileDescriptorSet;
+use tradewind_proto::v1::DESCRIPTORS;
+
+use crate::schema::descriptor::{Field, Kind, MessageType};
+use crate::schema::tree::Tree;
+
+/// The comment above a message or a field.
+struct Comment {
+    description: String,
+    example: Option<Tree>,
+}
+
+/// By the name of the message and, for a field, its position.
+type Comments = BTreeMap<(String, Option<usize>), Comment>;
+
+static COMMENTS: LazyLock<Comments> = LazyLock::new(read);
+
+/// The description of a message, or of one of its fields.
+pub(crate) fn description(message: &MessageType, field: Option<&Field>) -> Option<&'static str> {
+    comment(message, field).map(|comment| comment.description.as_str())
+}
+
+/// An example of a message.
+pub(crate) fn message_example(message: &MessageType) -> Option<Tree> {
+    comment(message, None)?.example.clone()
+}
+
+/// An example of the value of a field: its own, or else one of its type.
+pub(crate) fn field_example(message: &MessageType, field: &Field) -> Option<Tree> {
+    if let Some(example) = comment(message, Some(field)).and_then(|it| it.example.as_ref()) {
+        return Some(example.clone());
+    }
+    let one = match field.kind {
+        Kind::Flag => Tree::Flag(true),
+        _ => message_example(field.message()?)?,
+    };
+    Some(if field.repeated { Tree::List(vec![one]) } else { one })
+}
+
+fn comment(message: &MessageType, field: Option<&Field>) -> Option<&'static Comment> {
+    COMMENTS.get(&(message.name.clone(), field.map(|field| field.position)))
+}
+
+fn read() -> Comments {
+    // The numbers of `FileDescriptorProto.message_type` and `DescriptorProto.field`.
+    const MESSAGE: i32 = 4;
+    const FIELD: i32 = 2;
+    let mut comments = Comments::new();
+    let files = FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default().file;
+    for file in files.iter().filter(|file| file.name().ends_with("/rule.proto")) {
+        for location in file.source_code_info.iter().flat_map(|info| &info.location) {
+            let (message, field) = match location.path[..] {
+                [MESSAGE, message] => (message, None),
+                [MESSAGE, message, FIELD, field] => (message, usize::try_from(field).ok()),
+                _ => continue,
+            };
+            let message = usize::try_from(message).ok().and_then(|at| file.message_type.get(at));
+            if let (Some(message), Some(text)) = (message, &location.leading_comments) {
+                comments.insert((message.name().to_owned(), field), Comment::parse(text));
+            }
+        }
+    }
+    comments
+}
+
+impl Comment {
+    fn parse(text: &str) -> Comment {
+        let (text, example) = text.split_once("\n Example: ").unwrap_or((text, ""));
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
+        let paragraphs = lines.split(|line| line.is_empty()).map(|lines| lines.join(" "));
+        let paragraphs: Vec<String> =
+            paragraphs.filter(|paragraph| !paragraph.starts_with("Releases ")).collect();
+        let example = match example.trim() {
+            "" => None,
+            example => serde_saphyr::from_str(example).ok(),
+        };
+        Comment { description: paragraphs.join("\n\n"), example }
+    }
+}

@@ -1,0 +1,343 @@
+//! Conditions on requests: an entry of `match.any`, of `when`, and of the lists of filters.
+//!
+//! Reads only; the order of precedence belongs to the route table. Invariant: conditions stand in the
+//! order of their names.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use tradewind_model::condition::{FurtherConditions, TextCondition, TextMatch};
+use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS, REGEX_BYTES};
+use tradewind_model::network::Network;
+use tradewind_model::rule::{Alternative, PathMatch};
+use tradewind_routing::expression;
+use tradewind_routing::expression::RegexRefused;
+
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::read_state::ReadState;
+use crate::schema::section::{Normal, Section};
+use crate::schema::{never_matches, text};
+
+/// Reads a list of alternatives; `most` is the limit for their number.
+pub(crate) fn list(
+    section: &mut Section<'_>,
+    (key, most): (&str, usize),
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Vec<Alternative> {
+    let mut alternatives = Vec::new();
+    for element in section.elements(key, most, findings) {
+        let Some(mut section) = element.open(findings) else { continue };
+        alternatives.push(alternative(&mut section, state, findings));
+    }
+    alternatives
+}
+
+/// Reads one alternative.
+pub(crate) fn alternative(
+    section: &mut Section<'_>,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Alternative {
+    let path = path(section, state, findings);
+    let is_new = state.is_new();
+    let method = |text: &str| {
+        if is_new {
+            never_matches::method(text)?;
+        }
+        if text == "CONNECT" || text == "TRACE" {
+            let flaw = Flaw::new("the proxy answers CONNECT and TRACE itself");
+            return Err(flaw.code(ProblemCode::Unsupported));
+        }
+        text::method(text)
+    };
+    let methods = section.read_list("methods", CONDITIONS, method, findings);
+    let headers = (header_name as fn(&str) -> _, text::header_value as fn(&str) -> _);
+    let headers = section.read_pairs("headers", CONDITIONS, "header", headers, findings);
+    let query = (parameter_name as fn(&str) -> _, text::query_part as fn(&str) -> _);
+    let query = section.read_pairs("query", CONDITIONS, "parameter", query, findings);
+    let scheme = section.read("scheme", text::client_scheme, findings);
+    let further = further(section, state, findings);
+    Alternative {
+        path,
+        // Rules that ask for the same are compared.
+        methods: methods.into_iter().collect::<BTreeSet<_>>().into_iter().collect(),
+        headers: headers.into_iter().collect(),
+        query: query.into_iter().collect(),
+        scheme,
+        further: (!further.is_empty()).then(|| Box::new(further)),
+    }
+}
+
+fn path(
+    section: &mut Section<'_>,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Option<PathMatch> {
+    let mut path = section.section("path", findings)?;
+    let is_new = state.is_new();
+    let plain = |text: &str| {
+        let path = text::path(text)?;
+        if is_new {
+            never_matches::path(&path)?;
+        }
+        Ok(path)
+    };
+    let prefix = |text: &str| text::prefix(&plain(text)?);
+    match path.only_field(findings)? {
+        "prefix" => path.read("prefix", prefix, findings).map(PathMatch::Prefix),
+        "exact" => path.read("exact", plain, findings).map(PathMatch::Exact),
+        _ => path.read("regex", |text| path_regex(text, state), findings).map(PathMatch::Regex),
+    }
+}
+
+fn further(
+    section: &mut Section<'_>,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> FurtherConditions {
+    let client_addresses = section.read_list("clientAddress", CLIENT_ADDRESSES, network, findings);
+    if state.is_new() && section.has_empty_list("clientAddress") {
+        let flaw = Flaw::new("has no address, so that it would match every client");
+        let hint = "list the addresses, or leave it out for all clients";
+        findings.add(&section.place("clientAddress"), flaw.hint(hint));
+    }
+    let host = |text: &str| regex(text, state, expression::compiled_bytes);
+    let host = section.read("hostRegex", host, findings);
+    let headers = texts(section, ("headerText", header_name), state, findings);
+    let query = texts(section, ("queryText", decoded_name), state, findings);
+    // A condition inside `not` has no such field.
+    let not = list(section, ("not", CONDITIONS), state, findings);
+    FurtherConditions { client_addresses, host, headers, query, not }
+}
+
+/// Reads the name of a header or of a parameter.
+type ReadName = fn(&str) -> Result<String, Flaw>;
+
+/// Reads conditions on texts, each with its name.
+fn texts(
+    section: &mut Section<'_>,
+    (key, name): (&str, ReadName),
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Vec<TextMatch> {
+    let mut texts = Vec::new();
+    for element in section.elements(key, CONDITIONS, findings) {
+        let Some(mut section) = element.open(findings) else { continue };
+        section.require("name", findings);
+        let name = section.read("name", name, findings);
+        let ignore_case = section.flag("ignoreCase", findings).unwrap_or_default();
+        let text = text_condition(&mut section, ignore_case, state, findings);
+        if ignore_case && matches!(text, Some(TextCondition::Present | TextCondition::Absent)) {
+            let detail = "present compares no text";
+            findings.note(&section.place("ignoreCase"), ProblemCode::Conflict, detail);
+        }
+        let one = name.zip(text).map(|(name, text)| TextMatch { name, text, ignore_case });
+        texts.extend(one);
+    }
+    texts
+}
+
+fn text_condition(
+    section: &mut Section<'_>,
+    ignore_case: bool,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Option<TextCondition> {
+    match section.choice(&["exact", "contains", "regex", "present"], findings)? {
+        "exact" => section.read("exact", compared_text, findings).map(TextCondition::Exact),
+        "contains" => section.read("contains", part_of_text, findings).map(TextCondition::Contains),
+        "regex" => {
+            let size = |text: &str| expression::compiled_search_bytes(text, ignore_case);
+            let read = |text: &str| regex(text, state, size);
+            section.read("regex", read, findings).map(TextCondition::Regex)
+        }
+        _ => section.flag("present", findings).map(|is_there| match is_there {
+            true => TextCondition::Present,
+            false => TextCondition::Absent,
+        }),
+    }
+}
+
+/// Reads an expression for a path.
+fn path_regex(text: &str, state: &mut ReadState) -> Result<String, Flaw> {
+    let is_new = state.is_new();
+    let never = |text: &str| if is_new { never_matches::regex(text) } else { Ok(()) };
+    checked_regex(text, state, expression::compiled_bytes, never)
+}
+
+/// Reads an expression for another text.
+fn regex(
+    text: &str,
+    state: &mut ReadState,
+    size: impl Fn(&str) -> Result<usize, RegexRefused>,
+) -> Result<String, Flaw> {
+    checked_regex(text, state, size, |_| Ok(()))
+}
+
+/// Checks that the expression can be compiled, and takes its room; where it is used, it is compiled
+/// for use.
+fn checked_regex(
+    text: &str,
+    state: &mut ReadState,
+    size: impl Fn(&str) -> Result<usize, RegexRefused>,
+    never_matches: impl Fn(&str) -> Result<(), Flaw>,
+) -> Result<String, Flaw> {
+    if text.len() > REGEX_BYTES {
+        let flaw = Flaw::new(format!("an expression has at most {REGEX_BYTES} bytes"));
+        return Err(flaw.code(ProblemCode::TooLarge));
+    }
+    if text.is_empty() {
+        return Err(Flaw::new("an empty expression is no condition"));
+    }
+    if state.is_exceeded() {
+        // Reported already, and compiling the others would take long.
+        return Ok(text.to_owned());
+    }
+    let bytes = size(text).map_err(|refused| match refused.too_large {
+        true => Flaw::new(format!("{} is too large once compiled", quoted(text)))
+            .code(ProblemCode::TooLarge),
+        false => Flaw::new(format!(
+            "{} is not a valid regular expression: {}",
+            quoted(text),
+            refused.reason
+        )),
+    })?;
+    never_matches(text)?;
+    state.take_regex(bytes)?;
+    Ok(text.to_owned())
+}
+
+impl Normal for Network {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Owned(self.to_string())
+    }
+}
+
+/// Reads a network or a single address.
+fn network(text: &str) -> Result<Network, Flaw> {
+    let wrong = || {
+        let flaw = Flaw::new(format!("{} is not an address or a network", quoted(text)));
+        flaw.hint("such as 10.0.0.0/8, 192.0.2.7 or 2001:db8::/32")
+    };
+    if text.to_ascii_lowercase().starts_with("::ffff:") {
+        let flaw = Flaw::new(format!("{} is an IPv4 address in IPv6 form", quoted(text)));
+        return Err(flaw.hint("write it as IPv4: clients are compared in that form"));
+    }
+    Network::parse(text).ok_or_else(wrong)
+}
+
+fn header_name(text: &str) -> Result<String, Flaw> {
+    let name = text::header_name(text)?;
+    if name == "host" {
+        let flaw = Flaw::new("the Host header is matched by match.hosts");
+        return Err(flaw.hint("or by hostRegex"));
+    }
+    Ok(name)
+}
+
+fn parameter_name(text: &str) -> Result<String, Flaw> {
+    if text.is_empty() || text.contains('=') {
+        return Err(Flaw::new("a query parameter has a name without \"=\""));
+    }
+    text::query_part(text)
+}
+
+/// Reads the name of a parameter as it is meant, without percent-encoding.
+fn decoded_name(text: &str) -> Result<String, Flaw> {
+    if text.is_empty() { Err(Flaw::new("is empty")) } else { compared_text(text) }
+}
+
+/// Reads a text that values are compared with.
+fn compared_text(text: &str) -> Result<String, Flaw> {
+    let text = text::bounded_value(text)?;
+    if text.chars().any(char::is_control) {
+        return Err(Flaw::new(format!("{} contains a control character", quoted(&text))));
+    }
+    Ok(text)
+}
+
+fn part_of_text(text: &str) -> Result<String, Flaw> {
+    if text.is_empty() {
+        return Err(Flaw::new("is part of every text").hint("write present: true"));
+    }
+    compared_text(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::limits::{REGEX_LEDGER_BYTES, REGEX_RULE_BYTES};
+
+    use super::*;
+    use crate::wire::document::rules_from_yaml_or_json;
+
+    #[test]
+    fn expressions_are_linear_and_small() {
+        let regex = |text: &str| path_regex(text, &mut ReadState::of_new_rules());
+        assert!(regex("^/v[0-9]+/items$").is_ok());
+        assert!(regex(r"/\w{8}/.*").is_ok());
+        for bad in ["", "(", ")(", "[", r"(a)\1", "(?=a)", "(?x)a #", &"a".repeat(5000)] {
+            assert!(regex(bad).is_err(), "{bad}");
+        }
+        let bomb = regex("((((a{50}){50}){50}){50})").unwrap_err();
+        assert_eq!(bomb.code, ProblemCode::TooLarge);
+        let flaw = regex("a(b").unwrap_err();
+        assert_eq!(flaw.detail, "\"a(b\" is not a valid regular expression: unclosed group");
+    }
+
+    /// Rules of 1,024 paths and less than 50 KB.
+    fn rule_of(expression: &str) -> String {
+        let path = format!("{{ path: {{ regex: '{expression}' }} }},");
+        format!("{{ id: a, data: {{ match: {{ any: [{}] }}, respond: {{}} }} }}", path.repeat(1024))
+    }
+
+    #[test]
+    fn the_expressions_of_a_rule_share_a_limit() {
+        for usual in [r"/\w{9}", "/v[0-9]+/items/[^/]+", r"/img/.*\.(?:png|jpe?g|gif|webp)"] {
+            assert!(rules_from_yaml_or_json(&rule_of(usual)).is_ok(), "{usual}");
+        }
+        let problems = rules_from_yaml_or_json(&rule_of(r"/\p{L}{9}")).unwrap_err();
+        let [problem] = problems.list() else { panic!("told more than once: {problems}") };
+        assert_eq!(problem.code, ProblemCode::TooLarge);
+        assert!(problem.detail.ends_with("take more than 32 MiB once compiled"), "{problem}");
+    }
+
+    #[test]
+    fn the_rules_of_a_document_share_a_limit() {
+        let mut state = ReadState::of_new_rules();
+        let mut taken = 0;
+        while !state.is_exceeded() && taken < 100 {
+            state.begin_rule();
+            // What a rule may take, and no more.
+            let flaw = state.take_regex(REGEX_RULE_BYTES).err();
+            taken += 1;
+            assert_eq!(flaw.is_some(), state.is_exceeded());
+        }
+        assert_eq!(taken, REGEX_LEDGER_BYTES / REGEX_RULE_BYTES + 1);
+        assert!(path_regex("(", &mut state).is_ok(), "nothing more is compiled");
+    }
+
+    #[test]
+    fn what_is_no_condition_is_refused_with_the_way_out() {
+        for (condition, at, says) in [
+            ("clientAddress: [10.0.0.0/33]", "clientAddress/0", "10.0.0.0/8"),
+            ("clientAddress: []", "clientAddress", "would match every client"),
+            ("clientAddress: ['::ffff:10.0.0.1']", "clientAddress/0", "write it as IPv4"),
+            ("headerText: [{ name: a }]", "headerText/0", "needs one of exact, contains, regex"),
+            ("headerText: [{ contains: a }]", "headerText/0/name", "is required"),
+            ("headerText: [{ name: a, contains: '' }]", "headerText/0/contains", "present: true"),
+            ("headerText: [{ name: host, contains: a }]", "headerText/0/name", "hostRegex"),
+            ("queryText: [{ name: a, regex: '(' }]", "queryText/0/regex", "unclosed group"),
+            ("not: [{ not: [] }]", "not/0/not", "is not a key here"),
+            ("hostRegex: '('", "hostRegex", "unclosed group"),
+        ] {
+            let text = format!(
+                "{{ id: a, data: {{ match: {{ any: [{{ {condition} }}] }}, respond: {{}} }} }}"
+            );
+            let problems = rules_from_yaml_or_json(&text).unwrap_err();
+            let [problem] = problems.list() else { panic!("{problems}") };
+            assert_eq!(problem.pointer, format!("/data/match/any/0/{at}"));
+            assert!(problem.to_string().contains(says), "{problem}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Conditions that are well-formed and can never match, or not what they were written for: mostly
+//! the syntax of another proxy. Each is refused with its correction.
+//!
+//! Only for new rules. One that was accepted before stays in force: its other conditions may match.
+
+use tradewind_routing::expression;
+
+use crate::schema::problems::{Flaw, quoted};
+
+/// A host pattern that stands for any host elsewhere.
+pub(crate) fn host(text: &str) -> Result<(), Flaw> {
+    match text {
+        "_" => Err(Flaw::new("\"_\" is the name of no host").hint("leave hosts out for any host")),
+        _ => Ok(()),
+    }
+}
+
+/// A method that stands for any method elsewhere.
+pub(crate) fn method(text: &str) -> Result<(), Flaw> {
+    match text {
+        "*" | "ANY" | "ALL" => Err(Flaw::new(format!("{text:?} is the name of no method"))
+            .hint("leave methods out for any method")),
+        _ => Ok(()),
+    }
+}
+
+/// A prefix or an exact path with a wildcard or a parameter in place of a segment.
+pub(crate) fn path(text: &str) -> Result<(), Flaw> {
+    let stands_for_any = |segment: &str| {
+        let is_parameter = segment.starts_with('{') && segment.ends_with('}');
+        segment.starts_with('*') || segment.ends_with('*') || is_parameter
+    };
+    let Some(place) = text.split('/').position(stands_for_any) else { return Ok(()) };
+    let segments: Vec<&str> = text.split('/').collect();
+    let flaw = Flaw::new(format!("{} would match only these characters", quoted(text)));
+    if place + 1 == segments.len() && matches!(segments[place], "*" | "**") {
+        let prefix = segments[..place].join("/");
+        let prefix = if prefix.is_empty() { "/" } else { &prefix };
+        return Err(flaw.hint(format!("write prefix: {prefix}, which covers all paths below it")));
+    }
+    Err(flaw.hint("write a regex with [^/]+ for a segment and .* for any rest"))
+}
+
+/// An expression that no path matches, or one that was written to match the beginning of a path.
+pub(crate) fn regex(text: &str) -> Result<(), Flaw> {
+    if !expression::can_match_a_path(text) {
+        let flaw = Flaw::new(format!("{} matches no path", quoted(text)));
+        return Err(flaw.hint("it has to match the whole path: begin it with / or .*"));
+    }
+    // What ends in a repetition was written to reach the end.
+    let is_open = text.starts_with('^') && !text.ends_with(['$', '*', '+', '?', '}']);
+    if is_open {
+        let flaw = Flaw::new(format!("{} has to match the whole path", quoted(text)));
+        let longer = format!("{}.*", &text[1..]);
+        return Err(flaw.hint(format!("write {longer} for all paths that begin so")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::wire::document::{
+        decode_rule_data, rule_data_from_json, rule_data_to_json, rules_from_yaml_or_json,
+    };
+
+    #[test]
+    fn what_can_never_match_is_refused_with_its_correction() {
+        for (matching, at, correction) in [
+            ("any: [{ path: { prefix: '/api/*' } }]", "any/0/path/prefix", "write prefix: /api,"),
+            ("any: [{ path: { exact: '/**' } }]", "any/0/path/exact", "write prefix: /,"),
+            ("any: [{ path: { prefix: '/a/{id}/b' } }]", "any/0/path/prefix", "[^/]+"),
+            ("any: [{ path: { prefix: '/img*' } }]", "any/0/path/prefix", ".* for any rest"),
+            ("any: [{ methods: ['*'] }]", "any/0/methods/0", "leave methods out"),
+            ("any: [{ methods: [GET, ANY] }]", "any/0/methods/1", "leave methods out"),
+            ("hosts: ['_']", "hosts/0", "leave hosts out"),
+            ("hosts: ['*']", "hosts/0", "leave hosts out"),
+            ("any: [{ path: { regex: '^/img' } }]", "any/0/path/regex", "write /img.* for all"),
+            ("any: [{ path: { regex: '\\.png$' } }]", "any/0/path/regex", "begin it with / or .*"),
+            ("any: [{ path: { regex: 'img/.*' } }]", "any/0/path/regex", "begin it with / or .*"),
+        ] {
+            let text = format!("{{ id: a, data: {{ match: {{ {matching} }}, respond: {{}} }} }}");
+            let problems = rules_from_yaml_or_json(&text).unwrap_err();
+            let [problem] = problems.list() else { panic!("{problems}") };
+            assert_eq!(problem.pointer, format!("/data/match/{at}"));
+            assert!(problem.to_string().contains(correction), "{problem}");
+        }
+        for good in ["/v1/items:batch", "/a*b", "/~user", "/{id"] {
+            assert!(super::path(good).is_ok(), "{good}");
+        }
+        for good in ["^/v[0-9]+$", "^/a/.*", "/img", ".*\\.png", "(?i)/a|/b", "[/]a", "^/a{2}"] {
+            assert!(super::regex(good).is_ok(), "{good}");
+        }
+    }
+
+    #[test]
+    fn a_rule_that_was_accepted_before_stays_in_force() {
+        let any = json!([{ "methods": ["*"] }, { "path": { "regex": "^/img" } }]);
+        let data = json!({ "match": { "hosts": ["_"], "any": any }, "respond": {} });
+        let accepted = rule_data_from_json("a", &data).unwrap();
+        assert_eq!(decode_rule_data(&accepted.data).unwrap(), accepted.rule);
+        assert_eq!(rule_data_to_json(&accepted.data).unwrap(), data);
+    }
+}

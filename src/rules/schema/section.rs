@@ -1,0 +1,531 @@
+//! A mapping of a document: typed reading of its keys, every fault noted, never the first only.
+//!
+//! Which keys there are is said by the descriptor of the message that the mapping stands for. What is
+//! read is replaced by its normal form, so that equal rules become equal documents and equal bytes.
+//! Invariant: a reader that gives back nothing for a key that is there has noted why.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use tradewind_model::limits::SECTION_KEYS;
+
+use crate::schema::descriptor::MessageType;
+use crate::schema::problems::{Findings, Flaw, ProblemCode, did_you_mean, quoted};
+use crate::schema::tree::Tree;
+
+/// A value that has one text among those that mean the same.
+pub trait Normal {
+    /// That text; it reads back as the same value.
+    fn normal(&self) -> Cow<'_, str>;
+}
+
+impl Normal for String {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self)
+    }
+}
+
+impl Normal for Arc<str> {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self)
+    }
+}
+
+impl Normal for &'static str {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self)
+    }
+}
+
+/// A mapping whose keys have been looked over.
+pub(crate) struct Section<'a> {
+    entries: &'a mut Vec<(String, Tree)>,
+    /// None where it stands for no message.
+    message: Option<&'static MessageType>,
+    /// JSON pointer to the mapping.
+    pub(crate) at: String,
+}
+
+impl<'a> Section<'a> {
+    /// Takes a mapping with no other keys than the fields of this message, none of them twice.
+    pub(crate) fn open(
+        tree: &'a mut Tree,
+        at: String,
+        message: &'static MessageType,
+        findings: &mut Findings,
+    ) -> Option<Section<'a>> {
+        let known = |key: &str| message.field(key).is_some();
+        let entries = look_over(tree, &at, &known, &|| message.keys(), findings)?;
+        Some(Section { entries, message: Some(message), at })
+    }
+
+    /// Takes a mapping with these keys; those of `beside` are allowed, too, and not suggested.
+    pub(crate) fn open_beside(
+        tree: &'a mut Tree,
+        at: String,
+        keys: &[&'static str],
+        beside: &[&str],
+        findings: &mut Findings,
+    ) -> Option<Section<'a>> {
+        let known = |key: &str| keys.contains(&key) || beside.contains(&key);
+        let entries = look_over(tree, &at, &known, &|| keys.to_vec(), findings)?;
+        Some(Section { entries, message: None, at })
+    }
+
+    /// The one key of these that is given.
+    pub(crate) fn choice<'k>(&self, keys: &[&'k str], findings: &mut Findings) -> Option<&'k str> {
+        findings.take(&self.at, self.chosen(keys))
+    }
+
+    /// The same, with the flaw for the caller to note.
+    pub(crate) fn chosen<'k>(&self, keys: &[&'k str]) -> Result<&'k str, Flaw> {
+        let given: Vec<&str> = keys.iter().copied().filter(|key| self.has(key)).collect();
+        let (code, detail) = match given[..] {
+            [key] => return Ok(key),
+            [] => (ProblemCode::Missing, format!("needs one of {}", keys.join(", "))),
+            _ => (ProblemCode::Conflict, format!("only one of {} may be given", given.join(", "))),
+        };
+        Err(Flaw::new(detail).code(code))
+    }
+
+    /// The one field that is given, of a message that has to have exactly one.
+    pub(crate) fn only_field(&self, findings: &mut Findings) -> Option<&'static str> {
+        self.choice(&self.message?.keys(), findings)
+    }
+
+    /// Notes that at least one field is required, if there is none.
+    pub(crate) fn require_any(&self, findings: &mut Findings) {
+        let keys = self.message.map(MessageType::keys).unwrap_or_default();
+        if !keys.iter().any(|key| self.has(key)) {
+            let detail = format!("needs one of {}", keys.join(", "));
+            findings.note(&self.at, ProblemCode::Missing, detail);
+        }
+    }
+
+    /// JSON pointer to a key.
+    pub(crate) fn place(&self, key: &str) -> String {
+        place(&self.at, key)
+    }
+
+    /// Whether the key is given.
+    pub(crate) fn has(&self, key: &str) -> bool {
+        self.tree(key).is_some()
+    }
+
+    /// The fields of the message that are given, except these.
+    pub(crate) fn other_keys(&self, except: &[&str]) -> Vec<&'static str> {
+        let mut keys = self.message.map(MessageType::keys).unwrap_or_default();
+        keys.retain(|key| self.has(key) && !except.contains(key));
+        keys
+    }
+
+    /// Whether the list under the key is written without items. One whose items are all wrong is
+    /// not: they have their own problems.
+    pub(crate) fn has_empty_list(&self, key: &str) -> bool {
+        matches!(self.tree(key), Some(Tree::List(items)) if items.is_empty())
+    }
+
+    /// Whether anything is written under the key, valid or not, except an empty list.
+    pub(crate) fn has_content(&self, key: &str) -> bool {
+        self.has(key) && !self.has_empty_list(key)
+    }
+
+    /// What stands under the key.
+    pub(crate) fn tree(&self, key: &str) -> Option<&Tree> {
+        self.entries.iter().find(|(name, _)| name == key).map(|(_, tree)| tree)
+    }
+
+    /// The same, to be read.
+    pub(crate) fn tree_mut(&mut self, key: &str) -> Option<&mut Tree> {
+        self.entries.iter_mut().find(|(name, _)| name == key).map(|(_, tree)| tree)
+    }
+
+    /// Notes that the key is required, if it is not.
+    pub(crate) fn require(&self, key: &str, findings: &mut Findings) {
+        if !self.has(key) {
+            findings.note(&self.place(key), ProblemCode::Missing, "is required");
+        }
+    }
+
+    /// The text under the key, as it stands.
+    pub(crate) fn text(&self, key: &str, findings: &mut Findings) -> Option<&str> {
+        let tree = self.tree(key)?;
+        text(tree, &|| self.place(key), findings)
+    }
+
+    /// The text under the key, read as something.
+    pub(crate) fn read<T: Normal>(
+        &mut self,
+        key: &str,
+        parse: impl FnOnce(&str) -> Result<T, Flaw>,
+        findings: &mut Findings,
+    ) -> Option<T> {
+        let (name, tree) = self.entries.iter_mut().find(|(name, _)| name == key)?;
+        let at = || place(&self.at, name);
+        let value = parsed(tree, &at, parse, findings)?;
+        normalise(tree, &value);
+        Some(value)
+    }
+
+    /// The whole number under the key.
+    pub(crate) fn whole(
+        &self,
+        key: &str,
+        range: RangeInclusive<u32>,
+        findings: &mut Findings,
+    ) -> Option<u32> {
+        let tree = self.tree(key)?;
+        let Tree::Number(number) = tree else {
+            let mut flaw = wrong_type("a whole number", tree);
+            if let Tree::Text(text) = tree
+                && text.parse::<u32>().is_ok()
+            {
+                flaw = flaw.hint("write it without quotes");
+            }
+            findings.add(&self.place(key), flaw);
+            return None;
+        };
+        let (least, most) = (*range.start(), *range.end());
+        let read = number
+            .as_u64()
+            .and_then(|number| u32::try_from(number).ok())
+            .filter(|number| range.contains(number))
+            .ok_or_else(|| {
+                Flaw::new(format!("{number} is not a whole number from {least} to {most}"))
+            });
+        findings.take(&self.place(key), read)
+    }
+
+    /// The boolean under the key.
+    pub(crate) fn flag(&self, key: &str, findings: &mut Findings) -> Option<bool> {
+        match self.tree(key)? {
+            Tree::Flag(flag) => Some(*flag),
+            other => {
+                findings.add(&self.place(key), wrong_type("true or false", other));
+                None
+            }
+        }
+    }
+
+    /// A key that says all by being there.
+    pub(crate) fn only_true(&self, key: &str, findings: &mut Findings) -> Option<()> {
+        let flag = self.flag(key, findings)?;
+        let flaw = Flaw::new("can only be true").hint("leave the key out");
+        findings.take(&self.place(key), flag.then_some(()).ok_or(flaw))
+    }
+
+    /// The items of the list under the key, each with its pointer; none where it is not given.
+    pub(crate) fn list(
+        &mut self,
+        key: &str,
+        most: usize,
+        findings: &mut Findings,
+    ) -> Vec<(String, &mut Tree)> {
+        if !self.has(key) {
+            return Vec::new();
+        }
+        let at = self.place(key);
+        self.tree_mut(key).map_or_else(Vec::new, |tree| items_of(tree, &at, most, findings))
+    }
+
+    /// The mappings in the list under the key, to be opened one after another.
+    pub(crate) fn elements(
+        &mut self,
+        key: &str,
+        most: usize,
+        findings: &mut Findings,
+    ) -> Vec<Element<'_>> {
+        let Some(message) = self.message_of(key) else { return Vec::new() };
+        if let Some(Tree::List(items)) = self.tree(key)
+            && items.len() > 1
+            && items.iter().all(Tree::is_scalar)
+        {
+            // One mistake, however long the list is.
+            let detail = format!("expected mappings in the list, found {}", items[0].describe());
+            findings.note(&self.place(key), ProblemCode::WrongType, detail);
+            return Vec::new();
+        }
+        let items = self.list(key, most, findings).into_iter();
+        items.map(|(at, tree)| Element { at, tree, message }).collect()
+    }
+
+    /// The list of texts under the key, each read as something; repetitions are faults.
+    pub(crate) fn read_list<T: PartialEq + Normal>(
+        &mut self,
+        key: &str,
+        most: usize,
+        parse: impl Fn(&str) -> Result<T, Flaw>,
+        findings: &mut Findings,
+    ) -> Vec<T> {
+        read_items(self.list(key, most, findings), &parse, findings)
+    }
+
+    /// The same where a whole number stands for the text that it is written as.
+    pub(crate) fn read_words<T: PartialEq + Normal>(
+        &mut self,
+        key: &str,
+        most: usize,
+        parse: impl Fn(&str) -> Result<T, Flaw>,
+        findings: &mut Findings,
+    ) -> Vec<T> {
+        if let Some(Tree::List(items)) = self.tree_mut(key) {
+            for item in items {
+                if let Tree::Number(number) = item
+                    && number.is_u64()
+                {
+                    *item = Tree::Text(number.to_string());
+                }
+            }
+        }
+        self.read_list(key, most, parse, findings)
+    }
+
+    /// The list of lists of texts under the key, of which none is empty. An inner list may also be
+    /// written as the message that protobuf has for it.
+    pub(crate) fn read_lists<T: PartialEq + Normal>(
+        &mut self,
+        key: &str,
+        most_lists: usize,
+        most_items: usize,
+        parse: impl Fn(&str) -> Result<T, Flaw>,
+        findings: &mut Findings,
+    ) -> Vec<Vec<T>> {
+        let Some(message) = self.message_of(key) else { return Vec::new() };
+        let Some(field) = message.plain_list() else { return Vec::new() };
+        if let Some(Tree::List(items)) = self.tree(key)
+            && let Some(scalar) = items.iter().find(|item| item.is_scalar())
+        {
+            let wrapped = |item: &Tree| match item {
+                Tree::Text(_) => Tree::List(vec![item.clone()]),
+                other => other.clone(),
+            };
+            let meant = Tree::List(items.iter().take(most_lists).map(wrapped).collect());
+            let flaw = wrong_type("lists in the list", scalar);
+            findings.add(&self.place(key), flaw.hint(format!("write {key}: {}", meant.inline())));
+            return Vec::new();
+        }
+        let mut lists = Vec::new();
+        for (mut at, mut tree) in self.list(key, most_lists, findings) {
+            if matches!(tree, Tree::Map(_)) {
+                let Some(section) = Section::open(tree, at, message, findings) else { continue };
+                section.require(&field.name, findings);
+                at = section.place(&field.name);
+                let Section { entries, .. } = section;
+                let entry = entries.iter_mut().find(|(name, _)| *name == field.name);
+                let Some((_, inner)) = entry else { continue };
+                tree = inner;
+            }
+            if matches!(tree, Tree::List(items) if items.is_empty()) {
+                findings.add(&at, Flaw::new("this list is empty").hint("leave it out"));
+            }
+            lists.push(read_items(items_of(tree, &at, most_items, findings), &parse, findings));
+        }
+        lists
+    }
+
+    /// The mapping of names to texts under the key, both read; `what` is what one of them is called.
+    pub(crate) fn read_pairs(
+        &mut self,
+        key: &str,
+        most: usize,
+        what: &str,
+        (parse_name, parse_value): (Parser, Parser),
+        findings: &mut Findings,
+    ) -> BTreeMap<String, String> {
+        let mut pairs = BTreeMap::new();
+        if !self.has(key) {
+            return pairs;
+        }
+        let at = self.place(key);
+        match self.tree_mut(key) {
+            None => {}
+            Some(Tree::Map(entries)) if entries.len() <= most => {
+                for (name, tree) in entries {
+                    let at = place(&at, name);
+                    let read = findings.take(&at, parse_name(name));
+                    let value = parsed(tree, &|| at.clone(), parse_value, findings);
+                    let (Some(read), Some(value)) = (read, value) else { continue };
+                    (*name, *tree) = (read.clone(), Tree::text(&value));
+                    if pairs.insert(read, value).is_some() {
+                        let detail = format!("this {what} appears here twice");
+                        findings.note(&at, ProblemCode::Duplicate, detail);
+                    }
+                }
+            }
+            Some(Tree::Map(entries)) => findings.add(&at, too_many(entries.len(), most)),
+            Some(other) => findings.add(&at, wrong_type("a mapping", other)),
+        }
+        pairs
+    }
+
+    /// The mapping under the key, as the message that the field has.
+    pub(crate) fn section(&mut self, key: &str, findings: &mut Findings) -> Option<Section<'_>> {
+        if !self.has(key) {
+            return None;
+        }
+        let (message, at) = (self.message_of(key)?, self.place(key));
+        Section::open(self.tree_mut(key)?, at, message, findings)
+    }
+
+    fn message_of(&self, key: &str) -> Option<&'static MessageType> {
+        self.message?.field(key)?.message()
+    }
+}
+
+/// A mapping in a list.
+pub(crate) struct Element<'a> {
+    at: String,
+    tree: &'a mut Tree,
+    message: &'static MessageType,
+}
+
+impl<'a> Element<'a> {
+    /// Opens it as the message that it stands for.
+    pub(crate) fn open(self, findings: &mut Findings) -> Option<Section<'a>> {
+        Section::open(self.tree, self.at, self.message, findings)
+    }
+}
+
+/// Reads a text into its normal form.
+pub(crate) type Parser = fn(&str) -> Result<String, Flaw>;
+
+/// JSON pointer (RFC 6901) to a key of the mapping at a pointer.
+pub(crate) fn place(at: &str, key: &str) -> String {
+    // Called for every key of every rule: joining is cheaper than formatting.
+    if key.contains(['~', '/']) {
+        [at, "/", &key.replace('~', "~0").replace('/', "~1")].concat()
+    } else {
+        [at, "/", key].concat()
+    }
+}
+
+/// The items of a list, each with its pointer.
+fn items_of<'t>(
+    tree: &'t mut Tree,
+    at: &str,
+    most: usize,
+    findings: &mut Findings,
+) -> Vec<(String, &'t mut Tree)> {
+    let Tree::List(items) = tree else {
+        findings.add(at, wrong_type("a list", tree));
+        return Vec::new();
+    };
+    if items.len() > most {
+        findings.add(at, too_many(items.len(), most));
+        return Vec::new();
+    }
+    items.iter_mut().enumerate().map(|(index, item)| (format!("{at}/{index}"), item)).collect()
+}
+
+/// Texts, each read as something; repetitions are faults.
+fn read_items<T: PartialEq + Normal>(
+    items: Vec<(String, &mut Tree)>,
+    parse: &impl Fn(&str) -> Result<T, Flaw>,
+    findings: &mut Findings,
+) -> Vec<T> {
+    let mut values = Vec::new();
+    for (at, item) in items {
+        let Some(value) = parsed(item, &|| at.clone(), parse, findings) else { continue };
+        if let Tree::Text(written) = item
+            && values.contains(&value)
+        {
+            let detail = format!("{} appears here twice", quoted(written));
+            findings.note(&at, ProblemCode::Duplicate, detail);
+        } else {
+            normalise(item, &value);
+            values.push(value);
+        }
+    }
+    values
+}
+
+/// The entries of a mapping, if it is one; notes keys that there are not, and repeated ones.
+fn look_over<'a>(
+    tree: &'a mut Tree,
+    at: &str,
+    is_known: &dyn Fn(&str) -> bool,
+    keys: &dyn Fn() -> Vec<&'static str>,
+    findings: &mut Findings,
+) -> Option<&'a mut Vec<(String, Tree)>> {
+    let Tree::Map(entries) = tree else {
+        findings.add(at, wrong_type("a mapping", tree));
+        return None;
+    };
+    if entries.len() > SECTION_KEYS {
+        findings.add(at, too_many(entries.len(), SECTION_KEYS));
+        return None;
+    }
+    for (index, (key, _)) in entries.iter().enumerate() {
+        if !is_known(key) {
+            let flaw = unknown_key(key, &keys());
+            findings.add(&place(at, key), flaw);
+        } else if entries[..index].iter().any(|(earlier, _)| earlier == key) {
+            findings.note(&place(at, key), ProblemCode::Duplicate, "this key appears twice");
+        }
+    }
+    Some(entries)
+}
+
+fn unknown_key(key: &str, keys: &[&str]) -> Flaw {
+    let flaw =
+        Flaw::new(format!("{} is not a key here", quoted(key))).code(ProblemCode::UnknownKey);
+    if keys.is_empty() {
+        return flaw.hint("this mapping has no keys: write {}");
+    }
+    let close = did_you_mean(key, keys).map(|hint| hint + " ").unwrap_or_default();
+    flaw.hint(format!("{close}valid keys: {}", keys.join(", ")))
+}
+
+/// Puts the normal form of the value that was read in the place of its text, where it is another one.
+fn normalise(tree: &mut Tree, value: &impl Normal) {
+    let normal = value.normal();
+    if !matches!(tree, Tree::Text(written) if *written == normal) {
+        *tree = Tree::Text(normal.into_owned());
+    }
+}
+
+/// The text that stands here, read as something.
+fn parsed<T>(
+    tree: &Tree,
+    at: &dyn Fn() -> String,
+    parse: impl FnOnce(&str) -> Result<T, Flaw>,
+    findings: &mut Findings,
+) -> Option<T> {
+    if let Tree::Number(_) | Tree::Flag(_) = tree {
+        match parse(&tree.inline()) {
+            // In quotes it would be wrong, too: say at once what is missing, such as a unit.
+            Err(flaw) => findings.add(&at(), flaw.code(ProblemCode::WrongType)),
+            Ok(_) => _ = text(tree, at, findings),
+        }
+        return None;
+    }
+    parse(text(tree, at, findings)?).map_err(|flaw| findings.add(&at(), flaw)).ok()
+}
+
+/// The text that stands here.
+fn text<'t>(tree: &'t Tree, at: &dyn Fn() -> String, findings: &mut Findings) -> Option<&'t str> {
+    if let Tree::Text(text) = tree {
+        return Some(text);
+    }
+    let flaw = wrong_type("text", tree);
+    findings.add(
+        &at(),
+        match tree {
+            Tree::Number(_) | Tree::Flag(_) => flaw.hint("put it in quotes"),
+            _ => flaw,
+        },
+    );
+    None
+}
+
+fn wrong_type(wanted: &str, found: &Tree) -> Flaw {
+    let flaw = Flaw::new(format!("expected {wanted}, found {}", found.describe()))
+        .code(ProblemCode::WrongType);
+    if *found == Tree::Null { flaw.hint("leave the key out, or give a value") } else { flaw }
+}
+
+fn too_many(found: usize, most: usize) -> Flaw {
+    Flaw::new(format!("{found} entries; at most {most} are allowed")).code(ProblemCode::TooLarge)
+}

@@ -1,0 +1,441 @@
+//! The small grammars of a rule: host names, paths, header names and values, labels.
+//!
+//! Each takes a text and gives its normal form or the flaw in it; none knows where the text
+//! stands. Invariant: a normal form reads back as itself.
+
+use std::borrow::Cow;
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use http::uri::PathAndQuery;
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits::{
+    FIELD_VALUE_BYTES, HEADER_NAME_BYTES, HOST_BYTES, LABEL_BYTES, PATH_BYTES,
+};
+use tradewind_model::rule::{ClientScheme, HostPattern};
+use tradewind_routing::matcher;
+
+use crate::schema::problems::{Flaw, ProblemCode, quoted};
+use crate::schema::section::Normal;
+use crate::schema::variable;
+
+/// A host in a URL or a Host header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Host {
+    /// Lower case, without trailing dot.
+    Name(String),
+    V4(Ipv4Addr),
+    V6(Ipv6Addr),
+}
+
+impl Host {
+    /// Takes a name, an IPv4 address, or an IPv6 address in brackets.
+    pub(crate) fn parse(text: &str) -> Result<Host, Flaw> {
+        let wrong = |why: &str| Flaw::new(format!("{} is not a host: {why}", quoted(text)));
+        if text.contains('/') {
+            return Err(host_of_url(text, |host| Host::parse(host).is_ok()));
+        }
+        if let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+            return inner
+                .parse()
+                .map(Host::V6)
+                .map_err(|_| wrong("the brackets hold no IPv6 address"));
+        }
+        if text.matches(':').count() > 1 {
+            return Err(wrong("write an IPv6 address in brackets"));
+        }
+        if !text.is_ascii() {
+            return Err(wrong("only ASCII is allowed").hint("write the name in its xn-- form"));
+        }
+        if let Ok(address) = text.parse() {
+            return Ok(Host::V4(address));
+        }
+        let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+        if name.len() > HOST_BYTES {
+            let flaw = Flaw::new(format!("a host name has at most {HOST_BYTES} bytes"));
+            return Err(flaw.code(ProblemCode::TooLarge));
+        }
+        name.split('.').try_for_each(|label| label_of_name(label).map_err(wrong))?;
+        // What resolvers take for an address in disguise (0x7f.1, 2130706433) is no name.
+        let last = name.rsplit('.').next().unwrap_or_default();
+        let hexadecimal =
+            last.strip_prefix("0x").is_some_and(|digits| is_all(digits, |b| b.is_ascii_hexdigit()));
+        if hexadecimal || is_all(last, |b| b.is_ascii_digit()) {
+            return Err(wrong("neither a name nor an IPv4 address"));
+        }
+        Ok(Host::Name(name))
+    }
+
+    /// As it stands in a Host header: IPv6 in brackets.
+    pub(crate) fn in_authority(&self) -> String {
+        match self {
+            Host::Name(name) => name.clone(),
+            Host::V4(address) => address.to_string(),
+            Host::V6(address) => format!("[{address}]"),
+        }
+    }
+
+    /// As it stands in a target address: IPv6 without brackets.
+    pub(crate) fn plain(&self) -> String {
+        match self {
+            Host::V6(address) => address.to_string(),
+            other => other.in_authority(),
+        }
+    }
+}
+
+/// What is wrong with a URL, or a host with a path, where a host is wanted that `fits`.
+fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> Flaw {
+    let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
+    let authority = rest.split('/').next().unwrap_or_default();
+    let host = split_port(authority).map_or(authority, |(host, _)| host);
+    let flaw = Flaw::new(format!("{} is a URL, not a host", quoted(text)));
+    match [authority, host].into_iter().find(|host| fits(host)) {
+        Some(host) => flaw.did_you_mean(host),
+        None => flaw,
+    }
+}
+
+/// Reads a host pattern: a host, or `*.` and a name.
+pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
+    if text == "*" {
+        let flaw = Flaw::new("\"*\" is not a host pattern");
+        return Err(flaw.hint("leave hosts out to match any host"));
+    }
+    let suffix = text.strip_prefix("*.");
+    let rest = suffix.unwrap_or(text);
+    if text.contains('/') {
+        return Err(host_of_url(text, |host| host_pattern(host).is_ok()));
+    }
+    if rest.contains('*') {
+        return Err(Flaw::new(format!("{}: a wildcard is a leading \"*.\"", quoted(text))));
+    }
+    if let Some((host, port)) = split_port(rest)
+        && !port.is_empty()
+        && is_all(port, |b| b.is_ascii_digit())
+    {
+        let star = if suffix.is_some() { "*." } else { "" };
+        let meant = format!("{star}{host}");
+        let flaw = Flaw::new(format!("{}: ports are not matched", quoted(text)));
+        let is_one = host_pattern(&meant).is_ok();
+        return Err(if is_one { flaw.did_you_mean(&meant) } else { flaw });
+    }
+    match (Host::parse(rest)?, suffix) {
+        (Host::Name(name), Some(_)) => Ok(HostPattern::Suffix(name)),
+        (_, Some(_)) => Err(Flaw::new(format!("{}: a wildcard needs a name", quoted(text)))),
+        (host, None) => Ok(HostPattern::Exact(host.in_authority())),
+    }
+}
+
+impl Normal for HostPattern {
+    fn normal(&self) -> Cow<'_, str> {
+        match self {
+            HostPattern::Exact(host) => Cow::Borrowed(host),
+            HostPattern::Suffix(name) => Cow::Owned(format!("*.{name}")),
+        }
+    }
+}
+
+impl Normal for RuleId {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self.as_str())
+    }
+}
+
+impl Normal for ClientScheme {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self.as_str())
+    }
+}
+
+/// Reads a host with an optional port into the normal form of a Host header.
+pub(crate) fn authority(text: &str) -> Result<String, Flaw> {
+    if text.contains('/') {
+        return Err(host_of_url(text, |host| authority(host).is_ok()));
+    }
+    let Some((host, port)) = split_port(text) else {
+        return Ok(Host::parse(text)?.in_authority());
+    };
+    Ok(format!("{}:{}", Host::parse(host)?.in_authority(), parse_port(port)?))
+}
+
+/// Splits a port off, minding the colons of an IPv6 address in brackets.
+pub(crate) fn split_port(text: &str) -> Option<(&str, &str)> {
+    let (host, port) = text.rsplit_once(':')?;
+    let inside_brackets = port.contains(']');
+    let bare_v6 = host.contains(':') && !host.starts_with('[');
+    (!inside_brackets && !bare_v6).then_some((host, port))
+}
+
+/// Reads a port other than 0.
+pub(crate) fn parse_port(text: &str) -> Result<u16, Flaw> {
+    let plain = is_all(text, |b| b.is_ascii_digit());
+    let port = text.parse().ok().filter(|port| plain && *port != 0);
+    port.ok_or_else(|| Flaw::new(format!("{} is not a port from 1 to 65535", quoted(text))))
+}
+
+/// Reads a path, without query, into its normal form.
+pub(crate) fn path(text: &str) -> Result<String, Flaw> {
+    let path = path_like(text, |meant| path(meant).is_ok())?;
+    let wrong = |why: &str| Flaw::new(format!("{} {why}", quoted(text)));
+    if path.contains('?') {
+        return Err(wrong("contains a \"?\": the query is not part of the path"));
+    }
+    if path.contains('\\') {
+        return Err(wrong("contains a backslash, which requests may not"));
+    }
+    let path = matcher::normal(&path);
+    // As in Gateway API: what clients and proxies normalise away would match by accident.
+    let dots = |segment: &str| segment == "." || segment == "..";
+    if path.contains("//") || path.split('/').any(dots) {
+        return Err(wrong("contains an empty or a dot segment"));
+    }
+    if path.contains("%2F") {
+        return Err(wrong("contains an encoded slash"));
+    }
+    Ok(path.into_owned())
+}
+
+/// Reads a path prefix; a trailing slash says nothing and is dropped.
+pub(crate) fn prefix(text: &str) -> Result<String, Flaw> {
+    let path = path(text)?;
+    match path.strip_suffix('/') {
+        Some(shorter) if !shorter.is_empty() => Ok(shorter.to_owned()),
+        _ => Ok(path),
+    }
+}
+
+/// Reads a path that may carry a query.
+pub fn target_path(text: &str) -> Result<String, Flaw> {
+    path_like(text, |meant| target_path(meant).is_ok())
+}
+
+/// The same; proposes only what `fits`.
+fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, Flaw> {
+    let wrong = |why: &str| Flaw::new(format!("{} {why}", quoted(text)));
+    if text.len() > PATH_BYTES {
+        let flaw = Flaw::new(format!("a path has at most {PATH_BYTES} bytes"));
+        return Err(flaw.code(ProblemCode::TooLarge));
+    }
+    if !text.starts_with('/') {
+        let flaw = wrong("does not begin with \"/\"");
+        let meant = format!("/{text}");
+        return Err(if variable::find(text).is_some() {
+            flaw.hint("leave it out to keep the requested path, or make one with pathTemplate")
+        } else if text.contains("://") || !fits(&meant) {
+            flaw
+        } else {
+            flaw.did_you_mean(&meant)
+        });
+    }
+    if text.contains('#') {
+        return Err(wrong("contains a \"#\""));
+    }
+    if !text.bytes().all(|b| b.is_ascii_graphic()) {
+        let flaw = wrong("contains a space, a control or a non-ASCII character");
+        return Err(flaw.hint("write it percent-encoded"));
+    }
+    // The HTTP parser refuses such a path in a request, so that it could never match.
+    if PathAndQuery::try_from(text).is_err() {
+        let flaw = wrong("contains a character that is not allowed in a path");
+        return Err(flaw.hint("write it percent-encoded"));
+    }
+    Ok(text.to_owned())
+}
+
+/// Reads a header name into lower case.
+pub(crate) fn header_name(text: &str) -> Result<String, Flaw> {
+    if text.len() > HEADER_NAME_BYTES {
+        let flaw = Flaw::new(format!("a header name has at most {HEADER_NAME_BYTES} bytes"));
+        return Err(flaw.code(ProblemCode::TooLarge));
+    }
+    if is_token(text) {
+        Ok(text.to_ascii_lowercase())
+    } else {
+        Err(Flaw::new(format!("{} is not a header name", quoted(text))))
+    }
+}
+
+/// Reads the name of a cookie.
+pub fn cookie_name(text: &str) -> Result<String, Flaw> {
+    if is_token(text) && text.len() <= LABEL_BYTES {
+        Ok(text.to_owned())
+    } else {
+        Err(Flaw::new(format!("{} is not a cookie name", quoted(text))))
+    }
+}
+
+/// Reads a header value: visible ASCII, with spaces and tabs only inside.
+pub(crate) fn header_value(text: &str) -> Result<String, Flaw> {
+    let value = bounded_value(text)?;
+    let visible = |b: u8| b.is_ascii_graphic() || b == b' ' || b == b'\t';
+    if !value.bytes().all(visible) {
+        return Err(Flaw::new(format!(
+            "{} contains a character that is not allowed in a header",
+            quoted(text)
+        )));
+    }
+    if value.trim_matches([' ', '\t']).len() != value.len() {
+        return Err(Flaw::new(format!("{} begins or ends with a space", quoted(text))));
+    }
+    Ok(value)
+}
+
+/// Reads a query parameter's name or value, as it stands in a request line.
+pub(crate) fn query_part(text: &str) -> Result<String, Flaw> {
+    let value = bounded_value(text)?;
+    if !value.bytes().all(|b| b.is_ascii_graphic() && b != b'&' && b != b'#') {
+        let flaw = Flaw::new(format!(
+            "{} contains a character that is not allowed in a query parameter",
+            quoted(text)
+        ));
+        return Err(flaw.hint("write it percent-encoded, as clients do"));
+    }
+    Ok(value)
+}
+
+/// Reads the scheme that a client uses.
+pub(crate) fn client_scheme(text: &str) -> Result<ClientScheme, Flaw> {
+    let schemes = [ClientScheme::Http, ClientScheme::Https];
+    schemes.into_iter().find(|it| text.eq_ignore_ascii_case(it.as_str())).ok_or_else(|| {
+        let flaw = Flaw::new(format!("{} is neither http nor https", quoted(text)));
+        flaw.suggest(text, &schemes.map(ClientScheme::as_str), &[("https://", "https")])
+    })
+}
+
+/// Reads a method: an upper-case token.
+pub(crate) fn method(text: &str) -> Result<String, Flaw> {
+    let upper = text.to_ascii_uppercase();
+    if !is_token(text) || text.len() > LABEL_BYTES {
+        Err(Flaw::new(format!("{} is not a method", quoted(text))))
+    } else if upper != text {
+        let flaw = Flaw::new(format!("{} is not in upper case", quoted(text)));
+        Err(flaw.did_you_mean(&upper))
+    } else {
+        Ok(upper)
+    }
+}
+
+/// Reads a region, or the name of a label.
+pub fn label(text: &str) -> Result<String, Flaw> {
+    let edge = |b: Option<u8>| b.is_some_and(|b| b.is_ascii_alphanumeric());
+    let inner = |b: u8| b.is_ascii_alphanumeric() || b"-_./".contains(&b);
+    let fits = text.len() <= LABEL_BYTES
+        && edge(text.bytes().next())
+        && edge(text.bytes().last())
+        && text.bytes().all(inner);
+    let wrong = || {
+        let detail = format!("{} is not 1 to {LABEL_BYTES} of", quoted(text));
+        Flaw::new(format!("{detail} letters, digits and, inside, any of \"-_./\""))
+    };
+    if fits { Ok(text.to_owned()) } else { Err(wrong()) }
+}
+
+/// Whether this is a token of RFC 9110.
+pub(crate) fn is_token(text: &str) -> bool {
+    is_all(text, |b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(b))
+}
+
+/// Reads a value of no more than the bytes that one may have.
+pub(crate) fn bounded_value(text: &str) -> Result<String, Flaw> {
+    if text.len() > FIELD_VALUE_BYTES {
+        let flaw = Flaw::new(format!("a value has at most {FIELD_VALUE_BYTES} bytes"));
+        return Err(flaw.code(ProblemCode::TooLarge));
+    }
+    Ok(text.to_owned())
+}
+
+fn label_of_name(label: &str) -> Result<(), &'static str> {
+    let inner = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
+    if label.is_empty() {
+        Err("a label is empty")
+    } else if label.len() > LABEL_BYTES {
+        Err("a label is longer than 63 bytes")
+    } else if label.starts_with('-') || label.ends_with('-') {
+        Err("a label begins or ends with a hyphen")
+    } else if !is_all(label, inner) {
+        Err("only letters, digits, hyphens and dots are allowed")
+    } else {
+        Ok(())
+    }
+}
+
+fn is_all(text: &str, wanted: impl Fn(&u8) -> bool) -> bool {
+    !text.is_empty() && text.as_bytes().iter().all(wanted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_patterns_are_normalised() {
+        for (text, shown) in [
+            ("Shop.Example.COM.", "shop.example.com"),
+            ("*.Example.com", "*.example.com"),
+            ("10.0.0.1", "10.0.0.1"),
+            ("[2001:DB8:0:0::1]", "[2001:db8::1]"),
+            ("localhost", "localhost"),
+            ("my_service", "my_service"),
+        ] {
+            let pattern = host_pattern(text).unwrap();
+            assert_eq!(pattern.normal(), shown);
+            assert_eq!(host_pattern(shown).unwrap(), pattern);
+        }
+        for bad in [
+            "",
+            "*",
+            "*.",
+            "a.*.b",
+            "*a.b",
+            "*.*.b",
+            "a..b",
+            ".a",
+            "-a.b",
+            "a-.b",
+            "ü.de",
+            "a b",
+            "a:80",
+            "[::1]:80",
+            "::1",
+            "1.2.3",
+            "0x7f.1",
+            "*.10.0.0.1",
+            "a/b",
+            "user@a",
+            "[::1",
+        ] {
+            assert!(host_pattern(bad).is_err(), "{bad}");
+        }
+        assert!(host_pattern(&format!("{}.de", "a".repeat(64))).is_err());
+        assert!(host_pattern(&"a.".repeat(127)).is_ok());
+        assert!(host_pattern(&"a.".repeat(128)).is_err());
+    }
+
+    #[test]
+    fn paths_are_what_requests_can_carry() {
+        assert_eq!(prefix("/api/").unwrap(), "/api");
+        assert_eq!(prefix("/").unwrap(), "/");
+        assert_eq!(path("/api/").unwrap(), "/api/");
+        for bad in ["", "api", "/a?b", "/a#b", "/a b", "/ü", "/a//b", "/a/../b", "/.", "/%2Fa"] {
+            assert!(path(bad).is_err(), "{bad}");
+        }
+        for bad in ["/a<b", "/a`b", "/a?b=\"c\"", "/a?b=<c>"] {
+            assert!(target_path(bad).is_err(), "{bad}");
+        }
+        for good in ["/a!$&'()*+,;=:@-._~%20", "/a?b=c/d?e&f=%22", "/{id}", "/a|b"] {
+            assert_eq!(target_path(good).unwrap(), good);
+        }
+    }
+
+    #[test]
+    fn authorities_keep_their_port() {
+        for (text, shown) in
+            [("A.de:8080", "a.de:8080"), ("a.de", "a.de"), ("[::1]:80", "[::1]:80")]
+        {
+            assert_eq!(authority(text).unwrap(), shown);
+        }
+        for bad in ["a.de:", "a.de:0", "a.de:65536", "a.de:+1", ":80", "::1:80", "a@b"] {
+            assert!(authority(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The JSON form of `GET /v1/configuration`, read back one rule at a time.
+//!
+//! The tree of a document takes many times the memory of its text. Here there is one of a single
+//! rule at a time, and only what the caller keeps of each rule stays.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::value::RawValue;
+use tradewind_model::limits::COMMIT_RULES;
+
+use crate::schema::problems::{Findings, ProblemCode, Problems};
+use crate::schema::read_state::ReadState;
+use crate::schema::section::place;
+pub use crate::wire::counted::ReadError;
+use crate::wire::counted::{RULE_VALUES, count_json};
+use crate::wire::document::{ParsedRule, next_rules_under, rules_from_yaml_or_json, rules_under};
+
+/// Reads all rules of a JSON object: by their ids, or a lone one that has its id in it. `keep`
+/// says what stays of each.
+pub fn read_rules<T>(text: &str, keep: impl Fn(ParsedRule) -> T) -> Result<Vec<T>, ReadError> {
+    let values = count_json(text)?;
+    if !text.trim_start().starts_with('{') {
+        return Err(ReadError::NotAnObject);
+    }
+    let entries = serde_json::from_str::<Entries<'_>>(text).map_err(ReadError::Syntax)?.0;
+    if entries.len() > COMMIT_RULES {
+        return Err(too_large(format!("one write has at most {COMMIT_RULES} rules")));
+    }
+    if !is_by_id(&entries) {
+        if values > 2 * RULE_VALUES {
+            return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
+        }
+        let rules = rules_from_yaml_or_json(text).map_err(ReadError::Rules)?;
+        return Ok(rules.into_iter().map(keep).collect());
+    }
+    let (mut findings, mut ids, mut kept) = (Findings::default(), BTreeSet::new(), Vec::new());
+    let mut state = ReadState::of_new_rules();
+    for (id, rule) in entries {
+        match next_rules_under(&id, rule.get(), &mut state) {
+            Ok(rules) => kept.extend(rules.into_iter().map(&keep)),
+            Err(problems) => findings.absorb(problems),
+        }
+        if let Some(id) = ids.replace(id) {
+            let detail = format!("there is a rule {id} in this text already");
+            findings.note(&place("", &id), ProblemCode::Duplicate, detail);
+        }
+    }
+    findings.finish(Some(kept)).map_err(ReadError::Rules)
+}
+
+/// Reads one rule, as it stands under its id.
+pub fn read_rule(id: &str, text: &str) -> Result<Vec<ParsedRule>, ReadError> {
+    let values = count_json(text)?;
+    if values > 2 * RULE_VALUES {
+        return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
+    }
+    rules_under(id, text).map_err(ReadError::Rules)
+}
+
+fn too_large(detail: String) -> ReadError {
+    ReadError::Rules(Problems::whole(ProblemCode::TooLarge, detail))
+}
+
+/// Whether these are rules by id: mappings, of which one at least has data.
+fn is_by_id(entries: &[(String, &RawValue)]) -> bool {
+    let has_data = |rule: &RawValue| {
+        serde_json::from_str::<Entries<'_>>(rule.get())
+            .is_ok_and(|entries| entries.0.iter().any(|(key, _)| key == "data"))
+    };
+    entries.iter().all(|(_, rule)| rule.get().starts_with('{'))
+        && entries.iter().any(|(_, rule)| has_data(rule))
+}
+
+/// The entries of a JSON object as they were written: in order, repetitions included. One more
+/// than may be written at once shows that there are too many; the rest is ignored.
+struct Entries<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entries<'a>, D::Error> {
+        struct Object;
+        impl<'de> Visitor<'de> for Object {
+            type Value = Vec<(String, &'de RawValue)>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+                let mut entries = Vec::new();
+                while entries.len() <= COMMIT_RULES {
+                    let Some(entry) = map.next_entry()? else { return Ok(entries) };
+                    entries.push(entry);
+                }
+                while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
+                Ok(entries)
+            }
+        }
+        deserializer.deserialize_map(Object).map(Entries)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(text: &str) -> Result<Vec<String>, ReadError> {
+        read_rules(text, |rule| rule.id.to_string())
+    }
+
+    fn problems(text: &str) -> String {
+        match ids(text) {
+            Err(ReadError::Rules(problems)) => problems.to_string(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn rules_are_read_as_the_reader_of_whole_documents_does() {
+        let texts = [
+            r#"{"b": {"data": {"respond": {}}}, "a": {"version": 3, "data": {"respond": {}}}}"#,
+            r#"{"id": "a", "data": {"respond": {}}}"#,
+            r#"{"a": {"data": {"respond": {}}}, "a": {"data": {"respond": {}}}}"#,
+            r#"{"a": {"data": {"respond": {}, "respond": {}}}, "b": {}}"#,
+            r#"{"a": {"data": {"respnd": {}}}, "B": {"data": 1}}"#,
+            r#"{"a": {"respond": {}}}"#,
+            "{}",
+        ];
+        for text in texts {
+            let whole = rules_from_yaml_or_json(text).map_err(|problems| problems.to_string());
+            let whole = whole.map(|rules| rules.iter().map(|rule| rule.id.to_string()).collect());
+            let one_by_one = match ids(text) {
+                Err(ReadError::Rules(problems)) => Err(problems.to_string()),
+                read => Ok(read.unwrap()),
+            };
+            assert_eq!(one_by_one, whole, "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_object_or_too_large_is_refused() {
+        assert!(matches!(ids("[1, 2]"), Err(ReadError::NotAnObject)));
+        assert!(matches!(ids("{"), Err(ReadError::Syntax(_))));
+        let many = (0..=COMMIT_RULES).map(|id| format!("\"{id}\":{{}}")).collect::<Vec<_>>();
+        assert!(problems(&format!("{{{}}}", many.join(","))).contains("at most 200000 rules"));
+        let lists = "[],".repeat(RULE_VALUES);
+        let large = format!(r#"{{"a": {{"data": {{"targets": [{lists}[]]}}}}}}"#);
+        assert!(problems(&large).contains("at most 500000 values"));
+    }
+}

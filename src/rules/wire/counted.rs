@@ -1,0 +1,263 @@
+//! Counts what a document unfolds into before anything is built from it.
+//!
+//! Two bytes can stand for a value that takes more than a hundred in memory, so a limit on the
+//! length alone bounds nothing. Reads the whole text once, allocates next to nothing, and knows no
+//! schema. Invariant: a document that passes here takes no more memory than its limits allow.
+
+use std::cell::Cell;
+use std::fmt;
+
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use tradewind_model::limits::{DOCUMENT_DEPTH, DOCUMENT_NODES};
+use tradewind_proto::v1 as proto;
+
+use crate::schema::descriptor::{Content, Field, Kind, MESSAGES, MessageType};
+use crate::schema::problems::{ProblemCode, Problems};
+
+/// Values in one rule: one of 1 MiB, the most that is stored, has fewer.
+pub(crate) const RULE_VALUES: usize = 500_000;
+
+/// Bytes that the messages of one request may take once decoded: 200,000 rules of the usual size.
+pub(crate) const DECODED_BYTES: usize = 512 << 20;
+
+/// Why there are no rules in a JSON text.
+#[derive(Debug)]
+pub enum ReadError {
+    /// It is not JSON, or nested too deeply.
+    Syntax(serde_json::Error),
+    /// It is JSON, and not an object.
+    NotAnObject,
+    /// Everything that is wrong with its rules, or that they have more values than allowed.
+    Rules(Problems),
+}
+
+/// The number of values in a JSON text.
+///
+/// # Errors
+/// Where there are more than `DOCUMENT_NODES`, or more than `RULE_VALUES` in one element of the
+/// outermost list or mapping, which is where rules stand.
+pub(crate) fn count_json(text: &str) -> Result<usize, ReadError> {
+    let count = Count { all: Cell::new(0), element: Cell::new(0), exceeded: Cell::new(None) };
+    let mut reader = serde_json::Deserializer::from_str(text);
+    let read = Level { count: &count, below: DOCUMENT_DEPTH }.deserialize(&mut reader);
+    match (count.exceeded.get(), read.and_then(|()| reader.end())) {
+        (Some(detail), Err(error)) => {
+            let detail = format!("{detail}, counted up to line {}", error.line());
+            Err(ReadError::Rules(Problems::whole(ProblemCode::TooLarge, detail)))
+        }
+        (_, Err(error)) => Err(ReadError::Syntax(error)),
+        (_, Ok(())) => Ok(count.all.get()),
+    }
+}
+
+/// Refuses an encoded request to the rule service whose decoded messages would take more than
+/// `DECODED_BYTES`; `request` is the name of its message.
+pub fn check_request(request: &str, bytes: &[u8]) -> Result<(), Problems> {
+    let Some(message) = MESSAGES.named(request) else { return Ok(()) };
+    let mut left = DECODED_BYTES;
+    if take_decoded(message, bytes, DOCUMENT_DEPTH, &mut left).is_some() {
+        return Ok(());
+    }
+    let detail = format!(
+        "the request has too many rules, targets or conditions: decoded it takes more than \
+         {} MiB; send it in parts",
+        DECODED_BYTES >> 20
+    );
+    Err(Problems::whole(ProblemCode::TooLarge, detail))
+}
+
+/// Values seen so far.
+struct Count {
+    all: Cell<usize>,
+    /// Those in the current element of the outermost list or mapping.
+    element: Cell<usize>,
+    exceeded: Cell<Option<&'static str>>,
+}
+
+impl Count {
+    fn add<E: Error>(&self) -> Result<(), E> {
+        let (all, element) = (self.all.get() + 1, self.element.get() + 1);
+        self.all.set(all);
+        self.element.set(element);
+        let exceeded = match () {
+            () if all > DOCUMENT_NODES => "a document has at most 8000000 values",
+            () if element > RULE_VALUES => "a rule has at most 500000 values",
+            () => return Ok(()),
+        };
+        self.exceeded.set(Some(exceeded));
+        Err(E::custom(exceeded))
+    }
+}
+
+/// Reads values that may still be nested so many levels below.
+#[derive(Clone, Copy)]
+struct Level<'c> {
+    count: &'c Count,
+    below: usize,
+}
+
+impl<'c> Level<'c> {
+    /// The level of what stands in a list or mapping at this one.
+    fn inside<E: Error>(self) -> Result<Level<'c>, E> {
+        let below = self.below.checked_sub(1).ok_or_else(|| {
+            E::custom(format_args!("nested more than {DOCUMENT_DEPTH} levels deep"))
+        })?;
+        Ok(Level { below, ..self })
+    }
+
+    fn next_element(self) {
+        if self.below == DOCUMENT_DEPTH {
+            self.count.element.set(0);
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Level<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        self.count.add()?;
+        deserializer.deserialize_any(self)
+    }
+}
+
+/// What has no parts counts as one value, and has been counted.
+macro_rules! scalars {
+    ($($visit:ident: $value:ty),*) => {$(
+        fn $visit<E: Error>(self, _: $value) -> Result<(), E> {
+            Ok(())
+        }
+    )*};
+}
+
+impl<'de> Visitor<'de> for Level<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    scalars! { visit_bool: bool, visit_u64: u64, visit_i64: i64, visit_f64: f64, visit_str: &str }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let inside = self.inside()?;
+        self.next_element();
+        while items.next_element_seed(inside)?.is_some() {
+            self.next_element();
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
+        let inside = self.inside()?;
+        self.next_element();
+        while entries.next_key::<IgnoredAny>()?.is_some() {
+            entries.next_value_seed(inside)?;
+            self.next_element();
+        }
+        Ok(())
+    }
+}
+
+/// Takes what a message's lists and maps occupy from what is left; none where it is not enough.
+/// Everything else is part of the message that holds it.
+fn take_decoded(
+    message: &MessageType,
+    bytes: &[u8],
+    levels: usize,
+    left: &mut usize,
+) -> Option<()> {
+    // Deeper than any rule: decoding refuses it.
+    let Some(levels) = levels.checked_sub(1) else { return Some(()) };
+    for (field, content) in message.fields(bytes) {
+        let Ok(field) = field else { continue };
+        if field.repeated {
+            *left = left.checked_sub(element_bytes(field))?;
+        }
+        if let (Kind::Message(inner), Content::Bytes(bytes)) = (&field.kind, content) {
+            take_decoded(MESSAGES.at(*inner), bytes, levels, left)?;
+        }
+    }
+    Some(())
+}
+
+/// What one element of a list or map occupies, apart from the content of texts.
+fn element_bytes(field: &Field) -> usize {
+    let Kind::Message(inner) = &field.kind else {
+        // A text, or the two of an entry in a hash map that may be half empty.
+        return if matches!(field.kind, Kind::Map(_)) { 128 } else { size_of::<String>() };
+    };
+    match MESSAGES.at(*inner).name.as_str() {
+        "Target" => size_of::<proto::Target>(),
+        "Alternative" => size_of::<proto::Alternative>(),
+        "Filter" => size_of::<proto::Filter>(),
+        "Header" => size_of::<proto::Header>(),
+        _ => size_of::<proto::RuleWrite>(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    fn refused(text: &str) -> String {
+        match count_json(text) {
+            Err(ReadError::Rules(problems)) => problems.to_string(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn one_value_beyond_a_limit_is_refused() {
+        // The list, and a mapping with one value for each rule.
+        let rules = |count: usize| format!("[{}{{}}]", "{},".repeat(count - 1));
+        assert_eq!(count_json(&rules(DOCUMENT_NODES - 1)).unwrap(), DOCUMENT_NODES);
+        assert!(refused(&rules(DOCUMENT_NODES)).contains("at most 8000000 values"));
+        let rule = |values: usize| format!("{{\"a\": [{}0]}}", "0,".repeat(values - 2));
+        assert_eq!(count_json(&rule(RULE_VALUES)).unwrap(), RULE_VALUES + 1);
+        assert!(refused(&rule(RULE_VALUES + 1)).contains("at most 500000 values"));
+        let several = format!("[{0}, {0}, {0}]", rule(RULE_VALUES - 1));
+        assert_eq!(count_json(&several).unwrap(), 3 * RULE_VALUES + 1);
+    }
+
+    #[test]
+    fn what_is_not_json_is_told_with_its_line() {
+        for text in ["", "{\n\"a\": }", "{} {}", "[1 2]"] {
+            assert!(matches!(count_json(text), Err(ReadError::Syntax(_))), "{text}");
+        }
+        let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
+        assert_eq!(count_json(&nested(DOCUMENT_DEPTH)).unwrap(), DOCUMENT_DEPTH);
+        assert!(matches!(count_json(&nested(DOCUMENT_DEPTH + 1)), Err(ReadError::Syntax(_))));
+    }
+
+    #[test]
+    fn requests_are_measured_as_they_are_decoded() {
+        let targets = |count: usize| proto::RuleData {
+            targets: vec![proto::Target::default(); count],
+            ..Default::default()
+        };
+        let request = |count: usize, data: proto::RuleData| {
+            let rule = proto::Rule { id: String::new(), data: Some(data) };
+            let kind = Some(proto::rule_write::Kind::Put(rule));
+            let write = proto::RuleWrite { kind, ..Default::default() };
+            let writes = vec![write; count];
+            proto::ApplyRulesRequest { writes, ..Default::default() }.encode_to_vec()
+        };
+        let check = |bytes: &[u8]| check_request("ApplyRulesRequest", bytes);
+        check(&request(1, targets(4_096))).unwrap();
+        // 2 bytes each.
+        let many = DECODED_BYTES / size_of::<proto::Target>();
+        check(&request(1, targets(many - 10))).unwrap();
+        let problems = check(&request(1, targets(many + 1))).unwrap_err();
+        assert_eq!(problems.list()[0].code, ProblemCode::TooLarge);
+        let empty = [0x0a, 0].repeat(DECODED_BYTES / size_of::<proto::RuleWrite>() + 1);
+        assert!(check(&empty).is_err());
+        check(&empty[2..]).unwrap();
+    }
+}

@@ -1,0 +1,432 @@
+//! Rules from YAML, JSON and protobuf to typed rules with canonical bytes, and back.
+//!
+//! All forms go through one reader (`rule_schema`), so that they agree. Invariants: `data` is
+//! canonical (equal rules have equal bytes, whichever form they came in), and `decode_rule_data`
+//! of it gives `rule` again. No input makes this code panic.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use prost::Message;
+use serde_json::Value;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::limits::{PROBLEMS, RULE_BYTES};
+use tradewind_model::rule::{HostPattern, Rule};
+use tradewind_proto::v1 as proto;
+
+use super::yaml::document_to_yaml;
+use crate::schema::descriptor::{self, rule_data};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems, quoted};
+use crate::schema::read_state::ReadState;
+use crate::schema::section::{Section, place};
+use crate::schema::tree::Tree;
+use crate::schema::{hints, message, text};
+use crate::wire::included_files::{FileReader, include};
+use crate::wire::rollout_proto;
+use crate::wire::rollout_proto::shown;
+use crate::wire::schema::{check_drain_id, read_data};
+use crate::wire::text::parse_text;
+use crate::wire::unknown_fields::refuse_later_fields;
+
+/// A valid rule.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ParsedRule {
+    /// Its id.
+    pub id: RuleId,
+    /// What it decides.
+    pub rule: Rule,
+    /// The canonical encoding of `proto::RuleData`.
+    pub data: Bytes,
+    /// Where the configuration form named one.
+    pub version: Option<Version>,
+}
+
+/// Reads every rule of a text: one document, several, a list, or what `GET /v1/configuration` and
+/// the commands that show rules print.
+pub fn rules_from_yaml_or_json(text: &str) -> Result<Vec<ParsedRule>, Problems> {
+    read_entries(places(&mut parse_text(text)?), &mut ReadState::of_new_rules())
+}
+
+/// Reads every rule of a file's text, which may include other files beside it.
+pub fn rules_from_file(text: &str, files: FileReader<'_>) -> Result<Vec<ParsedRule>, Problems> {
+    read_file(text, files, &mut ReadState::of_new_rules())
+}
+
+/// Reads a file that an earlier release accepted: conditions that can never match are allowed.
+pub fn accepted_rules_from_file(
+    text: &str,
+    files: FileReader<'_>,
+) -> Result<Vec<ParsedRule>, Problems> {
+    read_file(text, files, &mut ReadState::of_accepted_file())
+}
+
+fn read_file(
+    text: &str,
+    files: FileReader<'_>,
+    state: &mut ReadState,
+) -> Result<Vec<ParsedRule>, Problems> {
+    let mut documents = parse_text(text)?;
+    let mut entries = places(&mut documents);
+    let mut findings = Findings::default();
+    for Entry { at, tree, .. } in &mut entries {
+        let Tree::Map(keys) = &mut **tree else { continue };
+        for (_, data) in keys.iter_mut().filter(|(key, _)| key == "data") {
+            include(data, &place(at, "data"), files, &mut findings);
+        }
+    }
+    findings.finish(Some(()))?;
+    read_entries(entries, state)
+}
+
+/// Reads what stands under this id in what `GET /v1/configuration` answers.
+pub(crate) fn rules_under(id: &str, text: &str) -> Result<Vec<ParsedRule>, Problems> {
+    next_rules_under(id, text, &mut ReadState::of_new_rules())
+}
+
+/// Reads one of several texts that arrive together and share the memory for expressions.
+pub(crate) fn next_rules_under(
+    id: &str,
+    text: &str,
+    state: &mut ReadState,
+) -> Result<Vec<ParsedRule>, Problems> {
+    let mut documents = parse_text(text)?;
+    read_entries(documents.iter_mut().map(|tree| Entry::under(id, tree)).collect(), state)
+}
+
+fn read_entries(
+    entries: Vec<Entry<'_>>,
+    state: &mut ReadState,
+) -> Result<Vec<ParsedRule>, Problems> {
+    let mut findings = Findings::default();
+    let mut rules = Vec::new();
+    let mut ids = BTreeSet::new();
+    for mut entry in entries {
+        let at = entry.id_pointer();
+        let mut found = Findings::default();
+        let parsed = read_entry(&mut entry, state, &mut found);
+        if let Err(problems) = found.finish(Some(())) {
+            let is_listed = findings.count() < PROBLEMS;
+            findings.absorb(if is_listed { explained(&entry, problems, state) } else { problems });
+        }
+        let Some(parsed) = parsed else { continue };
+        if !ids.insert(parsed.id.clone()) {
+            let detail = format!("there is a rule {} in this text already", parsed.id);
+            findings.note(&at, ProblemCode::Duplicate, detail);
+        }
+        rules.push(parsed);
+    }
+    findings.finish(Some(rules))
+}
+
+/// The problems of a rule with hints, and without those that only follow from others.
+fn explained(entry: &Entry<'_>, problems: Problems, state: &mut ReadState) -> Problems {
+    // What exceeds a limit may take long to read, and a list that is cut off cannot be compared.
+    let is_excessive = |problems: &Problems| {
+        problems.more() > 0 || problems.list().iter().any(|it| it.code == ProblemCode::TooLarge)
+    };
+    if is_excessive(&problems) || state.is_exceeded() || entry.tree.size() > RULE_BYTES {
+        return problems;
+    }
+    let mut read = |mut tree: Tree| {
+        let found = state.trial(tree.size(), |state| {
+            let mut findings = Findings::default();
+            let mut entry = Entry { at: entry.at.clone(), id: entry.id, tree: &mut tree };
+            read_entry(&mut entry, state, &mut findings);
+            findings.finish(Some(())).err()
+        })?;
+        if found.as_ref().is_some_and(is_excessive) {
+            state.end_trials();
+        }
+        Some(found.map_or(Vec::new(), |problems| problems.list().to_vec()))
+    };
+    let (tree, message) = (entry.tree.clone(), descriptor::rule());
+    hints::Document { tree, at: &entry.at, message, read: &mut read }.explain(problems)
+}
+
+/// Reads the `data` of a rule that was accepted before, from what a node or an orchestrator shows;
+/// pointers begin with `/data`.
+pub fn rule_data_from_json(id: &str, data: &Value) -> Result<ParsedRule, Problems> {
+    read_rule(id, Tree::from(data), &mut ReadState::of_accepted_rule())
+}
+
+/// Reads a rule that was accepted before, from the message in which an orchestrator shows it.
+pub fn accepted_rule_from_proto(rule: proto::Rule) -> Result<ParsedRule, Problems> {
+    next_rule_from_proto(rule, &mut ReadState::of_accepted_rule())
+}
+
+/// Reads a new rule from its message; pointers are those of the JSON form.
+pub fn rule_from_proto(rule: proto::Rule) -> Result<ParsedRule, Problems> {
+    next_rule_from_proto(rule, &mut ReadState::of_new_rules())
+}
+
+/// Reads one of several rules that arrive together and share the memory for expressions.
+pub fn next_rule_from_proto(
+    rule: proto::Rule,
+    state: &mut ReadState,
+) -> Result<ParsedRule, Problems> {
+    let Some(data) = rule.data else {
+        let mut findings = Findings::default();
+        findings.take("/id", read_id(&rule.id));
+        findings.note("/data", ProblemCode::Missing, "is required");
+        return findings.finish(None);
+    };
+    read_rule(&rule.id, data_tree(&data.encode_to_vec())?, state)
+}
+
+/// Reads the bytes of a rule as the ledger holds them. What this release does not do is a problem,
+/// fields of later releases included. Of a rule in a rollout it is the old version.
+pub fn decode_rule_data(bytes: &[u8]) -> Result<Rule, Problems> {
+    let mut tree = stored_tree(bytes)?;
+    let mut findings = Findings::default();
+    refuse_later_fields(&shown(bytes), &mut findings);
+    let mut state = ReadState::of_accepted_rule();
+    let read = read_data(&mut tree, String::from("/data"), &mut state, &mut findings);
+    findings.finish(read)
+}
+
+/// The hosts of a rule as the ledger holds it; in a rollout those of both versions. Reads nothing else.
+pub fn hosts_of(bytes: &Bytes) -> Vec<HostPattern> {
+    let next = rollout_proto::decode(bytes).ok().flatten().map(|staged| staged.rollout.next);
+    let versions = [Some(bytes), next.as_ref()].into_iter().flatten();
+    let data = versions.filter_map(|bytes| decode(bytes).ok());
+    let hosts = data.filter_map(|data| data.r#match).flat_map(|matching| matching.hosts);
+    hosts.filter_map(|host| text::host_pattern(&host).ok()).collect()
+}
+
+/// Whether reading these bytes compiles expressions: milliseconds for each, however short it is.
+pub fn has_expressions(bytes: &Bytes) -> bool {
+    let next = rollout_proto::decode(bytes).ok().flatten().map(|staged| staged.rollout.next);
+    [Some(bytes), next.as_ref()]
+        .into_iter()
+        .flatten()
+        .any(|bytes| message::has_text(rule_data(), bytes, &|field| EXPRESSIONS.contains(&field)))
+}
+
+/// The hosts that a rule puts in maintenance, `*` for all; none where it does something else.
+pub fn maintenance_hosts(bytes: &[u8]) -> Option<Vec<String>> {
+    // Most rules are recognised by their outermost fields, without decoding.
+    let bytes = &*shown(bytes);
+    let fields = rule_data().fields(bytes);
+    let mut names = fields.filter_map(|(field, _)| Some(field.ok()?.name.as_str()));
+    if !names.any(|name| name == "maintenance") {
+        return None;
+    }
+    let hosts = decode(bytes).ok()?.r#match.unwrap_or_default().hosts;
+    Some(if hosts.is_empty() { vec!["*".to_owned()] } else { hosts })
+}
+
+/// Whether these bytes may be a rule for a host; cheap, and never wrong where it says no.
+pub fn may_be_for_host(bytes: &[u8], host: &str) -> bool {
+    let Ok(data) = decode(bytes) else { return false };
+    let hosts = data.r#match.map(|matching| matching.hosts).unwrap_or_default();
+    hosts.is_empty()
+        || hosts.iter().any(|pattern| {
+            let pattern = pattern.to_ascii_lowercase();
+            let pattern = pattern.trim_end_matches('.');
+            pattern.strip_prefix('*').map_or(pattern == host, |suffix| host.ends_with(suffix))
+        })
+}
+
+/// The bytes of a rule in the JSON form: only what was given.
+pub fn rule_data_to_json(bytes: &[u8]) -> Result<Value, Problems> {
+    Ok(Value::from(stored_tree(bytes)?))
+}
+
+/// The bytes of a rule as a message.
+pub fn rule_to_proto(id: &RuleId, bytes: &[u8]) -> Result<proto::Rule, Problems> {
+    Ok(proto::Rule { id: id.to_string(), data: Some(decode(bytes)?) })
+}
+
+/// The bytes of a rule as a YAML document that can be applied again.
+pub fn rule_to_yaml(id: &RuleId, bytes: &[u8]) -> Result<String, Problems> {
+    let document = Tree::Map(vec![
+        (String::from("id"), Tree::text(id.as_str())),
+        (String::from("data"), stored_tree(bytes)?),
+    ]);
+    document_to_yaml(&document).map_err(|error| {
+        Problems::whole(ProblemCode::Invalid, format!("cannot be shown as YAML: {error}"))
+    })
+}
+
+/// A rule in a text, and where it stands.
+struct Entry<'a> {
+    at: String,
+    /// The key it stands under in the configuration form.
+    id: Option<&'a str>,
+    tree: &'a mut Tree,
+}
+
+impl<'a> Entry<'a> {
+    fn under(id: &'a str, tree: &'a mut Tree) -> Entry<'a> {
+        Entry { at: place("", id), id: Some(id), tree }
+    }
+
+    fn id_pointer(&self) -> String {
+        if self.id.is_some() { self.at.clone() } else { place(&self.at, "id") }
+    }
+}
+
+/// The rules of the documents; a lone rule stands at the root, others below their index.
+fn places(documents: &mut [Tree]) -> Vec<Entry<'_>> {
+    let mut entries = Vec::new();
+    let mut index = 0;
+    let is_lone = documents.len() == 1;
+    for document in documents {
+        let by_id = matches!(document, Tree::Map(rules) if is_configuration(rules));
+        match document {
+            Tree::List(items) => {
+                for tree in items {
+                    entries.push(Entry { at: format!("/{index}"), id: None, tree });
+                    index += 1;
+                }
+            }
+            tree if !by_id => {
+                let at = if is_lone { String::new() } else { format!("/{index}") };
+                entries.push(Entry { at, id: None, tree });
+                index += 1;
+            }
+            Tree::Map(rules) => {
+                entries.extend(rules.iter_mut().map(|(id, tree)| Entry::under(id, tree)));
+            }
+            _ => {}
+        }
+    }
+    entries
+}
+
+/// Whether these are rules under their ids, as `GET /v1/configuration` shows them.
+fn is_configuration(entries: &[(String, Tree)]) -> bool {
+    let has_data =
+        |tree: &Tree| matches!(tree, Tree::Map(keys) if keys.iter().any(|(key, _)| key == "data"));
+    // A lone rule has an id, which is a text; the data of one holds nothing of that name.
+    entries.iter().all(|(_, tree)| matches!(tree, Tree::Map(_)))
+        && entries.iter().any(|(_, tree)| has_data(tree))
+}
+
+fn read_entry(
+    entry: &mut Entry<'_>,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Option<ParsedRule> {
+    let keys: &[&str] = if entry.id.is_some() {
+        &["version", "origin", "overlay", "data"]
+    } else {
+        &["id", "data"]
+    };
+    let at = entry.at.clone();
+    let mut section = Section::open_beside(entry.tree, at, keys, &SHOWN_BESIDE, findings)?;
+    if section.has("overlay") && !section.has("data") {
+        // A node shows its temporary rules, too; they are not to be written elsewhere.
+        return None;
+    }
+    let id = match entry.id {
+        Some(id) => findings.take(&section.at, read_id(id)),
+        None => {
+            section.require("id", findings);
+            section.read("id", read_id, findings)
+        }
+    };
+    let version = section
+        .tree("version")
+        .and_then(|tree| findings.take(&section.place("version"), read_version(tree)));
+    section.require("data", findings);
+    let at = section.place("data");
+    let parsed = read_parts(id, section.tree_mut("data")?, at, state, findings);
+    parsed.map(|parsed| ParsedRule { version, ..parsed })
+}
+
+fn read_rule(id: &str, mut data: Tree, state: &mut ReadState) -> Result<ParsedRule, Problems> {
+    let mut findings = Findings::default();
+    let id = findings.take("/id", read_id(id));
+    let parsed = read_parts(id, &mut data, String::from("/data"), state, &mut findings);
+    findings.finish(parsed)
+}
+
+/// Reads the data of a rule whose id was read before.
+fn read_parts(
+    id: Option<RuleId>,
+    data: &mut Tree,
+    at: String,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Option<ParsedRule> {
+    let rule = read_data(data, at.clone(), state, findings)?;
+    let data = Bytes::from(message::encode(rule_data(), data));
+    if data.len() > RULE_BYTES {
+        let detail = format!("a rule has at most {RULE_BYTES} bytes, not {}", data.len());
+        findings.note(&at, ProblemCode::TooLarge, detail);
+    }
+    let id = id?;
+    check_drain_id(&id, &rule.action, &at, findings);
+    Some(ParsedRule { id, rule, data, version: None })
+}
+
+pub fn read_id(text: &str) -> Result<RuleId, Flaw> {
+    RuleId::parse(text).ok_or_else(|| {
+        let flaw = Flaw::new(format!("{} is not a rule id", quoted(text)));
+        let lower = text.to_ascii_lowercase().replace(' ', "-");
+        match RuleId::parse(&lower) {
+            Some(id) => flaw.hint(format!("did you mean \"{id}\"?")),
+            None => flaw.hint("1 to 128 of a-z, 0-9 and, inside, any of \"-._\""),
+        }
+    })
+}
+
+fn read_version(tree: &Tree) -> Result<Version, Flaw> {
+    let number = match tree {
+        Tree::Number(number) => number.as_u64(),
+        _ => None,
+    };
+    number
+        .and_then(Version::new)
+        .ok_or_else(|| Flaw::new(format!("{} is not a version: 1, 2, 3 …", tree.describe())))
+}
+
+/// What is stored of a rule as a document.
+fn stored_tree(bytes: &[u8]) -> Result<Tree, Problems> {
+    if bytes.len() > RULE_BYTES {
+        let detail = format!("a rule has at most {RULE_BYTES} bytes, not {}", bytes.len());
+        return Err(Problems::whole(ProblemCode::TooLarge, detail));
+    }
+    data_tree(&shown(bytes))
+}
+
+/// An encoded `RuleData` as a document.
+fn data_tree(bytes: &[u8]) -> Result<Tree, Problems> {
+    message::decode(rule_data(), bytes).map_err(no_rule)
+}
+
+/// Decodes the stored data of a rule into its message.
+fn decode(bytes: &[u8]) -> Result<proto::RuleData, Problems> {
+    proto::RuleData::decode(&*shown(bytes)).map_err(no_rule)
+}
+
+fn no_rule(error: impl std::fmt::Display) -> Problems {
+    Problems::whole(ProblemCode::Syntax, format!("no rule in these bytes: {error}"))
+}
+
+/// The fields that are compiled.
+const EXPRESSIONS: [&str; 2] = ["regex", "hostRegex"];
+
+/// What commands and nodes print beside a rule: how it came about, not what it is.
+pub(crate) const SHOWN_BESIDE: [&str; 11] = [
+    "version",
+    "revision",
+    "changedMs",
+    "retired",
+    "kind",
+    "node",
+    "origin",
+    "overlay",
+    "rollout",
+    "author",
+    "message",
+];
+
+#[cfg(test)]
+#[path = "../tests/rules.rs"]
+mod tests;
+
+#[cfg(test)]
+#[path = "../tests/rule_properties.rs"]
+mod properties;

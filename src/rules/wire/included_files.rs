@@ -1,0 +1,64 @@
+//! Files that stand beside rules: `file` of an error page becomes its `html`.
+//!
+//! Only for rules that are read from a file: what is stored and sent has the text itself.
+
+use crate::schema::problems::{Findings, ProblemCode, quoted};
+use crate::schema::tree::Tree;
+
+/// Gives the text of a file by its path, or says why there is none.
+pub(crate) type FileReader<'r> = &'r dyn Fn(&str) -> Result<String, String>;
+
+/// Puts the texts of files in the places that name them, in the data of a rule at this pointer.
+pub(crate) fn include(data: &mut Tree, at: &str, read: FileReader<'_>, findings: &mut Findings) {
+    for (filter, at) in items(data, "filters", at) {
+        let Some(errors) = entry(filter, "errors") else { continue };
+        for (page, at) in items(errors, "pages", &format!("{at}/errors")) {
+            let Tree::Map(entries) = page else { continue };
+            let Some((key, value)) = entries.iter_mut().find(|(key, _)| key == "file") else {
+                continue;
+            };
+            let Tree::Text(path) = value else { continue };
+            match read(path) {
+                Ok(text) => (*key, *value) = (String::from("html"), Tree::Text(text)),
+                Err(why) => {
+                    let detail = format!("{} cannot be read: {why}", quoted(path));
+                    findings.note(&format!("{at}/file"), ProblemCode::Invalid, detail);
+                }
+            }
+        }
+    }
+}
+
+fn entry<'t>(tree: &'t mut Tree, key: &str) -> Option<&'t mut Tree> {
+    let Tree::Map(entries) = tree else { return None };
+    entries.iter_mut().find(|(name, _)| name == key).map(|(_, value)| value)
+}
+
+/// The items of a list under a key, each with its pointer.
+fn items<'t>(tree: &'t mut Tree, key: &str, at: &str) -> Vec<(&'t mut Tree, String)> {
+    let Some(Tree::List(items)) = entry(tree, key) else { return Vec::new() };
+    let place = |(index, item)| (item, format!("{at}/{key}/{index}"));
+    items.iter_mut().enumerate().map(place).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::wire::document::{rules_from_file, rules_from_yaml_or_json};
+
+    #[test]
+    fn a_page_may_stand_in_a_file_of_its_own() {
+        let rule = |page: &str| {
+            let errors = format!("errors: {{ pages: [{{ statuses: ['404'], {page} }}] }}");
+            format!("id: a\ndata: {{ respond: {{}}, filters: [{{ {errors} }}] }}\n")
+        };
+        let read = |path: &str| match path {
+            "404.html" => Ok("<p>gone".to_owned()),
+            _ => Err("there is no such file".to_owned()),
+        };
+        let included = rules_from_file(&rule("file: 404.html"), &read).unwrap();
+        assert_eq!(included, rules_from_yaml_or_json(&rule("html: '<p>gone'")).unwrap());
+        let problems = rules_from_file(&rule("file: 500.html"), &read).unwrap_err().to_string();
+        assert!(problems.starts_with("/data/filters/0/errors/pages/0/file: "), "{problems}");
+        assert!(rules_from_yaml_or_json(&rule("file: 404.html")).is_err(), "nobody reads it there");
+    }
+}

@@ -1,0 +1,193 @@
+//! What the JSON Schema says beyond the descriptors: required keys, formats, words and ranges.
+//!
+//! The readers in `rule_schema` and `filters` decide what is valid; this repeats the part that a
+//! schema can express. A field without a row here may have any value of its type. The tests compare
+//! both.
+
+use serde_json::{Map, Value, json};
+use tradewind_model::balance::SameSite;
+use tradewind_model::limits::{MAX_PRIORITY, RETRY_ATTEMPTS, TARGET_WEIGHT};
+
+use crate::filters;
+use crate::schema::descriptor::{Field, MessageType};
+use crate::wire::schema::{ACTIONS, Policy, RETRY_WORDS};
+
+const DURATION: &str = "^([0-9]{1,5}(ms|s|m|h)){1,4}$";
+const SIZE: &str = "^[0-9]+(B|KiB|MiB|GiB|TiB)$";
+const PERCENTAGE: &str = r"^[0-9]{1,3}(\.[0-9]{1,2})?%$";
+const RATE: &str = r"^\s*\+?[0-9]+\s*/\s*(s|min|h|day)\s*$";
+const RULE_ID: &str = "^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$";
+const POOL_NAME: &str = "^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$";
+const TARGET_URL: &str = "^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc])://[^/]+/?$";
+const ERROR_STATUS: &str = "^[45][0-9][0-9]$";
+
+/// The keywords for the keys that a message needs.
+pub(super) fn of_message(message: &MessageType) -> Option<Value> {
+    Some(match message.name.as_str() {
+        "RuleData" => json!({
+            "if": { "required": ["pool"] },
+            "then": { "propertyNames": { "enum": ["pool", "targets"] } },
+            "else": {
+                "oneOf": each_required(&ACTIONS),
+                "properties": { "targets": { "minItems": 1 } },
+            },
+        }),
+        "Pool" => json!({ "required": ["name"] }),
+        "Filter" => one_of(&filters::names().collect::<Vec<&str>>()),
+        "PathMatch" | "RateLimitKey" | "HashKey" => one_of(&message.keys()),
+        "ActiveHealth" => one_of(&["path", "grpc", "tcp"]),
+        "Jwt" => one_of(&["keysUrl", "keysFile"]),
+        "TextMatch" => with_one_of("name", &["exact", "contains", "regex", "present"]),
+        "Header" => with_one_of("name", &["value", "template"]),
+        "ErrorPage" => with_one_of("statuses", &["html", "file"]),
+        "Access" => json!({ "anyOf": each_required(&["allow", "deny"]) }),
+        "BasicAuth" => json!({ "anyOf": each_required(&["users", "usersFile"]) }),
+        "Redirect" | "Rewrite" => json!({ "minProperties": 1 }),
+        "ForwardAuth" => json!({ "required": ["rule", "path"] }),
+        "RememberBy" => json!({
+            "required": ["identityHeader"],
+            "anyOf": each_required(&["cookies", "headers"]),
+        }),
+        "RateLimit" => json!({ "required": ["rate"] }),
+        "Cors" => json!({ "required": ["origins"] }),
+        "Errors" => json!({ "required": ["pages"] }),
+        "RegionPreference" => json!({ "required": ["use"] }),
+        "Sticky" => json!({ "required": ["cookie"] }),
+        "Drain" => json!({ "required": ["region"] }),
+        "Target" => one_of(&["url", "pool"]),
+        _ => return None,
+    })
+}
+
+/// The keywords for the value of a field, or for each item of its list.
+pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
+    Some(match (message.name.as_str(), field.name.as_str()) {
+        ("Rule", "id") | ("ForwardAuth", "rule") | ("Ready", "rules") => pattern(RULE_ID),
+        ("Timeouts", _)
+        | ("Target", "latencyHint" | "idleTimeout")
+        | ("ActiveHealth", "interval" | "timeout")
+        | ("Outlier", "ejectFor")
+        | ("RetryBudget", "window")
+        | ("Cache", "ttl" | "staleIfError")
+        | ("Cors" | "Sticky", "maxAge")
+        | ("ForwardAuth", "remember") => pattern(DURATION),
+        ("Buffering", _) | ("Limits", "maxRequestBody") | ("Compression", "minSize") => {
+            pattern(SIZE)
+        }
+        ("RetryBudget", "percent") | ("Outlier", "maxEjected") | ("Balance", "spillBelow") => {
+            pattern(PERCENTAGE)
+        }
+        ("PathMatch", "prefix" | "exact")
+        | ("Rewrite" | "Redirect", "path" | "prefix")
+        | ("ForwardAuth" | "ActiveHealth" | "Sticky", "path") => pattern("^/"),
+        ("RateLimit", "rate") => pattern(RATE),
+        ("Pool", "name") | ("Target", "pool") => pattern(POOL_NAME),
+        ("Target", "url") => pattern(TARGET_URL),
+        (_, "scheme") => words_in_any_case(&["http", "https"]),
+        ("Target", "protocol") => words_in_any_case(&["http/1.1"]),
+        ("Target", "via") => json!({ "enum": ["region"] }),
+        ("RateLimit", "scope") => json!({ "enum": ["node", "fleet"] }),
+        ("Compression", "codings") => json!({ "enum": ["zstd", "br", "gzip"] }),
+        ("Balance", "policy") => json!({ "enum": Policy::ALL.map(Policy::as_str) }),
+        ("Sticky", "sameSite") => words_in_any_case(&SameSite::ALL.map(SameSite::as_str)),
+        ("Target", "priority") => range(0, u32::from(MAX_PRIORITY)),
+        ("Retry", "on") => error_status_or(&RETRY_WORDS),
+        ("ErrorPage", "statuses") => error_status_or(&["4xx", "5xx"]),
+        ("HashKey", "clientIp") | ("ActiveHealth", "tcp") => json!({ "const": true }),
+        ("Redirect", "status") => json!({ "enum": [301, 302, 303, 307, 308] }),
+        ("Redirect", "port") => range(1, u32::from(u16::MAX)),
+        ("Respond", "status") => range(200, 599),
+        ("Access", "status") => range(400, 599),
+        ("RateLimit", "burst") => range(1, 1_000_000),
+        ("Target", "weight") => range(0, TARGET_WEIGHT),
+        ("Retry", "attempts") => range(1, RETRY_ATTEMPTS),
+        ("RetryBudget", "minPerSecond") => range(0, 1_000_000),
+        ("Outlier", "consecutive") => range(1, 1_000),
+        ("Limits", "maxInFlight") => range(1, u32::MAX),
+        ("Respond", "headers") => json!({ "allOf": [{ "$ref": "#/definitions/FixedHeader" }] }),
+        _ => return None,
+    })
+}
+
+/// Whether the list of this field may not be empty.
+pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
+    matches!(
+        (message.name.as_str(), field.name.as_str()),
+        ("Filter", "when")
+            | ("Alternative" | "Condition", "clientAddress")
+            | ("ForwardAuth", "copyCookies")
+            | ("Cors", "origins")
+            | ("Errors", "pages")
+            | ("ErrorPage", "statuses")
+            | ("Retry", "on")
+            | ("RegionPreference", "use")
+            | ("RegionStep", "regions")
+    )
+}
+
+/// Adds what files have other than the messages: `file` in an error page, and headers without
+/// `template` in a fixed response.
+pub(super) fn define_variants(definitions: &mut Map<String, Value>) {
+    if let Some(page) = definitions.get_mut("ErrorPage") {
+        page["properties"]["file"] = json!({
+            "type": "string",
+            "description": "In place of html: a file with the page. Its path begins at the folder \
+                            of the rules.",
+            "examples": ["errors/50x.html"],
+        });
+    }
+    if let Some(header) = definitions.get("Header") {
+        let properties = &header["properties"];
+        let fixed = json!({
+            "type": "object",
+            "description": header["description"],
+            "properties": { "name": properties["name"], "value": properties["value"] },
+            "required": ["name", "value"],
+            "additionalProperties": false,
+        });
+        definitions.insert("FixedHeader".to_owned(), fixed);
+    }
+}
+
+fn one_of(keys: &[&str]) -> Value {
+    json!({ "oneOf": each_required(keys) })
+}
+
+fn with_one_of(required: &str, keys: &[&str]) -> Value {
+    json!({ "required": [required], "oneOf": each_required(keys) })
+}
+
+fn each_required(keys: &[&str]) -> Vec<Value> {
+    keys.iter().map(|key| json!({ "required": [key] })).collect()
+}
+
+fn pattern(pattern: &str) -> Value {
+    json!({ "pattern": pattern })
+}
+
+fn range(least: u32, most: u32) -> Value {
+    json!({ "minimum": least, "maximum": most })
+}
+
+/// The words as they are, which editors offer, and as a pattern for the other spellings.
+fn words_in_any_case(words: &[&str]) -> Value {
+    let either_case = |letter: char| match letter.to_ascii_uppercase() {
+        upper if upper != letter => format!("[{upper}{letter}]"),
+        _ => format!("[{letter}]"),
+    };
+    let spellings: Vec<String> =
+        words.iter().map(|word| word.chars().map(either_case).collect()).collect();
+    json!({ "anyOf": [{ "enum": words }, pattern(&format!("^({})$", spellings.join("|")))] })
+}
+
+/// One of the words, or a status from 400 to 599 with or without quotes.
+fn error_status_or(words: &[&str]) -> Value {
+    json!({
+        "type": ["string", "integer"],
+        "anyOf": [
+            { "enum": words },
+            { "type": "string", "pattern": ERROR_STATUS },
+            { "type": "integer", "minimum": 400, "maximum": 599 },
+        ],
+    })
+}

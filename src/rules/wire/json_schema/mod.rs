@@ -1,0 +1,131 @@
+//! The JSON Schema of rule files, for editors: keys and types from the descriptors, descriptions
+//! and examples from the comments of `rule.proto`, and formats from `constraints`.
+//!
+//! It is draft 7, which all common editors support. Invariant: it accepts every document that
+//! `tradewind validate` accepts. It does not reject all that `validate` rejects: the grammar of
+//! hosts, paths and expressions, and most conflicts between fields, are left to that.
+
+mod constraints;
+
+use serde_json::{Map, Value, json};
+
+use crate::schema::comments;
+use crate::schema::descriptor::{self, Field, Kind, MessageType};
+use crate::wire::document::SHOWN_BESIDE;
+
+/// The schema of one YAML or JSON document with rules.
+pub fn json_schema() -> Value {
+    let mut definitions = Map::new();
+    define(descriptor::rule_data(), &mut definitions);
+    constraints::define_variants(&mut definitions);
+    definitions.insert("Rule".to_owned(), entry(&["id", "data"]));
+    definitions.insert("RuleUnderItsId".to_owned(), entry(&["data"]));
+    // As in `rule_document`: all values are mappings, and one of them has `data`.
+    let is_by_id = json!({
+        "type": "object",
+        "additionalProperties": { "type": "object" },
+        "not": { "additionalProperties": { "not": { "required": ["data"] } } },
+    });
+    json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": "Tradewind rules",
+        "description": "One rule, a list of rules, or the output of GET /v1/configuration.",
+        "if": { "type": "array" },
+        "then": { "items": reference("Rule") },
+        "else": {
+            "if": is_by_id,
+            "then": { "additionalProperties": reference("RuleUnderItsId") },
+            "else": reference("Rule"),
+        },
+        "definitions": definitions,
+    })
+}
+
+/// A rule with these keys, and with those that commands and nodes print beside them.
+fn entry(keys: &[&str]) -> Value {
+    let rule = descriptor::rule();
+    let fields = keys.iter().filter_map(|key| rule.field(key));
+    let properties: Map<String, Value> =
+        fields.map(|field| (field.name.clone(), property(rule, field))).collect();
+    json!({
+        "type": "object",
+        "description": comments::description(rule, None),
+        "properties": properties,
+        // As a pattern, so that editors do not offer them.
+        "patternProperties": { format!("^({})$", SHOWN_BESIDE.join("|")): {} },
+        "additionalProperties": false,
+        // A node also shows its temporary rules, which are ignored.
+        "if": { "required": ["overlay"], "not": { "required": ["data"] } },
+        "else": {
+            "required": keys,
+            "patternProperties": { "^version$": { "type": "integer", "minimum": 1 } },
+        },
+    })
+}
+
+/// Adds the definition of a message, and of all messages inside it.
+fn define(message: &MessageType, definitions: &mut Map<String, Value>) {
+    if definitions.contains_key(&message.name) {
+        return;
+    }
+    let properties: Map<String, Value> =
+        message.declared().map(|field| (field.name.clone(), property(message, field))).collect();
+    let mut definition = json!({
+        "type": "object",
+        "description": comments::description(message, None),
+        "properties": properties,
+        "additionalProperties": false,
+    });
+    if let Some(field) = message.plain_list() {
+        // The list itself, or the mapping that the JSON form of protobuf has for it.
+        definition = extended(definition, Some(property(message, field)));
+        definition["type"] = json!(["array", "object"]);
+        definition["required"] = json!([field.name]);
+    }
+    definitions
+        .insert(message.name.clone(), extended(definition, constraints::of_message(message)));
+    for inner in message.declared().filter_map(Field::message) {
+        define(inner, definitions);
+    }
+}
+
+fn property(message: &MessageType, field: &Field) -> Value {
+    let one = match (field.message(), &field.kind) {
+        // In draft 7, whatever stands beside a `$ref` is ignored.
+        (Some(inner), _) => json!({ "allOf": [reference(&inner.name)] }),
+        (_, Kind::Map(_)) => {
+            json!({ "type": "object", "additionalProperties": { "type": "string" } })
+        }
+        (_, Kind::Number) => json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
+        (_, Kind::Flag) => json!({ "type": "boolean" }),
+        _ => json!({ "type": "string" }),
+    };
+    let one = extended(one, constraints::of_value(message, field));
+    let mut property = if field.is_list() { json!({ "type": "array", "items": one }) } else { one };
+    if constraints::needs_items(message, field) {
+        property["minItems"] = json!(1);
+    }
+    property["description"] = json!(comments::description(message, Some(field)));
+    // Editors offer the keys of a mapping and the values of a boolean by themselves.
+    if field.message().is_none() && !matches!(field.kind, Kind::Flag) {
+        let example = comments::field_example(message, field);
+        property = extended(property, example.map(|it| json!({ "examples": [Value::from(it)] })));
+    }
+    property
+}
+
+/// A schema with the keywords of another one in addition, or in place of its own.
+fn extended(mut schema: Value, more: Option<Value>) -> Value {
+    if let (Value::Object(keywords), Some(Value::Object(more))) = (&mut schema, more) {
+        keywords.extend(more);
+    }
+    schema
+}
+
+fn reference(name: &str) -> Value {
+    json!({ "$ref": format!("#/definitions/{name}") })
+}
+
+#[cfg(test)]
+#[path = "../../tests/rule_json_schema.rs"]
+mod tests;

@@ -1,0 +1,185 @@
+//! The lines of a file at which the problems of its rules stand.
+//!
+//! Reads the text once more, which only one with problems costs. Where it cannot be read so, a
+//! problem has no line.
+
+use std::fmt;
+
+use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, de};
+use serde_saphyr::Spanned;
+use tradewind_model::file_text::copied;
+
+use crate::schema::problems::Problems;
+use crate::schema::tree::pointer_keys;
+
+/// All problems of a file, a line for each: `rules.yaml:7: /data/match: …`.
+pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<String> {
+    let documents: Vec<Spanned<Part>> = serde_saphyr::from_multiple(text).unwrap_or_default();
+    let listed = problems.list().iter().map(|problem| {
+        // A fault of the whole text says itself where it is.
+        let line = Some(&problem.pointer).filter(|pointer| !pointer.is_empty());
+        match line.and_then(|pointer| line_of(&documents, pointer)) {
+            Some(line) => format!("{name}:{line}: {problem}"),
+            None => format!("{name}: {problem}"),
+        }
+    });
+    let mut lines: Vec<String> = listed.collect();
+    lines.extend((problems.more() > 0).then(|| format!("{name}: … and {} more", problems.more())));
+    // It looks like a space, so that the other problems are hard to understand.
+    let hidden = copied(text).filter(|hint| !lines.iter().any(|line| line.contains(hint)));
+    lines.extend(hidden.map(|hint| format!("{name}: {hint}")));
+    lines
+}
+
+/// A part of a document, with the places of what is in it.
+enum Part {
+    Leaf,
+    List(Vec<Spanned<Part>>),
+    Map(Vec<(Spanned<String>, Part)>),
+}
+
+/// The line of the innermost part that a JSON pointer leads to.
+fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
+    let mut keys = pointer_keys(pointer);
+    let first = match documents {
+        [lone] => lone,
+        // Rules are numbered through all documents, except those that stand under their ids.
+        _ => {
+            let rules = documents.iter().filter(|document| !document.value.has_rules_by_id());
+            let mut rules = rules.flat_map(|document| match &document.value {
+                Part::List(items) => items.iter().collect(),
+                _ => vec![document],
+            });
+            rules.nth(keys.next()?.parse().ok()?)?
+        }
+    };
+    let (mut line, mut part) = (first.referenced.line(), &first.value);
+    for key in keys {
+        match part {
+            Part::Leaf => break,
+            Part::List(items) => {
+                let Some(item) = key.parse().ok().and_then(|at: usize| items.get(at)) else {
+                    break;
+                };
+                (line, part) = (item.referenced.line(), &item.value);
+            }
+            Part::Map(entries) => {
+                // Of a key that appears twice, the last one is the one too many.
+                let found = entries.iter().rev().find(|(name, _)| name.value == key);
+                let Some((name, value)) = found else { break };
+                (line, part) = (name.referenced.line(), value);
+            }
+        }
+    }
+    (line > 0).then_some(line)
+}
+
+impl Part {
+    fn has_rules_by_id(&self) -> bool {
+        let Part::Map(entries) = self else { return false };
+        let has_data = |part: &Part| match part {
+            Part::Map(inner) => inner.iter().any(|(key, _)| key.value == "data"),
+            _ => false,
+        };
+        entries.iter().all(|(_, part)| matches!(part, Part::Map(_)))
+            && entries.iter().any(|(_, part)| has_data(part))
+    }
+}
+
+impl<'de> Deserialize<'de> for Part {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Part, D::Error> {
+        deserializer.deserialize_any(PartVisitor)
+    }
+}
+
+struct PartVisitor;
+
+impl<'de> Visitor<'de> for PartVisitor {
+    type Value = Part;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
+    }
+
+    fn visit_unit<E: de::Error>(self) -> Result<Part, E> {
+        Ok(Part::Leaf)
+    }
+
+    fn visit_bool<E: de::Error>(self, _: bool) -> Result<Part, E> {
+        Ok(Part::Leaf)
+    }
+
+    fn visit_i64<E: de::Error>(self, _: i64) -> Result<Part, E> {
+        Ok(Part::Leaf)
+    }
+
+    fn visit_u64<E: de::Error>(self, _: u64) -> Result<Part, E> {
+        Ok(Part::Leaf)
+    }
+
+    fn visit_f64<E: de::Error>(self, _: f64) -> Result<Part, E> {
+        Ok(Part::Leaf)
+    }
+
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<Part, E> {
+        Ok(Part::Leaf)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Part, A::Error> {
+        let mut list = Vec::new();
+        while let Some(item) = items.next_element()? {
+            list.push(item);
+        }
+        Ok(Part::List(list))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Part, A::Error> {
+        let mut map = Vec::new();
+        while let Some(entry) = entries.next_entry()? {
+            map.push(entry);
+        }
+        Ok(Part::Map(map))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::document::rules_from_yaml_or_json;
+
+    /// The lines that the problems have.
+    fn lines(text: &str) -> Vec<String> {
+        let problems = rules_from_yaml_or_json(text).unwrap_err();
+        let listed = problems_of_file("f", text, &problems);
+        let line = |text: &String| text.split(' ').next().unwrap().to_owned();
+        let mut lines: Vec<String> = listed.iter().map(line).collect();
+        lines.sort_by_key(|line| (line.len(), line.clone()));
+        lines
+    }
+
+    #[test]
+    fn a_problem_has_the_line_at_which_it_stands() {
+        let one = "# a rule\nid: one\ndata:\n  match:\n    any:\n      - path: /api\n  \
+                   targets:\n    - url: ftp://a\n      weigth: 1\n  timeouts:\n    request: 5\n";
+        assert_eq!(lines(one), ["f:6:", "f:8:", "f:9:", "f:11:"]);
+        let two = format!("{one}---\nid: two\n");
+        assert_eq!(lines(&two).last().unwrap(), "f:13:", "where the rule begins that lacks data");
+        let list = "- id: a\n  data: { respond: {} }\n- id: B C\n  data: { respond: {} }\n";
+        assert_eq!(lines(list), ["f:3:"]);
+        let json = "{\n \"id\": \"a\",\n \"data\": {\n  \"respond\": 1 } }";
+        assert_eq!(lines(json), ["f:4:"]);
+        let by_id = "one:\n  data:\n    respond: []\n";
+        assert_eq!(lines(by_id), ["f:3:"]);
+        assert_eq!(lines("id: [a"), ["f:"], "the text says where it is");
+    }
+
+    #[test]
+    fn a_no_break_space_is_named() {
+        for text in ["id:\u{a0}a\ndata: {}\n", "id: a\ndata:\n  respond:\n    \u{a0}body: x\n"] {
+            let problems = rules_from_yaml_or_json(text).unwrap_err();
+            let said = problems_of_file("f", text, &problems).join("\n");
+            assert!(said.contains("no-break space") && !said.contains("not YAML"), "{said}");
+        }
+    }
+}

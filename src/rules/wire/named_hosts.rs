@@ -1,0 +1,43 @@
+//! The hosts that a stored rule names, for the rights of tokens that are limited to hosts.
+//!
+//! Reads nothing else of a rule and compiles nothing, so it also works for rules that this release
+//! rejects.
+
+use bytes::Bytes;
+use prost::Message;
+use tradewind_model::rule::HostPattern;
+use tradewind_proto::v1 as proto;
+
+use super::rollout_proto;
+use crate::schema::text;
+
+/// The hosts of one version of a rule. Bytes that cannot be read count as a rule for every host.
+#[derive(Debug, Default, PartialEq)]
+pub struct NamedHosts {
+    /// Its `hosts`; none means any host.
+    pub patterns: Vec<HostPattern>,
+    /// Each `hostRegex` of a rule without `hosts`. Beside `hosts` they only select among these.
+    pub expressions: Vec<String>,
+    /// Whether it has `maintenance` or `ready`, which take precedence over more specific rules.
+    pub takes_precedence: bool,
+}
+
+impl NamedHosts {
+    /// Those of each version in the data of a rule, the newest last. A rollout has up to two.
+    pub fn of_versions(data: &Bytes) -> Vec<NamedHosts> {
+        rollout_proto::versions(data).iter().map(NamedHosts::of).collect()
+    }
+
+    fn of(version: &Bytes) -> NamedHosts {
+        let Ok(data) = proto::RuleData::decode(&version[..]) else { return NamedHosts::default() };
+        let proto::Match { hosts, any } = data.r#match.unwrap_or_default();
+        let patterns = hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect();
+        let mut expressions = Vec::new();
+        if hosts.is_empty() {
+            let all = any.into_iter().map(|alternative| alternative.host_regex);
+            expressions.extend(all.filter(|expression| !expression.is_empty()));
+        }
+        let takes_precedence = data.maintenance.is_some() || data.ready.is_some();
+        NamedHosts { patterns, expressions, takes_precedence }
+    }
+}

@@ -1,0 +1,120 @@
+//! Recognises configurations of other proxies where rules are expected, and says how to move them.
+//!
+//! By words that each of them needs and no rule has. Translates nothing: docs/guides/migrating.md
+//! has the terms.
+
+/// A proxy whose configuration a text is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OtherProxy {
+    Nginx,
+    Caddy,
+    HaProxy,
+    Traefik,
+    Kubernetes,
+}
+
+impl OtherProxy {
+    /// The proxy that a text is for, if it is one of these.
+    pub fn of(text: &str) -> Option<OtherProxy> {
+        let lines = || text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+        let begins = |words: &[&str]| {
+            lines().any(|line| {
+                let first = line.split([' ', '\t', '{']).next().unwrap_or_default();
+                words.contains(&first)
+            })
+        };
+        let has_line = |wanted: fn(&str) -> bool| lines().any(wanted);
+        if has_line(|line| line.starts_with("apiVersion:") || line.starts_with("\"apiVersion\"")) {
+            return Some(OtherProxy::Kubernetes);
+        }
+        let is_traefik = |line: &str| {
+            line.contains("traefik.http.")
+                || matches!(line, "routers:" | "entryPoints:" | "certificatesResolvers:")
+                || line.starts_with("[http.routers")
+        };
+        if has_line(is_traefik) {
+            return Some(OtherProxy::Traefik);
+        }
+        if begins(&["frontend", "backend", "listen"]) && begins(&["bind", "server", "use_backend"])
+        {
+            let has_blocks = has_line(|line| line.ends_with('{') || line.ends_with(';'));
+            if !has_blocks {
+                return Some(OtherProxy::HaProxy);
+            }
+        }
+        if has_line(|line| line.contains(';'))
+            && begins(&["server", "location", "upstream", "proxy_pass", "server_name"])
+        {
+            return Some(OtherProxy::Nginx);
+        }
+        let is_caddy =
+            begins(&["reverse_proxy", "handle", "handle_path", "file_server", "php_fastcgi"]);
+        (is_caddy && has_line(|line| line.ends_with('{'))).then_some(OtherProxy::Caddy)
+    }
+
+    /// Its name.
+    pub fn name(self) -> &'static str {
+        match self {
+            OtherProxy::Nginx => "nginx",
+            OtherProxy::Caddy => "Caddy",
+            OtherProxy::HaProxy => "HAProxy",
+            OtherProxy::Traefik => "Traefik",
+            OtherProxy::Kubernetes => "Kubernetes",
+        }
+    }
+
+    /// What becomes of its parts; none where `tradewind import` translates them.
+    pub fn translation(self) -> Option<&'static str> {
+        Some(match self {
+            OtherProxy::Nginx => {
+                "each `location` with a proxy_pass becomes a rule: server_name is match.hosts, the \
+                 servers of the upstream are targets; what a `server` says for all of them becomes a site"
+            }
+            OtherProxy::Caddy => {
+                "each reverse_proxy becomes a rule: the site address is match.hosts, its matcher is \
+                 match.any; what the site block says for all of them becomes a site"
+            }
+            OtherProxy::HaProxy => {
+                "each use_backend becomes a rule: its acl is match, the servers of the backend are \
+                 targets; what a frontend says for all of them becomes a site"
+            }
+            OtherProxy::Traefik | OtherProxy::Kubernetes => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_configuration_is_recognised_and_no_rule() {
+        for (text, proxy) in [
+            (
+                "# a shop\nserver {\n  listen 80;\n  server_name shop.example;\n  location / {\n    \
+                 proxy_pass http://127.0.0.1:81;\n  }\n}\n",
+                OtherProxy::Nginx,
+            ),
+            ("upstream app { server 10.0.0.1; }\n", OtherProxy::Nginx),
+            ("shop.example {\n\treverse_proxy 10.0.0.1:80\n}\n", OtherProxy::Caddy),
+            (
+                "frontend web\n  bind :80\n  use_backend app if { path_beg /app }\nbackend app\n  \
+                 server one 10.0.0.1:80 check\n",
+                OtherProxy::HaProxy,
+            ),
+            (
+                "http:\n  routers:\n    shop:\n      rule: Host(`shop.example`)\n",
+                OtherProxy::Traefik,
+            ),
+            ("labels:\n  - traefik.http.routers.a.rule=Host(`a`)\n", OtherProxy::Traefik),
+            ("apiVersion: networking.k8s.io/v1\nkind: Ingress\n", OtherProxy::Kubernetes),
+        ] {
+            assert_eq!(OtherProxy::of(text), Some(proxy), "{text}");
+        }
+        for rule in
+            ["id: a\ndata:\n  targets:\n    - url: http://a\n", "", "{\"id\": \"a\"}", "just text"]
+        {
+            assert_eq!(OtherProxy::of(rule), None, "{rule}");
+        }
+    }
+}

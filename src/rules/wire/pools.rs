@@ -1,0 +1,171 @@
+//! Reads from the bytes of rules what the control plane knows about pools and `home`.
+//!
+//! Nothing here compiles an expression. Most rules have none of these fields, and are recognised
+//! without being decoded.
+
+use bytes::Bytes;
+use prost::Message;
+use serde_json::{Value, json};
+use tradewind_model::pool::{NO_ENDPOINTS_HOST, Pool, PoolName};
+use tradewind_model::rule::{Action, Rule, Target};
+use tradewind_proto::v1 as proto;
+
+use super::document::decode_rule_data;
+use super::protection::newest;
+use super::rollout_proto::{shown, versions};
+use crate::schema::descriptor::{Content, rule_data};
+
+/// The targets of a rule that uses pools, or that stands for a service without endpoints.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PoolUse {
+    /// Its pools, each with whether the entry has a weight.
+    pub pools: Vec<(PoolName, bool)>,
+    /// The number of its targets with a `url`.
+    pub own: usize,
+    /// Whether one of those has a weight.
+    pub has_own_weight: bool,
+}
+
+/// A rule with `home`, reduced to what is compared with the rules of other regions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HomeRule {
+    pub region: String,
+    /// Equal for rules that take the same requests at the same nodes.
+    pub requests: [u8; 32],
+    /// Equal for rules that differ only in `home`.
+    pub settings: [u8; 32],
+}
+
+/// Whether a rule adds to a pool.
+pub fn is_pool(data: &[u8]) -> bool {
+    has_field(&shown(data), "pool")
+}
+
+/// What a rule adds to a pool, if it is a valid pool rule.
+pub fn pool(data: &[u8]) -> Option<Pool> {
+    if !is_pool(data) {
+        return None;
+    }
+    match decode_rule_data(data).ok()?.action {
+        Action::Pool(pool) => Some(pool),
+        _ => None,
+    }
+}
+
+/// The names of the pools that one version of a rule adds to or uses, as they are written.
+pub fn named_pools(version: &[u8]) -> Vec<String> {
+    if !has_field(version, "pool") && !uses_pools(version) {
+        return Vec::new();
+    }
+    let data = proto::RuleData::decode(version).unwrap_or_default();
+    let used = data.targets.into_iter().map(|target| target.pool).filter(|name| !name.is_empty());
+    data.pool.map(|pool| pool.name).into_iter().chain(used).collect()
+}
+
+/// The first field for pools that a version of the rule has. Earlier releases reject all of them.
+pub fn pool_field(data: &Bytes) -> Option<&'static str> {
+    versions(data).iter().find_map(|version| {
+        let outer = ["pool", "home"].into_iter().find(|name| has_field(version, name));
+        outer.or_else(|| uses_pools(version).then_some("targets[].pool"))
+    })
+}
+
+/// The targets of each version of a rule that uses pools or has the placeholder for a service without
+/// endpoints. A rule has two versions during a rollout.
+pub fn pool_uses(data: &Bytes) -> Vec<PoolUse> {
+    versions(data).iter().filter_map(|version| pool_use(version)).collect()
+}
+
+fn pool_use(data: &[u8]) -> Option<PoolUse> {
+    let is_placeholder = |url: &str| url.contains(NO_ENDPOINTS_HOST);
+    if !uses_pools(data) && !has_target_with(data, "url", is_placeholder) {
+        return None;
+    }
+    let data = proto::RuleData::decode(data).ok().filter(|data| data.pool.is_none())?;
+    let has_weight = |target: &proto::Target| target.weight != Some(0);
+    let (own, entries): (Vec<_>, Vec<_>) = data.targets.iter().partition(|it| it.pool.is_empty());
+    let entry = |target: &proto::Target| Some((PoolName::parse(&target.pool)?, has_weight(target)));
+    Some(PoolUse {
+        pools: entries.into_iter().filter_map(entry).collect(),
+        own: own.len(),
+        has_own_weight: own.into_iter().any(has_weight),
+    })
+}
+
+/// The newest version of a rule, if it has `home`.
+pub fn home_rule(data: &Bytes) -> Option<HomeRule> {
+    let data = newest(data);
+    if !has_field(&data, "home") {
+        return None;
+    }
+    let mut data = proto::RuleData::decode(data).ok()?;
+    let region = std::mem::take(&mut data.home);
+    let requests = proto::RuleData {
+        r#match: data.r#match.clone(),
+        nodes: data.nodes.clone(),
+        site: data.site.as_ref().map(|_| Default::default()),
+        maintenance: data.maintenance.as_ref().map(|_| Default::default()),
+        ready: data.ready.as_ref().map(|_| Default::default()),
+        ..proto::RuleData::default()
+    };
+    let digest = |data: &proto::RuleData| *blake3::hash(&data.encode_to_vec()).as_bytes();
+    Some(HomeRule { region, requests: digest(&requests), settings: digest(&comparable(data)) })
+}
+
+/// Whether two rules are the same route, written by two sources: they differ only in `home`, or they
+/// are equal and use pools. Such rules are no conflict.
+pub fn is_same_route(one: &Bytes, other: &Bytes) -> bool {
+    let (one, other) = (newest(one), newest(other));
+    if one == other {
+        return uses_pools(&one);
+    }
+    if !has_field(&one, "home") && !has_field(&other, "home") && !uses_pools(&one) {
+        return false;
+    }
+    let read = |data: Bytes| proto::RuleData::decode(data).ok().map(comparable);
+    read(one).is_some_and(|one| Some(one) == read(other))
+}
+
+/// The targets that a joined rule has from its pools, each with the rule that added it.
+pub fn pool_targets_json(joined: &Rule) -> Value {
+    let row = |(index, target): (usize, &Target)| {
+        let (pool, added_by) = joined.added_by(index)?;
+        Some(json!({
+            "url": target.address.to_string(),
+            "region": target.region,
+            "pool": pool.as_str(),
+            "addedBy": added_by.as_str(),
+        }))
+    };
+    joined.targets().iter().enumerate().filter_map(row).collect()
+}
+
+/// A rule without what differs between the copies of one route. Each source writes its own rule for an
+/// auth service, so the ids in `forwardAuth` differ, too.
+fn comparable(mut data: proto::RuleData) -> proto::RuleData {
+    data.home.clear();
+    for auth in data.filters.iter_mut().filter_map(|filter| filter.forward_auth.as_mut()) {
+        auth.rule.clear();
+    }
+    data
+}
+
+fn uses_pools(version: &[u8]) -> bool {
+    has_target_with(version, "pool", |_| true)
+}
+
+fn has_field(version: &[u8], name: &str) -> bool {
+    rule_data().fields(version).any(|(field, _)| field.is_ok_and(|field| field.name == name))
+}
+
+/// Whether a target has a text field with this name and a value that is `wanted`.
+fn has_target_with(version: &[u8], name: &str, wanted: impl Fn(&str) -> bool) -> bool {
+    rule_data().fields(version).any(|(field, content)| {
+        let target = field.ok().filter(|field| field.name == "targets").and_then(|it| it.message());
+        let (Some(target), Content::Bytes(bytes)) = (target, content) else { return false };
+        target.fields(bytes).any(|(field, content)| {
+            let Content::Bytes(text) = content else { return false };
+            field.is_ok_and(|field| field.name == name) && str::from_utf8(text).is_ok_and(&wanted)
+        })
+    })
+}

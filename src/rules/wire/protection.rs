@@ -1,0 +1,175 @@
+//! Reads outlines from the bytes of rules, without validating them and without compiling expressions.
+
+use bytes::Bytes;
+use prost::Message;
+use tradewind_model::ids::RuleId;
+use tradewind_model::outline::{
+    Outline, OutlineReader, Protection, ProtectionKind, is_compared_differently,
+};
+use tradewind_model::rule::NodeSelector;
+use tradewind_proto::v1 as proto;
+
+use super::format::needed_format;
+use super::rollout_proto::{rollout_of, shown};
+use crate::schema::descriptor::{Content, Field, MessageType, rule_data};
+use crate::schema::text;
+
+/// Reads rules as they are stored. Of a rule in a rollout it reads the old version, if there is one.
+pub struct StoredRules;
+
+/// An encoded message with its type.
+#[derive(Clone, Copy)]
+struct Encoded<'b> {
+    message: &'static MessageType,
+    bytes: &'b [u8],
+}
+
+impl OutlineReader for StoredRules {
+    fn protects(&self, data: &[u8]) -> bool {
+        let data = shown(data);
+        Encoded::rule(&data).all("filters").any(|filter| protecting(filter).is_some())
+    }
+
+    fn outline(&self, data: &[u8]) -> Option<Outline> {
+        let data = shown(data);
+        let (rule, decoded) = (Encoded::rule(&data), proto::RuleData::decode(&*data).ok()?);
+        if decoded.pool.is_some() {
+            return None;
+        }
+        let hosts = decoded.r#match.unwrap_or_default().hosts;
+        let nodes = decoded.nodes.unwrap_or_default();
+        let auth_rule = |one: &proto::Filter| RuleId::parse(&one.forward_auth.as_ref()?.rule);
+        let of_all_urls = decoded.filters.iter().filter(|one| applies_to_all_urls(one));
+        let protection = |filter: Encoded<'_>| {
+            let (kind, settings) = protecting(filter)?;
+            let when = filter.all("when").map(Encoded::copy).collect();
+            Some(Protection { kind, when, settings: settings.copy() })
+        };
+        let alternatives = rule.all("match").flat_map(|matching| matching.all("any"));
+        let mut claims =
+            decoded.filters.iter().flat_map(|one| &one.jwt).flat_map(|it| it.claims.keys());
+        Some(Outline {
+            hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
+            alternatives: alternatives.map(Encoded::copy).collect(),
+            nodes: NodeSelector {
+                regions: nodes.regions,
+                labels: nodes.labels.into_iter().collect(),
+            },
+            is_site: decoded.site.is_some(),
+            has_limits: decoded.limits.is_some(),
+            has_cache: decoded.filters.iter().any(|one| one.cache.is_some()),
+            protections: rule.all("filters").filter_map(protection).collect(),
+            auth_rules: decoded.filters.iter().filter_map(auth_rule).collect(),
+            auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
+            format: needed_format(&data),
+            newer_claim: claims.find(|claim| is_compared_differently(claim)).cloned(),
+        })
+    }
+}
+
+/// Whether one version of a rule is a site.
+pub fn is_site(data: &[u8]) -> bool {
+    Encoded::rule(&shown(data)).has("site")
+}
+
+/// Whether one version of a rule has a `cache` filter.
+pub fn has_cache(data: &[u8]) -> bool {
+    Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("cache"))
+}
+
+/// The newest version of a rule: in a rollout the one that takes over.
+pub fn newest(data: &Bytes) -> Bytes {
+    rollout_of(data).map_or_else(|| data.clone(), |rollout| rollout.next)
+}
+
+/// Whether a filter applies to some clients whatever the host and the path are.
+fn applies_to_all_urls(filter: &proto::Filter) -> bool {
+    let ignores_url = |when: &proto::Alternative| {
+        when.path.is_none()
+            && when.host_regex.is_empty()
+            && when.not.iter().all(|not| not.path.is_none() && not.host_regex.is_empty())
+    };
+    filter.when.is_empty() || filter.when.iter().any(ignores_url)
+}
+
+/// The kind and the settings of a filter, if it refuses requests.
+fn protecting(filter: Encoded<'_>) -> Option<(ProtectionKind, Encoded<'_>)> {
+    filter.messages().find_map(|(field, settings)| {
+        Some((protection_kind(&field.name, settings.has("dryRun"))?, settings))
+    })
+}
+
+/// What the filter with this name checks, if it refuses requests.
+pub(super) fn protection_kind(filter: &str, is_dry_run: bool) -> Option<ProtectionKind> {
+    match filter {
+        "access" => Some(ProtectionKind::Access),
+        "basicAuth" | "forwardAuth" | "jwt" => Some(ProtectionKind::Authentication),
+        "rateLimit" if !is_dry_run => Some(ProtectionKind::RateLimit),
+        _ => None,
+    }
+}
+
+impl<'b> Encoded<'b> {
+    fn rule(bytes: &'b [u8]) -> Encoded<'b> {
+        Encoded { message: rule_data(), bytes }
+    }
+
+    /// Its fields that hold messages.
+    fn messages(self) -> impl Iterator<Item = (&'static Field, Encoded<'b>)> {
+        self.message.fields(self.bytes).filter_map(|(field, content)| {
+            let (field, Content::Bytes(bytes)) = (field.ok()?, content) else { return None };
+            Some((field, Encoded { message: field.message()?, bytes }))
+        })
+    }
+
+    /// The messages in the field with this name.
+    fn all(self, name: &'static str) -> impl Iterator<Item = Encoded<'b>> {
+        self.messages().filter(move |(field, _)| field.name == name).map(|(_, inner)| inner)
+    }
+
+    /// Whether it has a field. A flag that is false is not stored.
+    fn has(self, name: &str) -> bool {
+        self.message.fields(self.bytes).any(|(field, _)| field.is_ok_and(|it| it.name == name))
+    }
+
+    fn copy(self) -> Bytes {
+        Bytes::copy_from_slice(self.bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use tradewind_model::rule::Action;
+
+    use super::*;
+    use crate::tests::any_rule::any_rule;
+    use crate::wire::document::{rule_data_from_json, rules_from_yaml_or_json};
+
+    proptest! {
+        /// Fails when a new kind of filter protects and `protection_kind` does not know it.
+        #[test]
+        fn an_outline_agrees_with_its_rule(document in any_rule()) {
+            let parsed = rule_data_from_json("a", &document).unwrap();
+            let (rule, outline) = (parsed.rule, StoredRules.outline(&parsed.data));
+            prop_assert_eq!(outline.is_none(), matches!(rule.action, Action::Pool(_)));
+            let outline = outline.unwrap_or_default();
+            let protecting = rule.filters.iter().filter(|one| one.parts().0.protects());
+            prop_assert_eq!(outline.protections.len(), protecting.count());
+            prop_assert_eq!(StoredRules.protects(&parsed.data), rule.protects());
+            prop_assert_eq!(outline.is_site, rule.action == Action::Site);
+            prop_assert_eq!(is_site(&parsed.data), outline.is_site);
+            prop_assert_eq!(outline.hosts, rule.hosts);
+        }
+    }
+
+    #[test]
+    fn a_rate_limit_protects_unless_it_is_a_dry_run() {
+        for (is_dry_run, protects) in [(true, false), (false, true)] {
+            let filter = format!("{{ rateLimit: {{ rate: 1/s, dryRun: {is_dry_run} }} }}");
+            let text = format!("{{ id: a, data: {{ site: {{}}, filters: [{filter}] }} }}");
+            let data = rules_from_yaml_or_json(&text).unwrap().remove(0).data;
+            assert_eq!(StoredRules.protects(&data), protects);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! What can be read of a rule that this node cannot use: which requests it takes, and which of them
+//! its filters may refuse.
+//!
+//! Invariant: what cannot be read is left out in such a way that more requests are covered, never fewer.
+//! That works for the fields of later releases as long as they keep to the rules at the top of
+//! `rule.proto`.
+
+use std::collections::BTreeSet;
+
+use tradewind_model::rule::{Action, Alternative, Filter, HostPattern, NodeSelector, Rule};
+
+use super::protection::protection_kind;
+use super::schema::read_data;
+use super::unknown_fields::later_fields;
+use crate::filters;
+use crate::schema::descriptor::rule_data;
+use crate::schema::problems::Findings;
+use crate::schema::read_state::ReadState;
+use crate::schema::tree::Tree;
+use crate::schema::{message, text};
+
+/// The numbers in `Filter` for kinds that never protect, so that a node need not know them.
+const UNPROTECTING_FILTERS: std::ops::Range<u64> = 200..300;
+
+/// The readable part of a rule.
+#[derive(Debug)]
+pub struct ReadablePart {
+    /// A rule with its hosts, alternatives and nodes. It is a site or a maintenance rule if the real
+    /// one is, and has a fixed response otherwise.
+    pub rule: Rule,
+    /// Whether all of `match` was read.
+    is_exact: bool,
+    /// The requests that its protecting filters may refuse; empty if it has no such filter.
+    pub refusable: Vec<Alternative>,
+    /// Its protecting filters, if all of them were read.
+    pub filters: Option<Vec<Filter>>,
+}
+
+/// A rule as a document, and the places of the fields that the document lacks.
+struct Stored {
+    tree: Tree,
+    unknown: BTreeSet<(String, u64)>,
+}
+
+impl ReadablePart {
+    /// Reads the bytes of one version of a rule; `None` if they are no `RuleData` at all.
+    pub fn read(bytes: &[u8]) -> Option<ReadablePart> {
+        let tree = message::decode(rule_data(), bytes).ok()?;
+        let stored = Stored { tree, unknown: later_fields(bytes).into_iter().collect() };
+        let mut kinds = ["site", "maintenance"].into_iter();
+        let kind = kinds.find(|kind| stored.tree.get(kind).is_some()).unwrap_or("respond");
+        let mut rule = read_rule(vec![(kind, Tree::Map(Vec::new()))])?;
+        let exact = stored.part(&["match"]).and_then(read_part);
+        let is_exact = exact.is_some();
+        (rule.hosts, rule.alternatives) = match exact {
+            Some(exact) => (exact.hosts, exact.alternatives),
+            None => (stored.hosts(), stored.alternatives("/match/any")),
+        };
+        let nodes = stored.part(&["nodes"]).and_then(read_part);
+        rule.nodes = nodes.map_or_else(NodeSelector::default, |read| read.nodes);
+        rule.home = stored.part(&["home"]).and_then(read_part).and_then(|read| read.home);
+        let entries = (0..stored.list("/filters").len()).map(|index| format!("/filters/{index}"));
+        let protecting: Vec<String> = entries.filter(|at| stored.may_protect(at)).collect();
+        let refusable = protecting.iter().flat_map(|at| stored.refusable(at)).collect();
+        Some(ReadablePart { rule, is_exact, refusable, filters: stored.filters(&protecting) })
+    }
+
+    /// Whether it is known to take the same requests as another version.
+    pub fn matches_as(&self, other: &Rule) -> bool {
+        let kind = |rule: &Rule| match rule.action {
+            Action::Site => 0,
+            Action::Maintenance(_) => 1,
+            _ => 2,
+        };
+        self.is_exact
+            && self.rule.hosts == other.hosts
+            && self.rule.alternatives == other.alternatives
+            && kind(&self.rule) == kind(other)
+    }
+
+    /// Whether it is known which other rules have precedence over it.
+    pub fn has_precedence_of_rule(&self) -> bool {
+        self.is_exact && !matches!(self.rule.action, Action::Site | Action::Maintenance(_))
+    }
+}
+
+impl Stored {
+    /// These fields of the rule, unless something in them is unknown.
+    fn part<'k>(&self, keys: &[&'k str]) -> Option<Vec<(&'k str, Tree)>> {
+        let given = keys.iter().filter_map(|key| Some((*key, self.tree.get(key)?.clone())));
+        keys.iter().all(|key| self.is_known(&format!("/{key}"))).then(|| given.collect())
+    }
+
+    /// The host patterns, of which one that cannot be read is replaced by a wider one.
+    fn hosts(&self) -> Vec<HostPattern> {
+        let read = |host: &Tree| {
+            let Tree::Text(host) = host else { return None };
+            let wider = || {
+                let (_, domain) = host.rsplit('*').next()?.split_once('.')?;
+                text::host_pattern(&format!("*.{domain}")).ok()
+            };
+            text::host_pattern(host).ok().or_else(wider)
+        };
+        self.list("/match/hosts").iter().map(read).collect::<Option<_>>().unwrap_or_default()
+    }
+
+    /// The alternatives of a list, each with those of its conditions that can be read. An empty list
+    /// stands for all requests.
+    fn alternatives(&self, at: &str) -> Vec<Alternative> {
+        let read = |(index, alternative): (usize, &Tree)| {
+            let Tree::Map(conditions) = alternative else { return Alternative::default() };
+            let mut conditions = conditions.clone();
+            conditions.retain(|(key, _)| self.is_known(&format!("{at}/{index}/{key}")));
+            let without_invalid = || {
+                let is_valid =
+                    |one: &&(String, Tree)| read_alternative(&[(*one).clone()]).is_some();
+                read_alternative(&conditions.iter().filter(is_valid).cloned().collect::<Vec<_>>())
+            };
+            read_alternative(&conditions).or_else(without_invalid).unwrap_or_default()
+        };
+        match self.list(at) {
+            [] => vec![Alternative::default()],
+            list => list.iter().enumerate().map(read).collect(),
+        }
+    }
+
+    /// Whether an entry of `filters` protects. One of an unknown kind does, unless its number says no.
+    fn may_protect(&self, at: &str) -> bool {
+        let settings = |name| Some((name, self.tree.at(at)?.get(name)?));
+        match filters::names().find_map(settings) {
+            Some((name, settings)) => {
+                protection_kind(name, settings.get("dryRun").is_some()).is_some()
+            }
+            None => self.unknown_in(at).any(|number| !UNPROTECTING_FILTERS.contains(&number)),
+        }
+    }
+
+    /// The requests that a protecting entry of `filters` may refuse.
+    fn refusable(&self, at: &str) -> Vec<Alternative> {
+        let (when, access) = (format!("{at}/when"), format!("{at}/access"));
+        let only_denies = self.tree.at(&access).is_some_and(|it| it.get("allow").is_none())
+            && self.unknown_in(&access).next().is_none();
+        if self.list(&when).is_empty() && only_denies {
+            return self.alternatives(&format!("{access}/deny"));
+        }
+        self.alternatives(&when)
+    }
+
+    /// These entries of `filters`, if they can be read completely.
+    fn filters(&self, places: &[String]) -> Option<Vec<Filter>> {
+        let entry = |at: &String| self.tree.at(at).filter(|_| self.is_known(at)).cloned();
+        let entries = places.iter().map(entry).collect::<Option<Vec<Tree>>>()?;
+        // The key of a rate limit may use what `match` captures.
+        let matching = self.tree.get("match").map(|matching| ("match", matching.clone()));
+        let part = matching.into_iter().chain([("filters", Tree::List(entries))]);
+        read_part(part.collect()).map(|rule| rule.filters)
+    }
+
+    fn list(&self, at: &str) -> &[Tree] {
+        match self.tree.at(at) {
+            Some(Tree::List(items)) => items,
+            _ => &[],
+        }
+    }
+
+    /// The numbers of the unknown fields of the message at this place.
+    fn unknown_in(&self, at: &str) -> impl Iterator<Item = u64> {
+        let range = (at.to_owned(), 0)..=(at.to_owned(), u64::MAX);
+        self.unknown.range(range).map(|(_, number)| *number)
+    }
+
+    /// Whether there is no unknown field at this place or below it.
+    fn is_known(&self, at: &str) -> bool {
+        let below = format!("{at}/");
+        let next = self.unknown.range((below.clone(), 0)..).next();
+        self.unknown_in(at).next().is_none()
+            && next.is_none_or(|(place, _)| !place.starts_with(&below))
+    }
+}
+
+fn read_alternative(conditions: &[(String, Tree)]) -> Option<Alternative> {
+    let any = Tree::entry("any", Tree::List(vec![Tree::Map(conditions.to_vec())]));
+    read_part(vec![("match", any)])?.alternatives.pop()
+}
+
+/// Reads some fields as those of a rule with a fixed response.
+fn read_part(mut fields: Vec<(&str, Tree)>) -> Option<Rule> {
+    fields.push(("respond", Tree::Map(Vec::new())));
+    read_rule(fields)
+}
+
+fn read_rule(fields: Vec<(&str, Tree)>) -> Option<Rule> {
+    let fields = fields.into_iter().map(|(key, value)| (key.to_owned(), value));
+    let (mut state, mut findings) = (ReadState::of_accepted_rule(), Findings::default());
+    let rule =
+        read_data(&mut Tree::Map(fields.collect()), String::new(), &mut state, &mut findings);
+    findings.finish(rule).ok()
+}

@@ -1,0 +1,297 @@
+//! The data of a rule while a new version takes over in stages, and its figures in summaries.
+//!
+//! A rollout stands as one more field behind the old version, so that releases without rollouts
+//! ignore it or refuse the rule, and keep that version. Invariant: what `encode` made is split into
+//! the same bytes again.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use serde_json::{Value, json};
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::Body;
+use tradewind_model::rollout::{Rollout, Scope, Stage, Unclear};
+use tradewind_proto::error::WireError;
+use tradewind_proto::{field, v1 as proto};
+
+use super::document::rule_data_to_json;
+use super::unknown_fields::has_later_fields;
+use crate::schema::quantity::parse_duration;
+
+/// The data of a rule in two versions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StagedData {
+    /// None where there was no such rule before.
+    pub old: Option<Bytes>,
+    /// The new version, and the nodes that use it.
+    pub rollout: Rollout,
+}
+
+/// The field behind those of `RuleData`.
+#[derive(Clone, PartialEq, Message)]
+struct Behind {
+    #[prost(message, optional, tag = "13")]
+    rollout: Option<proto::Rollout>,
+    // Beside the message: releases without these fields refuse a rollout with more than they know.
+    #[prost(string, tag = "101")]
+    unclear: String,
+    #[prost(uint64, tag = "102")]
+    unclear_ms: u64,
+}
+
+const FIELD: u32 = 13;
+const CONTINUE: &str = "continue";
+const REVERT: &str = "revert";
+
+/// The data of a rule in two versions as one.
+pub fn encode(staged: &StagedData) -> Bytes {
+    let mut bytes = staged.old.as_ref().map_or_else(Vec::new, |old| old.to_vec());
+    let (unclear, after) = match staged.rollout.unclear {
+        Unclear::Wait => ("", Duration::ZERO),
+        Unclear::Continue(after) => (CONTINUE, after),
+        Unclear::Revert(after) => (REVERT, after),
+    };
+    let unclear_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
+    let (rollout, unclear) = (Some(message(&staged.rollout)), unclear.to_owned());
+    bytes.extend(Behind { rollout, unclear, unclear_ms }.encode_to_vec());
+    Bytes::from(bytes)
+}
+
+/// Both versions of a rule, if a new one takes over in stages.
+///
+/// # Errors
+/// What is stored of the rollout belongs to a later release, or is malformed.
+pub fn decode(bytes: &Bytes) -> Result<Option<StagedData>, WireError> {
+    let Some(end) = end_of_old(bytes) else { return Ok(None) };
+    let behind = Behind::decode(&bytes[end..]).map_err(|_| WireError::Undecodable("rollout"))?;
+    let message = field::required(behind.rollout, "rollout")?;
+    if has_later_fields("Rollout", &message_bytes(&bytes[end..])) {
+        return Err(WireError::Invalid("rollout"));
+    }
+    let old = (end > 0).then(|| bytes.slice(..end));
+    let after = Duration::from_millis(behind.unclear_ms);
+    // What a later release may say here is safe to wait for.
+    let unclear = unclear_after(&behind.unclear, after).unwrap_or_default();
+    Ok(Some(StagedData { old, rollout: Rollout { unclear, ..read(message)? } }))
+}
+
+/// Reads `wait`, `continue=30m` or `revert=30m`: what becomes of a stage about which too little is known.
+pub fn read_unclear(text: &str) -> Option<Unclear> {
+    let (word, after) = text.split_once('=').unwrap_or((text, ""));
+    match word {
+        "wait" => after.is_empty().then_some(Unclear::Wait),
+        word => unclear_after(word, parse_duration(after).ok()?),
+    }
+}
+
+fn unclear_after(word: &str, after: Duration) -> Option<Unclear> {
+    match word {
+        CONTINUE => Some(Unclear::Continue(after)),
+        REVERT => Some(Unclear::Revert(after)),
+        _ => None,
+    }
+}
+
+/// Each version in the data of a rule, the newest last; also of a rollout of a later release.
+pub fn versions(bytes: &Bytes) -> Vec<Bytes> {
+    let Some(end) = end_of_old(bytes) else { return vec![bytes.clone()] };
+    let rollout = Behind::decode(&bytes[end..]).ok().and_then(|behind| behind.rollout);
+    old_version(bytes).into_iter().chain(rollout.map(|rollout| rollout.next)).collect()
+}
+
+/// The old version of a rule in a rollout.
+pub fn old_version(bytes: &Bytes) -> Option<Bytes> {
+    end_of_old(bytes).filter(|end| *end > 0).map(|end| bytes.slice(..end))
+}
+
+/// The version that a reader means who knows nothing of rollouts: the old one, or the new one where
+/// there was none before.
+pub fn shown(bytes: &[u8]) -> Cow<'_, [u8]> {
+    match end_of_old(bytes) {
+        None => Cow::Borrowed(bytes),
+        Some(0) => {
+            let next = Behind::decode(bytes).ok().and_then(|behind| behind.rollout);
+            Cow::Owned(next.map_or_else(Vec::new, |rollout| rollout.next.to_vec()))
+        }
+        Some(end) => Cow::Borrowed(&bytes[..end]),
+    }
+}
+
+/// A body from a history, to be written again: without the rollout that it was in.
+pub fn without_rollout(body: Body) -> Body {
+    match body {
+        Body::Live(data) => match shown(&data) {
+            Cow::Borrowed(same) if same.len() == data.len() => Body::Live(data),
+            other => Body::Live(Bytes::from(other.into_owned())),
+        },
+        Body::Retired => Body::Retired,
+    }
+}
+
+/// A rollout for people and programs, beside the old version of its rule.
+pub fn rollout_json(rollout: &Rollout) -> Value {
+    json!({
+        "id": rollout.id,
+        "stage": rollout.stage(),
+        "stages": rollout.stages.iter().map(Stage::to_string).collect::<Vec<_>>(),
+        "paused": rollout.paused,
+        "beganMs": rollout.began.0,
+        "author": rollout.author,
+        "message": rollout.message,
+        "data": rule_data_to_json(&rollout.next).unwrap_or(Value::Null),
+    })
+}
+
+/// The rollout in the data of a rule; none if the rule has only one version.
+pub fn rollout_of(data: &Bytes) -> Option<Rollout> {
+    decode(data).ok().flatten().map(|staged| staged.rollout)
+}
+
+/// A rollout as a message.
+pub fn message(rollout: &Rollout) -> proto::Rollout {
+    let Scope { nodes, share, regions } = &rollout.scope;
+    proto::Rollout {
+        id: rollout.id.clone(),
+        next: rollout.next.clone(),
+        stages: rollout.stages.iter().map(Stage::to_string).collect(),
+        begun: u32::try_from(rollout.begun).unwrap_or(u32::MAX),
+        nodes: nodes.iter().map(NodeId::to_string).collect(),
+        share: *share,
+        regions: regions.clone(),
+        paused: rollout.paused,
+        stage_time_ms: u64::try_from(rollout.stage_time.as_millis()).unwrap_or(u64::MAX),
+        began_ms: rollout.began.0,
+        author: rollout.author.clone(),
+        message: rollout.message.clone(),
+    }
+}
+
+/// A rollout from its message.
+pub fn read(message: proto::Rollout) -> Result<Rollout, WireError> {
+    field::at_most(message.stages.len(), limits::SELECTORS, "stages")?;
+    field::at_most(message.nodes.len(), limits::SELECTORS, "nodes")?;
+    let stage = |text: &String| Stage::parse(text).ok_or(WireError::Invalid("stages"));
+    let nodes = message.nodes.iter().map(|node| field::node_id(node));
+    let scope = Scope {
+        nodes: nodes.collect::<Result<_, _>>()?,
+        share: message.share,
+        regions: message.regions,
+    };
+    Ok(Rollout {
+        id: field::word(message.id, "rollout")?,
+        next: message.next,
+        stages: message.stages.iter().map(stage).collect::<Result<_, _>>()?,
+        begun: usize::try_from(message.begun).unwrap_or(usize::MAX),
+        scope,
+        paused: message.paused,
+        stage_time: Duration::from_millis(message.stage_time_ms),
+        unclear: Unclear::default(),
+        began: WallTime(message.began_ms),
+        author: message.author,
+        message: message.message,
+    })
+}
+
+/// Where the rollout begins.
+fn end_of_old(bytes: &[u8]) -> Option<usize> {
+    let mut rest = bytes;
+    while !rest.is_empty() {
+        let at = bytes.len() - rest.len();
+        let (tag, wire_type) = decode_key(&mut rest).ok()?;
+        if tag == FIELD {
+            return Some(at);
+        }
+        skip_field(wire_type, tag, &mut rest, DecodeContext::default()).ok()?;
+    }
+    None
+}
+
+/// The content of a field with a length, which was decoded before.
+fn message_bytes(field: &[u8]) -> Vec<u8> {
+    let mut rest = field;
+    let length = decode_key(&mut rest).and_then(|_| prost::encoding::decode_varint(&mut rest));
+    let length = length.ok().and_then(|length| usize::try_from(length).ok()).unwrap_or(0);
+    rest.get(..length).unwrap_or_default().to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::document::{decode_rule_data, rules_from_yaml_or_json};
+
+    fn data(body: &str) -> Bytes {
+        let text = format!("id: a\ndata: {{ respond: {{ body: {body} }} }}");
+        rules_from_yaml_or_json(&text).unwrap().remove(0).data
+    }
+
+    fn staged(old: Option<Bytes>) -> StagedData {
+        let nodes = vec![NodeId::parse("fra1").unwrap()];
+        let scope = Scope { nodes, share: u64::MAX, regions: vec!["fra".to_owned()] };
+        let rollout = Rollout {
+            id: "r1".to_owned(),
+            next: data("new"),
+            stages: Stage::usual(),
+            begun: 2,
+            scope,
+            paused: true,
+            stage_time: Duration::from_secs(60),
+            unclear: Unclear::Continue(Duration::from_secs(600)),
+            began: WallTime(7),
+            author: "anna@laptop".to_owned(),
+            message: "why".to_owned(),
+        };
+        StagedData { old, rollout }
+    }
+
+    #[test]
+    fn both_versions_come_back_and_readers_see_the_old_one() {
+        for old in [Some(data("old")), None] {
+            let staged = staged(old.clone());
+            let bytes = encode(&staged);
+            assert_eq!(decode(&bytes), Ok(Some(staged)));
+            if let Some(old) = &old {
+                // The generated code of any release ignores fields that it does not know.
+                let seen = proto::RuleData::decode(&bytes[..]).unwrap();
+                assert_eq!(seen, proto::RuleData::decode(&old[..]).unwrap());
+            }
+            let seen = old.unwrap_or_else(|| data("new"));
+            assert_eq!(*shown(&bytes), seen[..]);
+            assert_eq!(decode_rule_data(&bytes), decode_rule_data(&seen));
+        }
+        assert_eq!(decode(&data("old")), Ok(None));
+    }
+
+    #[test]
+    fn what_becomes_of_an_unclear_stage_is_read_as_it_is_written() {
+        let after = Duration::from_secs(1_800);
+        let words = [
+            ("wait", Some(Unclear::Wait)),
+            ("continue=30m", Some(Unclear::Continue(after))),
+            ("revert=30m", Some(Unclear::Revert(after))),
+            ("wait=30m", None),
+            ("continue", None),
+            ("abort=30m", None),
+        ];
+        for (text, expected) in words {
+            assert_eq!(read_unclear(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_rollout_of_a_later_release_is_refused() {
+        let bytes = encode(&staged(Some(data("old"))));
+        let end = end_of_old(&bytes).unwrap();
+        let content = [&message_bytes(&bytes[end..])[..], &[0xa0, 0x38, 0x01]].concat();
+        let mut later = bytes[..end].to_vec();
+        prost::encoding::encode_key(FIELD, prost::encoding::WireType::LengthDelimited, &mut later);
+        prost::encoding::encode_varint(content.len() as u64, &mut later);
+        later.extend(content);
+        assert_eq!(decode(&later.into()), Err(WireError::Invalid("rollout")));
+        assert!(decode(&Bytes::from_static(&[0x6a, 5, 1])).is_err());
+    }
+}

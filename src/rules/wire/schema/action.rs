@@ -1,0 +1,233 @@
+//! `targets`, `redirect`, `respond` and `maintenance`: what answers a request, and `site`, which does not.
+//! `readiness` reads `ready` and `drain`.
+//!
+//! Reads only. Invariant: exactly one of them, and no target address twice, or twice in one region where
+//! only nodes of the region connect to it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tradewind_model::limits::{
+    LATENCY_HINT_SECONDS, RESPOND_BODY_BYTES, TARGET_WEIGHT, TARGETS_PER_RULE,
+};
+use tradewind_model::pool::{Pool, PoolEntry};
+use tradewind_model::rule::{Action, Redirect, Respond, Scheme, Target, TargetAddress};
+
+use crate::filters::{self, RuleMatch};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::quantity::parse_duration_for;
+use crate::schema::section::Section;
+use crate::schema::text;
+use crate::schema::tree::Tree;
+use crate::wire::schema::policies::label_value;
+use crate::wire::schema::target_url::target_address;
+use crate::wire::schema::{balance, policies, pools, readiness};
+
+/// The keys of which every rule has exactly one, unless it is a pool.
+pub(in crate::wire) const ACTIONS: [&str; 7] =
+    ["targets", "redirect", "respond", "maintenance", "site", "ready", "drain"];
+
+/// Reads the one of them that is given; nothing where there is not exactly one. The pools that
+/// `targets` names are appended to `entries`.
+pub(super) fn read(
+    data: &mut Section<'_>,
+    matching: &RuleMatch,
+    entries: &mut Vec<PoolEntry>,
+    findings: &mut Findings,
+) -> Option<Action> {
+    if data.has("pool") {
+        let name = pools::pool(data, findings);
+        let targets = target_list(data, None, findings);
+        return Some(Action::Pool(Pool { name: name?, targets }));
+    }
+    // All that is given is read, so that the faults inside are found, too.
+    let actions = [
+        targets(data, entries, findings).map(Action::Forward),
+        redirect(data, matching, findings).map(Action::Redirect),
+        fixed_response(data, ("respond", 200), findings).map(Action::Respond),
+        // Nodes that do not know this field see a rule without an action, and refuse it.
+        fixed_response(data, ("maintenance", 503), findings).map(Action::Maintenance),
+        data.section("site", findings).map(|_| Action::Site),
+        readiness::ready(data, findings).map(Action::Ready),
+        readiness::drain(data, findings).map(Action::Drain),
+    ];
+    data.choice(&ACTIONS, findings)?;
+    actions.into_iter().flatten().next()
+}
+
+fn targets(
+    data: &mut Section<'_>,
+    entries: &mut Vec<PoolEntry>,
+    findings: &mut Findings,
+) -> Option<Vec<Target>> {
+    if data.has_empty_list("targets") {
+        let flaw = Flaw::new("empty target list");
+        let hint = "a target with weight 0 stays known and gets no traffic";
+        findings.add(&data.place("targets"), flaw.hint(hint));
+        return None;
+    }
+    let targets = target_list(data, Some(&mut *entries), findings);
+    (!targets.is_empty() || !entries.is_empty()).then_some(targets)
+}
+
+/// The targets that have a `url`. Without `entries` the list is that of a pool, and names no pool.
+fn target_list(
+    data: &mut Section<'_>,
+    mut entries: Option<&mut Vec<PoolEntry>>,
+    findings: &mut Findings,
+) -> Vec<Target> {
+    let mut targets = Vec::new();
+    let mut seen: BTreeSet<TargetAddress> = BTreeSet::new();
+    for element in data.elements("targets", TARGETS_PER_RULE, findings) {
+        let Some(mut section) = element.open(findings) else { continue };
+        match entries.as_deref_mut() {
+            None => pools::check_member(&section, findings),
+            Some(entries) if section.has("pool") => {
+                pools::add_entry(&mut section, targets.len(), entries, findings);
+            }
+            Some(_) => {}
+        }
+        if section.has("pool") {
+            continue;
+        }
+        let known_problems = findings.count();
+        let Some(target) = target(&mut section, findings) else { continue };
+        // With a problem in `via` or `region`, it is not known which address is meant.
+        let is_unclear = section.has("via") && findings.count() > known_problems;
+        if is_unclear || seen.insert(target.address.clone()) {
+            targets.push(target);
+        } else {
+            let detail = format!("there is a target {} already", target.address);
+            findings.note(&section.place("url"), ProblemCode::Duplicate, detail);
+        }
+    }
+    targets
+}
+
+fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> {
+    section.require("url", findings);
+    let address = section.read("url", target_address, findings);
+    let server_name = section.read("serverName", server_name, findings);
+    let weight = section.whole("weight", 0..=TARGET_WEIGHT, findings);
+    let region = section.read("region", label_value, findings).unwrap_or_default();
+    let latency_hint = section.read("latencyHint", latency_hint, findings);
+    let group = section.read("group", text::label, findings);
+    let protocol = section.read("protocol", protocol, findings);
+    let idle_timeout = section.read("idleTimeout", policies::deadline, findings);
+    let (priority, leaving) = balance::rank(section, findings);
+    let has_region = section.tree("region").is_some_and(|region| *region != Tree::text(""));
+    let is_relayed = section.read("via", |text| via(text, has_region), findings).is_some();
+    if is_relayed && !has_region {
+        let flaw = Flaw::new("the target has no region").code(ProblemCode::Conflict);
+        let hint = "add region: NAME, as the nodes that reach it have in --region";
+        findings.add(&section.place("via"), flaw.hint(hint));
+    }
+    let via = is_relayed.then(|| Arc::from(region.as_str()));
+    let address = TargetAddress { via, ..address? };
+    if address.scheme != Scheme::Https && section.has("serverName") {
+        let flaw = Flaw::new(format!("{address} does not use TLS"));
+        let flaw = flaw.code(ProblemCode::Conflict).hint("write https://");
+        findings.add(&section.place("serverName"), flaw);
+    }
+    if address.scheme != Scheme::Https && protocol.is_some() {
+        let flaw = Flaw::new("only https:// targets have a protocol");
+        let flaw = flaw.code(ProblemCode::Conflict).hint("leave it out");
+        findings.add(&section.place("protocol"), flaw);
+    }
+    Some(Target {
+        address,
+        server_name,
+        weight: weight.unwrap_or(1),
+        region,
+        latency_hint,
+        group: group.map(Arc::from),
+        http1_only: protocol.is_some(),
+        idle_timeout,
+        priority,
+        leaving,
+    })
+}
+
+/// The one protocol that a target can be kept to, by its name in ALPN (RFC 7301, section 6).
+fn protocol(text: &str) -> Result<&'static str, Flaw> {
+    const HTTP1: &str = "http/1.1";
+    if text.eq_ignore_ascii_case(HTTP1) {
+        return Ok(HTTP1);
+    }
+    let flaw = Flaw::new(format!("{} is not {HTTP1}", quoted(text)));
+    Err(flaw.hint("leave it out for HTTP/2 where the target speaks it"))
+}
+
+/// How requests of other regions reach a target.
+fn via(text: &str, has_region: bool) -> Result<&'static str, Flaw> {
+    const REGION: &str = "region";
+    if text == REGION {
+        return Ok(REGION);
+    }
+    let flaw = Flaw::new(format!("{} is not {REGION}", quoted(text)));
+    let form = match text::label(text) {
+        _ if has_region => String::from("via: region"),
+        Ok(name) if name != "true" && name != "false" => format!("region: {name:?}, via: region"),
+        _ => String::from("region: NAME, via: region"),
+    };
+    Err(flaw.hint(format!(
+        "write {form} if only the nodes of the target's region reach it; otherwise leave via out"
+    )))
+}
+
+/// Names only: no address is ever sent as one (RFC 6066, section 3).
+fn server_name(text: &str) -> Result<Arc<str>, Flaw> {
+    if let text::Host::Name(name) = text::Host::parse(text)? {
+        return Ok(name.into());
+    }
+    let flaw = Flaw::new(format!("{} is an address, not a name", quoted(text)));
+    Err(flaw.hint("without serverName the certificate has to be for the url's host"))
+}
+
+fn latency_hint(text: &str) -> Result<Duration, Flaw> {
+    let fits =
+        |hint: Duration| !hint.is_zero() && hint <= Duration::from_secs(LATENCY_HINT_SECONDS);
+    let hint = parse_duration_for(text, fits)?;
+    if !fits(hint) {
+        let most = LATENCY_HINT_SECONDS;
+        return Err(Flaw::new(format!("{} is not from 1ms to {most}s", quoted(text))));
+    }
+    Ok(hint)
+}
+
+fn redirect(
+    data: &mut Section<'_>,
+    matching: &RuleMatch,
+    findings: &mut Findings,
+) -> Option<Redirect> {
+    let mut section = data.section("redirect", findings)?;
+    Some(filters::read_redirect(&mut section, matching, findings))
+}
+
+/// A response under this key, with this default of its status.
+fn fixed_response(
+    data: &mut Section<'_>,
+    (key, default): (&str, u16),
+    findings: &mut Findings,
+) -> Option<Respond> {
+    let mut section = data.section(key, findings)?;
+    let status = section.whole("status", 200..=599, findings);
+    let headers = filters::fixed_headers(&mut section, "headers", findings);
+    let body = section.text("body", findings).unwrap_or_default().to_owned();
+    if body.len() > RESPOND_BODY_BYTES {
+        let detail = format!("a body has at most {RESPOND_BODY_BYTES} bytes");
+        findings.note(&section.place("body"), ProblemCode::TooLarge, detail);
+    }
+    if let Some(status @ (204 | 205 | 304)) = status
+        && !body.is_empty()
+    {
+        let detail = format!("an answer with status {status} has no body");
+        findings.note(&section.place("body"), ProblemCode::Conflict, detail);
+    }
+    Some(Respond {
+        status: status.and_then(|status| u16::try_from(status).ok()).unwrap_or(default),
+        headers,
+        body,
+    })
+}

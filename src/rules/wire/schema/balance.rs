@@ -1,0 +1,304 @@
+//! `balance`, and the fields of a target that say when it is used: `priority` and `leaving`.
+//!
+//! Reads only. Invariant: every entry of `balance.regions` applies to some node, and lets it use a
+//! target unless the rule has pools.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use tradewind_model::balance::{
+    Balance, BalanceOptions, HashKey, RegionName, RegionPreference, SameSite, Sticky,
+};
+use tradewind_model::limits::{MAX_PRIORITY, REGION_STEPS, SELECTORS};
+use tradewind_model::target::Target;
+use tradewind_model::words;
+
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::quantity::Percent;
+use crate::schema::section::{Normal, Section};
+use crate::schema::text;
+use crate::schema::tree::Tree;
+use crate::wire::schema::policies::deadline;
+
+/// Browsers ignore longer attributes of a cookie (RFC 6265bis, section 5.6).
+const COOKIE_PATH_BYTES: usize = 1024;
+
+/// Reads `balance`: the policy, and what else is given.
+pub(super) fn read(
+    data: &mut Section<'_>,
+    findings: &mut Findings,
+) -> (Balance, Option<Box<BalanceOptions>>) {
+    let Some(mut section) = data.section("balance", findings) else {
+        return (Balance::default(), None);
+    };
+    let balance = policy(&mut section, findings);
+    let options = BalanceOptions {
+        regions: regions(&mut section, findings),
+        spill_below: section.read("spillBelow", Percent::parse, findings).map(Percent::ratio),
+        sticky: sticky(&mut section, findings),
+    };
+    if options.sticky.is_some() && matches!(balance, Balance::Hash(_)) {
+        let flaw = Flaw::new("cannot be combined with policy: hash").code(ProblemCode::Conflict);
+        let hint = "the cookie keeps visitors on their targets: leave policy and hash out";
+        findings.add(&section.place("sticky"), flaw.hint(hint));
+    }
+    (balance, (options != BalanceOptions::default()).then(|| Box::new(options)))
+}
+
+/// Reads `priority` and `leaving` of a target.
+pub(super) fn rank(target: &Section<'_>, findings: &mut Findings) -> (u8, bool) {
+    let priority = target.whole("priority", 0..=u32::from(MAX_PRIORITY), findings);
+    let priority = priority.and_then(|priority| u8::try_from(priority).ok());
+    (priority.unwrap_or(0), target.flag("leaving", findings).unwrap_or(false))
+}
+
+/// Refuses entries of `balance.regions` that apply to no node, or leave their nodes without a target.
+pub(super) fn check_regions(
+    data: &Section<'_>,
+    entries: &[RegionPreference],
+    targets: &[Target],
+    findings: &mut Findings,
+) {
+    let has_pools = matches!(
+        data.tree("targets"),
+        Some(Tree::List(items)) if items.iter().any(|item| item.get("pool").is_some())
+    );
+    for (index, entry) in entries.iter().enumerate() {
+        let earlier = &entries[..index];
+        let is_new = |region: &&String| RegionPreference::of_node(earlier, region).is_none();
+        let from: Vec<&String> = entry.from.iter().filter(is_new).collect();
+        let allows = |node: &str, target: &Target| entry.step(node, &target.region).is_some();
+        let lacks_target = |node: &&&String| !targets.iter().any(|target| allows(node, target));
+        let is_shadowed = earlier.iter().any(|earlier| earlier.from.is_empty())
+            || from.is_empty() && !entry.from.is_empty();
+        let flaw = if is_shadowed {
+            Flaw::new("never applies, because earlier entries apply to all of its nodes")
+                .hint("the first entry for a node applies: move this one up")
+        } else if has_pools {
+            continue;
+        } else if let Some(node) = from.iter().find(lacks_target) {
+            Flaw::new(format!("allows no target for the nodes in {node}")).hint(NO_TARGET_HINT)
+        } else if from.is_empty() && !targets.iter().any(|target| allows(&target.region, target)) {
+            Flaw::new("allows no target for any node").hint(NO_TARGET_HINT)
+        } else {
+            continue;
+        };
+        let at = format!("{}/regions/{index}", data.place("balance"));
+        findings.add(&at, flaw.code(ProblemCode::Conflict));
+    }
+}
+
+const NO_TARGET_HINT: &str =
+    "name the region of a target in `use`; a target without `region` is only in `any`";
+
+fn policy(section: &mut Section<'_>, findings: &mut Findings) -> Balance {
+    let policy = section.read("policy", Policy::read, findings);
+    let hash = hash_key(section, findings);
+    if policy == Some(Policy::Hash) {
+        section.require("hash", findings);
+    } else if section.has("hash") && (policy.is_some() || !section.has("policy")) {
+        let flaw = Flaw::new("needs policy: hash").code(ProblemCode::Conflict);
+        findings.add(&section.place("hash"), flaw);
+    }
+    match policy {
+        None => Balance::default(),
+        Some(Policy::Latency) => Balance::Latency,
+        Some(Policy::LeastRequests) => Balance::LeastRequests,
+        Some(Policy::RoundRobin) => Balance::RoundRobin,
+        Some(Policy::First) => Balance::First,
+        // Without a key there is a finding, and the rule is refused.
+        Some(Policy::Hash) => hash.map_or_else(Balance::default, Balance::Hash),
+    }
+}
+
+words! {
+    /// A value of `balance.policy`.
+    pub(crate) enum Policy {
+        Latency = "latency",
+        LeastRequests = "least_requests",
+        RoundRobin = "round_robin",
+        First = "first",
+        Hash = "hash",
+    }
+}
+
+impl Policy {
+    fn read(text: &str) -> Result<Policy, Flaw> {
+        Policy::parse(text).ok_or_else(|| {
+            let names = Policy::ALL.map(Policy::as_str);
+            let detail = format!("{} is not one of {}", quoted(text), names.join(", "));
+            let flaw = Flaw::new(detail);
+            if ["ip_hash", "source"].contains(&text) {
+                return flaw.hint("write policy: hash, hash: { clientIp: true }");
+            }
+            let others = [
+                ("least_conn", "least_requests"),
+                ("p2c", "least_requests"),
+                ("least_time", "latency"),
+                ("wrr", "round_robin"),
+                ("failover", "first"),
+            ];
+            flaw.suggest(text, &names, &others)
+        })
+    }
+}
+
+impl Normal for Policy {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self.as_str())
+    }
+}
+
+fn hash_key(balance: &mut Section<'_>, findings: &mut Findings) -> Option<HashKey> {
+    let mut section = balance.section("hash", findings)?;
+    match section.only_field(findings)? {
+        "header" => section.read("header", text::header_name, findings).map(HashKey::Header),
+        "cookie" => section.read("cookie", text::cookie_name, findings).map(HashKey::Cookie),
+        key => section.only_true(key, findings).map(|()| HashKey::ClientIp),
+    }
+}
+
+fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPreference> {
+    let mut entries = Vec::new();
+    for element in balance.elements("regions", SELECTORS, findings) {
+        let Some(mut entry) = element.open(findings) else { continue };
+        let from = entry.read_list("from", SELECTORS, node_region, findings);
+        entry.require("use", findings);
+        if entry.has_empty_list("use") {
+            let flaw = Flaw::new("has no step").hint("write it such as [[own], [any]]");
+            findings.add(&entry.place("use"), flaw);
+        }
+        let steps = entry.read_lists("use", REGION_STEPS, SELECTORS, region_name, findings);
+        entries.push(RegionPreference { from, steps });
+    }
+    entries
+}
+
+fn node_region(text: &str) -> Result<String, Flaw> {
+    match region_name(text)? {
+        RegionName::Named(region) => Ok(region),
+        RegionName::Own | RegionName::Any => {
+            let flaw = Flaw::new(format!("{} is not the name of a region", quoted(text)));
+            Err(flaw.hint("leave `from` out for all nodes"))
+        }
+    }
+}
+
+fn region_name(text: &str) -> Result<RegionName, Flaw> {
+    text::label(text).map(|label| RegionName::of(&label))
+}
+
+impl Normal for RegionName {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self.as_str())
+    }
+}
+
+fn sticky(balance: &mut Section<'_>, findings: &mut Findings) -> Option<Sticky> {
+    let mut section = balance.section("sticky", findings)?;
+    section.require("cookie", findings);
+    let cookie = section.read("cookie", text::cookie_name, findings);
+    let max_age = section.read("maxAge", max_age, findings);
+    let path = section.read("path", cookie_path, findings).unwrap_or_else(|| String::from("/"));
+    let same_site = section.read("sameSite", same_site, findings).unwrap_or(SameSite::Lax);
+    let cookie = cookie?;
+    if cookie.to_ascii_lowercase().starts_with("__host-") && path != "/" {
+        let flaw = Flaw::new("browsers accept a cookie named __Host-… only with the path /");
+        let flaw = flaw.code(ProblemCode::Conflict).hint("leave path out");
+        findings.add(&section.place("path"), flaw);
+    }
+    Some(Sticky { cookie, max_age, path, same_site })
+}
+
+fn max_age(text: &str) -> Result<Duration, Flaw> {
+    let age = deadline(text)?;
+    if age.subsec_nanos() == 0 {
+        return Ok(age);
+    }
+    Err(Flaw::new(format!("{} is not a whole number of seconds", quoted(text))))
+}
+
+fn cookie_path(text: &str) -> Result<String, Flaw> {
+    let path = text::target_path(text)?;
+    if path.contains([';', '?']) {
+        let detail = "contains a \";\" or a \"?\", which the path of a cookie cannot have";
+        return Err(Flaw::new(format!("{} {detail}", quoted(text))));
+    }
+    if path.len() > COOKIE_PATH_BYTES {
+        let flaw = Flaw::new(format!("the path of a cookie has at most {COOKIE_PATH_BYTES} bytes"));
+        return Err(flaw.code(ProblemCode::TooLarge));
+    }
+    Ok(path)
+}
+
+fn same_site(text: &str) -> Result<SameSite, Flaw> {
+    SameSite::parse(&text.to_ascii_lowercase()).ok_or_else(|| {
+        let names = SameSite::ALL.map(SameSite::as_str);
+        let flaw = Flaw::new(format!("{} is not one of {}", quoted(text), names.join(", ")));
+        flaw.suggest(text, &names, &[])
+    })
+}
+
+impl Normal for SameSite {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::wire::document::{ParsedRule, rule_data_to_json, rules_from_yaml_or_json};
+    use crate::wire::warnings::warnings;
+
+    fn read(url: &str, balance: &str) -> Result<ParsedRule, String> {
+        let targets = format!("[{{ url: '{url}', region: fra }}]");
+        let text = format!("{{ id: a, data: {{ targets: {targets}, balance: {{ {balance} }} }} }}");
+        rules_from_yaml_or_json(&text).map(|mut rules| rules.remove(0)).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn a_step_is_read_in_both_forms_and_shown_as_a_list() {
+        let plain = read("http://a", "regions: [{ use: [[OWN], [fra, ams]] }]").unwrap();
+        let mapped = read("http://a", "regions: [{ use: [{ regions: [own] }, [fra, ams]] }]");
+        assert_eq!(plain.data, mapped.unwrap().data);
+        let shown: Value = rule_data_to_json(&plain.data).unwrap();
+        assert_eq!(shown["balance"]["regions"], json!([{ "use": [["own"], ["fra", "ams"]] }]));
+    }
+
+    #[test]
+    fn mistakes_are_refused_with_their_cause() {
+        for (balance, cause) in [
+            ("regions: [{ use: [own, any] }]", "expected lists in the list"),
+            ("regions: [{ use: [] }]", "has no step"),
+            ("regions: [{ use: [[]] }]", "this list is empty"),
+            ("regions: [{ use: [[a], [b], [c], [d], [any]] }]", "at most 4"),
+            ("regions: [{ from: [any], use: [[any]] }]", "not the name of a region"),
+            ("regions: [{ from: [fra, iad], use: [[own]] }]", "no target for the nodes in iad"),
+            ("regions: [{ use: [[iad]] }]", "no target for any node"),
+            ("regions: [{ use: [[any]] }, { from: [fra], use: [[own]] }]", "never applies"),
+            ("sticky: { cookie: a }, policy: hash, hash: { clientIp: true }", "policy: hash"),
+            ("sticky: { cookie: 'a b' }", "not a cookie name"),
+            ("sticky: { cookie: a, maxAge: 1500ms }", "whole number of seconds"),
+            ("sticky: { cookie: a, maxAge: 25h }", "more than a day"),
+            ("sticky: { cookie: a, path: '/a;Domain=b' }", "path of a cookie"),
+            ("sticky: { cookie: __Host-a, path: /a }", "only with the path /"),
+        ] {
+            let problems = read("http://a", balance).err().unwrap_or_default();
+            assert!(problems.contains(cause), "{balance}: {problems}");
+        }
+    }
+
+    #[test]
+    fn a_name_behind_a_sticky_cookie_and_spilling_without_levels_are_warned_of() {
+        for (url, balance, count) in [
+            ("http://shop.internal", "sticky: { cookie: a }", 1),
+            ("http://10.0.0.1", "sticky: { cookie: a }", 0),
+            ("http://a", "spillBelow: 50%", 1),
+            ("http://a", "spillBelow: 50%, regions: [{ use: [[own], [any]] }]", 0),
+        ] {
+            assert_eq!(warnings(&read(url, balance).unwrap().data).len(), count, "{balance}");
+        }
+    }
+}

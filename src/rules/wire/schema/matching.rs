@@ -1,0 +1,93 @@
+//! `match`: which requests a rule takes.
+//!
+//! Reads only; the order of precedence belongs to the route table. Invariant: there is always an
+//! alternative.
+
+use tradewind_model::limits::{ALTERNATIVES_PER_RULE, HOSTS_PER_RULE};
+use tradewind_model::rule::{Alternative, HostPattern, PathMatch};
+use tradewind_routing::captures;
+
+use crate::filters::RuleMatch;
+use crate::schema::problems::Findings;
+use crate::schema::read_state::ReadState;
+use crate::schema::section::Section;
+use crate::schema::tree::Tree;
+use crate::schema::{conditions, never_matches, text};
+
+/// What `match` says.
+pub(super) struct Matching {
+    pub(super) hosts: Vec<HostPattern>,
+    pub(super) alternatives: Vec<Alternative>,
+    pub(super) for_filters: RuleMatch,
+}
+
+/// Reads `match`.
+pub(super) fn read(
+    data: &mut Section<'_>,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Matching {
+    let known_problems = findings.count();
+    let mut matching = Matching {
+        hosts: Vec::new(),
+        alternatives: Vec::new(),
+        for_filters: RuleMatch { only_prefixes: false, captures: Vec::new(), has_problems: false },
+    };
+    if let Some(mut section) = data.section("match", findings) {
+        let is_new = state.is_new();
+        let host = |text: &str| {
+            if is_new {
+                never_matches::host(text)?;
+            }
+            text::host_pattern(text)
+        };
+        matching.hosts = section.read_list("hosts", HOSTS_PER_RULE, host, findings);
+        for element in section.elements("any", ALTERNATIVES_PER_RULE, findings) {
+            let Some(mut section) = element.open(findings) else { continue };
+            let alternative = conditions::alternative(&mut section, state, findings);
+            matching.alternatives.push(alternative);
+        }
+        matching.for_filters.captures = captures(&matching.hosts, &matching.alternatives);
+    }
+    matching.for_filters.only_prefixes = data.tree("match").is_some_and(may_ask_for_prefixes);
+    matching.for_filters.has_problems = findings.count() > known_problems;
+    if matching.alternatives.is_empty() {
+        matching.alternatives.push(Alternative::default());
+    }
+    matching
+}
+
+/// The names of what a request has captured, whichever host and alternative it matches.
+fn captures(hosts: &[HostPattern], alternatives: &[Alternative]) -> Vec<String> {
+    let of = |alternative: &Alternative| {
+        let path = match &alternative.path {
+            Some(PathMatch::Regex(pattern)) => captures::names(pattern),
+            _ => Vec::new(),
+        };
+        let host = alternative.further.as_ref().and_then(|further| further.host.as_deref());
+        path.into_iter().chain(host.map(captures::names).unwrap_or_default()).collect()
+    };
+    let mut all = alternatives.iter().map(of);
+    let first: Vec<String> = all.next().unwrap_or_default();
+    let mut names = all.fold(first, |names: Vec<String>, other: Vec<String>| {
+        names.into_iter().filter(|name| other.contains(name)).collect()
+    });
+    if !hosts.is_empty() && hosts.iter().all(|host| matches!(host, HostPattern::Suffix(_))) {
+        names.push(captures::SUBDOMAIN.to_owned());
+    }
+    names
+}
+
+/// Whether every alternative of this `match` asks for a prefix. A part of the wrong type has its
+/// own problem, and may be meant to.
+fn may_ask_for_prefixes(matching: &Tree) -> bool {
+    let may_have = |tree: &Tree, key: &str, inner: &dyn Fn(&Tree) -> bool| {
+        !matches!(tree, Tree::Map(_)) || tree.get(key).is_some_and(inner)
+    };
+    let has_prefix =
+        |one: &Tree| may_have(one, "path", &|path| may_have(path, "prefix", &|_| true));
+    may_have(matching, "any", &|any| match any {
+        Tree::List(alternatives) => !alternatives.is_empty() && alternatives.iter().all(has_prefix),
+        _ => true,
+    })
+}

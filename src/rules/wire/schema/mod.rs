@@ -1,0 +1,156 @@
+//! The schema of a rule: from a document tree to the typed rule.
+//!
+//! The only reader of rules, for every interface. The descriptor of `rule.proto` says which fields
+//! there are; the code here says what they may be and what they mean, from top to bottom. `filters`
+//! reads the filters. Invariant: what was read is left in the tree in its normal form, and reads back
+//! as the same rule.
+
+pub mod target_url;
+
+mod action;
+mod balance;
+mod matching;
+mod policies;
+mod pools;
+mod readiness;
+
+pub(super) use action::ACTIONS;
+pub(super) use balance::Policy;
+pub(super) use policies::RETRY_WORDS;
+pub(super) use readiness::check_drain_id;
+use tradewind_model::given::Given;
+use tradewind_model::pool::UsedPools;
+use tradewind_model::rule::{Action, Health, Probe, Rule, Scheme, Target};
+
+use crate::filters::{self, Reading};
+use crate::schema::descriptor::rule_data;
+use crate::schema::problems::{Findings, Flaw, ProblemCode};
+use crate::schema::read_state::ReadState;
+use crate::schema::section::Section;
+use crate::schema::text;
+use crate::schema::tree::Tree;
+
+/// Whether rules can name this region in `nodes.regions`.
+pub fn can_name_region(region: &str) -> bool {
+    text::label(region).is_ok()
+}
+
+/// Reads the data of a rule; what is returned counts only where nothing was found.
+pub(crate) fn read_data(
+    tree: &mut Tree,
+    at: String,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Option<Rule> {
+    let mut data = Section::open(tree, at, rule_data(), findings)?;
+    state.begin_rule();
+    let known_problems = findings.count();
+    let matching = matching::read(&mut data, state, findings);
+    let mut reading = Reading { matching: &matching.for_filters, state };
+    let filters = filters::read(&mut data, &mut reading, findings);
+    let mut entries = Vec::new();
+    let action = action::read(&mut data, &matching.for_filters, &mut entries, findings);
+    if let Some(action) = &action {
+        refuse_without_targets(&data, action, findings);
+    }
+    if let Some(Action::Ready(_)) = &action {
+        readiness::check_ready(&data, &matching.alternatives, findings);
+    }
+    let (balance, balance_options) = balance::read(&mut data, findings);
+    let given = Given {
+        timeouts: policies::timeouts(&mut data, findings),
+        retry: policies::retry(&mut data, findings),
+    };
+    let health = policies::health(&mut data, findings);
+    let limits = policies::limits(&mut data, findings);
+    let buffering = policies::buffering(&mut data, findings);
+    let nodes = policies::nodes(&mut data, findings);
+    let home = pools::home(&mut data, findings);
+    if let Some(Action::Forward(targets)) = &action {
+        refuse_grpc_over_http1(&data, &health, targets, findings);
+        // After another problem, it is not known which regions and targets are meant.
+        if let Some(options) = &balance_options
+            && findings.count() == known_problems
+        {
+            balance::check_regions(&data, &options.regions, targets, findings);
+        }
+    }
+    Some(Rule {
+        hosts: matching.hosts,
+        alternatives: matching.alternatives,
+        filters,
+        action: action?,
+        balance,
+        balance_options,
+        timeouts: given.timeouts.complete(),
+        retry: given.retry.complete(),
+        health,
+        limits,
+        buffering,
+        nodes,
+        home,
+        pools: (!entries.is_empty())
+            .then(|| Box::new(UsedPools { entries, ..UsedPools::default() })),
+        given: (given != Given::default()).then(|| Box::new(given)),
+    })
+}
+
+/// A rule that answers by itself has nothing to choose, to wait for, to try again, to count or to
+/// rewrite for.
+fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Findings) {
+    let answer = match action {
+        // `pools::pool` has refused all other fields of a pool.
+        Action::Forward(_) | Action::Pool(_) => return,
+        Action::Site => return refuse_in_site(data, findings),
+        Action::Drain(_) => return readiness::check_drain(data, findings),
+        Action::Ready(_) => "ready",
+        Action::Redirect(_) => "redirect",
+        Action::Respond(_) => "respond",
+        Action::Maintenance(_) => "maintenance",
+    };
+    let detail = format!("has no effect in a rule with {answer}; it needs targets");
+    for key in ["balance", "timeouts", "retry", "health", "limits", "buffering"] {
+        if data.has(key) {
+            findings.note(&data.place(key), ProblemCode::Conflict, detail.as_str());
+        }
+    }
+    // `check_ready` reports the filters of a `ready` rule.
+    if matches!(action, Action::Ready(_)) {
+        return;
+    }
+    for at in filters::needing_targets(data) {
+        findings.note(&at, ProblemCode::Conflict, detail.as_str());
+    }
+}
+
+/// A site settles what its rules have in common, and no more.
+fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
+    for key in ["balance", "health", "buffering"] {
+        if data.has(key) {
+            let flaw = Flaw::new("has no effect in a site").code(ProblemCode::Conflict);
+            findings.add(&data.place(key), flaw.hint("write it in the rules with the targets"));
+        }
+    }
+    let matching = data.tree("match");
+    if matches!(matching, Some(Tree::Map(entries)) if entries.iter().any(|(key, _)| key == "any")) {
+        let flaw = Flaw::new("a site matches by its hosts alone").code(ProblemCode::Conflict);
+        let hint = "give its filters a `when` with these conditions";
+        findings.add(&format!("{}/any", data.place("match")), flaw.hint(hint));
+    }
+}
+
+/// gRPC needs HTTP/2, which a target named http does not speak.
+fn refuse_grpc_over_http1(
+    data: &Section<'_>,
+    health: &Health,
+    targets: &[Target],
+    findings: &mut Findings,
+) {
+    let asks = health.active.as_ref().is_some_and(|it| matches!(it.probe, Probe::Grpc(_)));
+    let plain = targets.iter().find(|target| target.address.scheme == Scheme::Http);
+    if let Some(target) = plain.filter(|_| asks) {
+        let flaw = Flaw::new(format!("{} does not speak HTTP/2", target.address));
+        let flaw = flaw.code(ProblemCode::Conflict).hint("write h2c:// or https://");
+        findings.add(&format!("{}/active/grpc", data.place("health")), flaw);
+    }
+}

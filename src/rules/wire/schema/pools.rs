@@ -1,0 +1,170 @@
+//! `pool`, `targets[].pool` and `home`.
+//!
+//! A pool rule has targets and nothing else. An entry of `targets` that names a pool has only the
+//! settings that apply to the pool as a whole.
+
+use std::borrow::Cow;
+
+use tradewind_model::limits::TARGET_WEIGHT;
+use tradewind_model::pool::{Home, POOL_NAME_BYTES, POOLS_PER_RULE, PoolEntry, PoolName};
+
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::section::{Normal, Section};
+use crate::schema::text;
+
+/// The highest value of `priority`.
+const MAX_PRIORITY: u32 = 7;
+
+impl Normal for PoolName {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self.as_str())
+    }
+}
+
+/// Reads the name in `pool`, and refuses every field beside it except `targets`.
+pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<PoolName> {
+    for key in data.other_keys(&["pool", "targets"]) {
+        let flaw = Flaw::new("a rule with pool has only targets").code(ProblemCode::Conflict);
+        let hint = "write this in the rules that use the pool, with targets: [{ pool: NAME }]";
+        findings.add(&data.place(key), flaw.hint(hint));
+    }
+    let mut section = data.section("pool", findings)?;
+    section.require("name", findings);
+    section.read("name", pool_name, findings)
+}
+
+/// Refuses what a target of a pool cannot have.
+pub(super) fn check_member(target: &Section<'_>, findings: &mut Findings) {
+    for (key, detail, hint) in [
+        (
+            "pool",
+            "a pool cannot contain another pool",
+            "name both pools in the rule that uses them",
+        ),
+        ("group", "the targets of a pool are one group", "use one pool for each group"),
+    ] {
+        if target.has(key) {
+            let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
+            findings.add(&target.place(key), flaw);
+        }
+    }
+}
+
+/// Reads an entry of `targets` that names a pool, and appends it to `entries`. `position` is the
+/// number of targets before it.
+pub(super) fn add_entry(
+    target: &mut Section<'_>,
+    position: usize,
+    entries: &mut Vec<PoolEntry>,
+    findings: &mut Findings,
+) {
+    if target.choice(&["url", "pool"], findings).is_none() {
+        return;
+    }
+    for key in target.other_keys(&["pool", "weight", "priority"]) {
+        let flaw = Flaw::new("an entry with pool can have only weight and priority");
+        let hint = match key {
+            "group" => "leave it out: a pool is a group of its own",
+            _ => "write this on the targets of the rules that add to the pool",
+        };
+        findings.add(&target.place(key), flaw.code(ProblemCode::Conflict).hint(hint));
+    }
+    let weight = target.whole("weight", 0..=TARGET_WEIGHT, findings).unwrap_or(1);
+    let priority = target.whole("priority", 0..=MAX_PRIORITY, findings);
+    let priority = priority.and_then(|priority| u8::try_from(priority).ok()).unwrap_or(0);
+    let Some(name) = target.read("pool", pool_name, findings) else { return };
+    if entries.iter().any(|entry| entry.name == name) {
+        let detail = format!("the rule uses the pool {name} already");
+        findings.note(&target.place("pool"), ProblemCode::Duplicate, detail);
+    } else if entries.len() >= POOLS_PER_RULE {
+        let detail = format!("a rule can use at most {POOLS_PER_RULE} pools");
+        findings.note(&target.place("pool"), ProblemCode::TooLarge, detail);
+    } else {
+        entries.push(PoolEntry { name, weight, priority, position });
+    }
+}
+
+/// Reads `home`.
+pub(super) fn home(data: &mut Section<'_>, findings: &mut Findings) -> Option<Home> {
+    let region = |name: &str| text::label(name).map(|name| name.to_ascii_lowercase());
+    let region = data.read("home", region, findings)?;
+    Some(Home { region: region.into(), is_here: false })
+}
+
+fn pool_name(text: &str) -> Result<PoolName, Flaw> {
+    PoolName::parse(text).ok_or_else(|| {
+        let flaw = Flaw::new(format!("{} is not the name of a pool", quoted(text)));
+        match PoolName::parse(&text.to_ascii_lowercase()) {
+            Some(name) => flaw.hint(format!("did you mean \"{name}\"?")),
+            None => flaw.hint(format!(
+                "1 to {POOL_NAME_BYTES} of a-z, 0-9 and, inside, any of \"-_./\", such as prod/shop"
+            )),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::rule::Action;
+
+    use crate::wire::document::{decode_rule_data, rules_from_yaml_or_json};
+
+    const URL: &str = "url: 'http://10.0.0.1'";
+
+    /// The problems of a rule; empty if it is valid.
+    fn problems(data: &str) -> String {
+        let parsed = rules_from_yaml_or_json(&format!("{{ id: a, data: {{ {data} }} }}"));
+        parsed.err().map(|problems| problems.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_pool_has_a_name_and_only_targets() {
+        let named = |length: usize| format!("pool: {{ name: {} }}", "a".repeat(length));
+        assert_eq!(problems(&named(253)), "");
+        assert_eq!(problems(&format!("pool: {{ name: a/b }}, targets: [{{ {URL} }}]")), "");
+        for (invalid, cause) in [
+            (named(254), "1 to 253"),
+            ("pool: {}".to_owned(), "is required"),
+            ("pool: { name: Prod }".to_owned(), "did you mean \"prod\"?"),
+            ("pool: { name: 'prod/*' }".to_owned(), "is not the name of a pool"),
+            ("pool: { name: a }, match: { hosts: [a] }".to_owned(), "has only targets"),
+            ("pool: { name: a }, respond: {}".to_owned(), "has only targets"),
+            ("pool: { name: a }, home: fra".to_owned(), "has only targets"),
+            ("pool: { name: a }, targets: [{ pool: b }]".to_owned(), "another pool"),
+            (format!("pool: {{ name: a }}, targets: [{{ {URL}, group: b }}]"), "one group"),
+        ] {
+            let found = problems(&invalid);
+            assert!(found.contains(cause), "{invalid}: {found}");
+        }
+    }
+
+    #[test]
+    fn an_empty_pool_is_read_back_as_a_pool() {
+        let text = "{ id: a, data: { pool: { name: a }, targets: [] } }";
+        let parsed = rules_from_yaml_or_json(text).unwrap().remove(0);
+        assert!(matches!(&parsed.rule.action, Action::Pool(pool) if pool.targets.is_empty()));
+        assert_eq!(decode_rule_data(&parsed.data).unwrap(), parsed.rule);
+    }
+
+    #[test]
+    fn an_entry_names_a_pool_once_and_has_only_weight_and_priority() {
+        let pools = |count: usize| {
+            let entries: Vec<String> = (0..count).map(|n| format!("{{ pool: p{n} }}")).collect();
+            format!("targets: [{}]", entries.join(","))
+        };
+        assert_eq!(problems(&pools(64)), "");
+        let mixed = format!("targets: [{{ pool: a, weight: 0, priority: 7 }}, {{ {URL} }}]");
+        assert_eq!(problems(&format!("{mixed}, home: FRA")), "");
+        for (invalid, cause) in [
+            (pools(65), "at most 64 pools"),
+            ("targets: []".to_owned(), "empty target list"),
+            (format!("targets: [{{ pool: a, {URL} }}]"), "only one of url, pool"),
+            ("targets: [{ pool: a }, { pool: a }]".to_owned(), "uses the pool a already"),
+            ("targets: [{ pool: a, region: fra }]".to_owned(), "only weight and priority"),
+            ("targets: [{ pool: a, priority: 8 }]".to_owned(), "from 0 to 7"),
+        ] {
+            let found = problems(invalid.as_str());
+            assert!(found.contains(cause), "{invalid}: {found}");
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! `ready` and `drain`: the rules with which nodes tell health checkers whether to send them clients.
+//!
+//! A `ready` rule takes precedence over all other rules, so it may match exact paths only. A drain
+//! matches no request, and is valid only under the id of its region.
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits::COMMIT_MESSAGE_BYTES;
+use tradewind_model::readiness::{Drain, MAX_REQUIRED_RULES, drain_rule_id};
+use tradewind_model::rule::{Action, Alternative, PathMatch};
+
+use crate::filters;
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::section::{Section, place};
+use crate::schema::text;
+use crate::schema::tree::Tree;
+
+/// Reads `ready`, and returns the rules that it names.
+pub(super) fn ready(data: &mut Section<'_>, findings: &mut Findings) -> Option<Vec<RuleId>> {
+    let mut section = data.section("ready", findings)?;
+    let ids = section.read_list("rules", MAX_REQUIRED_RULES, required_rule, findings);
+    Some(ids.iter().filter_map(|id| RuleId::parse(id)).collect())
+}
+
+/// Reads `drain`.
+pub(super) fn drain(data: &mut Section<'_>, findings: &mut Findings) -> Option<Drain> {
+    let mut section = data.section("drain", findings)?;
+    section.require("region", findings);
+    let region = section.read("region", text::label, findings);
+    let message = section.text("message", findings).unwrap_or_default().to_owned();
+    if message.len() > COMMIT_MESSAGE_BYTES {
+        let detail = format!("a message has at most {COMMIT_MESSAGE_BYTES} bytes");
+        findings.note(&section.place("message"), ProblemCode::TooLarge, detail);
+    }
+    Some(Drain { region: region?, message })
+}
+
+/// Refuses a `ready` rule that would take requests of applications, or has other filters than `access`.
+pub(super) fn check_ready(
+    data: &Section<'_>,
+    alternatives: &[Alternative],
+    findings: &mut Findings,
+) {
+    let is_exact =
+        |alternative: &Alternative| matches!(alternative.path, Some(PathMatch::Exact(_)));
+    if !alternatives.iter().all(is_exact) {
+        let detail = "needs an exact path in every alternative of the match, because it takes \
+                      precedence over all other rules";
+        let hint = "for example match: { any: [{ path: { exact: /.well-known/ready } }] }";
+        let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
+        findings.add(&data.place("ready"), flaw);
+    }
+    let Some(Tree::List(entries)) = data.tree("filters") else { return };
+    for (index, entry) in entries.iter().enumerate() {
+        for kind in filters::names().filter(|kind| *kind != "access" && entry.get(kind).is_some()) {
+            let at = format!("{}/{index}/{kind}", data.place("filters"));
+            let detail = "has no effect in a rule with ready, to which only access applies";
+            findings.note(&at, ProblemCode::Conflict, detail);
+        }
+    }
+}
+
+/// Refuses every other field beside `drain`.
+pub(super) fn check_drain(data: &Section<'_>, findings: &mut Findings) {
+    let keys = "match filters balance timeouts retry health limits buffering nodes home".split(' ');
+    for key in keys.filter(|key| data.has(key)) {
+        findings.note(
+            &data.place(key),
+            ProblemCode::Conflict,
+            "has no effect in a rule with drain",
+        );
+    }
+}
+
+/// Refuses a drain under another id than that of its region. `at` is the place of the rule's data.
+pub(in crate::wire) fn check_drain_id(
+    id: &RuleId,
+    action: &Action,
+    at: &str,
+    findings: &mut Findings,
+) {
+    let Action::Drain(Drain { region, .. }) = action else { return };
+    if let Some(expected) = drain_rule_id(region).filter(|expected| expected != id) {
+        let flaw = Flaw::new(format!("is valid only in the rule with the id {expected}"));
+        let hint = format!("an operator writes it with `tradewind drain --region {region}`");
+        findings.add(&place(at, "drain"), flaw.code(ProblemCode::Conflict).hint(hint));
+    }
+}
+
+fn required_rule(text: &str) -> Result<String, Flaw> {
+    if RuleId::parse(text).is_some() {
+        return Ok(text.to_owned());
+    }
+    let flaw = Flaw::new(format!("{} is not the id of a rule", quoted(text)));
+    Err(flaw.hint("name a rule that has targets and health.active"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::wire::document::rules_from_yaml_or_json;
+
+    const MATCH: &str = "match: { any: [{ path: { exact: /ready } }] }";
+
+    /// The problems of a rule; empty if it is valid.
+    fn problems(id: &str, data: &str) -> String {
+        let parsed = rules_from_yaml_or_json(&format!("{{ id: {id}, data: {{ {data} }} }}"));
+        parsed.err().map(|problems| problems.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_ready_rule_has_exact_paths_at_most_16_rules_and_only_access_filters() {
+        let rules =
+            |count: usize| (0..count).map(|n| format!("r{n}")).collect::<Vec<_>>().join(",");
+        let access = "filters: [{ access: { allow: [{ clientAddress: [10.0.0.0/8] }] } }]";
+        for valid in [
+            format!("{MATCH}, ready: {{}}"),
+            format!("{MATCH}, ready: {{ rules: [{}] }}", rules(16)),
+            format!("{MATCH}, ready: {{}}, {access}, nodes: {{ regions: [fra] }}"),
+        ] {
+            assert_eq!(problems("ready", &valid), "");
+        }
+        for (invalid, cause) in [
+            ("ready: {}".to_owned(), "needs an exact path"),
+            ("match: { any: [{ path: { prefix: /a } }] }, ready: {}".to_owned(), "an exact path"),
+            (format!("{MATCH}, ready: {{ rules: [{}] }}", rules(17)), "16"),
+            (format!("{MATCH}, ready: {{ rules: [a, a] }}"), "twice"),
+            (format!("{MATCH}, ready: {{ rules: ['A b'] }}"), "is not the id of a rule"),
+            (format!("{MATCH}, ready: {{}}, filters: [{{ compression: {{}} }}]"), "only access"),
+            (format!("{MATCH}, ready: {{}}, retry: {{ attempts: 1 }}"), "it needs targets"),
+            (format!("{MATCH}, ready: {{}}, respond: {{}}"), "only one of"),
+        ] {
+            let found = problems("ready", &invalid);
+            assert!(found.contains(cause), "{invalid}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_drain_stands_alone_under_the_id_of_its_region() {
+        let id = "tradewind.drain.sin";
+        assert_eq!(problems(id, "drain: { region: SIN, message: power work }"), "");
+        for (id, invalid, cause) in [
+            ("shop-drain", "drain: { region: sin }", "only in the rule with the id"),
+            (id, "drain: { region: fra }", "tradewind.drain.fra"),
+            (id, "drain: {}", "is required"),
+            (id, "drain: { region: sin }, nodes: { regions: [sin] }", "has no effect"),
+        ] {
+            let found = problems(id, invalid);
+            assert!(found.contains(cause), "{invalid}: {found}");
+        }
+    }
+}

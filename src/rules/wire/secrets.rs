@@ -1,0 +1,142 @@
+//! Hides the passwords in rules from those who may not write the rule.
+//!
+//! What stands in their place is refused in a write, so that a printed rule cannot replace a password.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use prost::Message;
+use serde_json::Value;
+use tradewind_proto::v1 as proto;
+
+use super::rollout_proto;
+use crate::filters::kinds::passwords::HIDDEN;
+
+/// Replaces each hash of a password in a rule by `…`, except in the versions that `sees` accepts with
+/// the id of the rule and their data.
+pub fn hide(stored: &mut proto::StoredRule, sees: impl Fn(&str, &Bytes) -> bool) {
+    let Some(proto::Rule { id, data }) = &mut stored.rule else { return };
+    if let Some(data) = data
+        && has_users(data)
+        && !sees(id, &data.encode_to_vec().into())
+    {
+        hide_in(data);
+    }
+    if let Some(rollout) = &mut stored.rollout
+        && !sees(id, &rollout.next)
+    {
+        rollout.next = hidden(&rollout.next);
+    }
+}
+
+/// Replaces the hashes of passwords in a rule as JSON, or in a value that contains rules.
+pub fn hide_json(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(hide_json),
+        Value::Object(entries) => {
+            let users = entries.get_mut("basicAuth").and_then(|basic| basic.get_mut("users"));
+            if let Some(Value::Array(users)) = users {
+                let lines = users.iter().map(|user| user.as_str().unwrap_or_default());
+                *users = names_only(lines).into_iter().map(Value::from).collect();
+            }
+            entries.values_mut().for_each(hide_json);
+        }
+        _ => {}
+    }
+}
+
+/// Whether there is anything to hide in the data of a rule, in either version of a rollout.
+pub fn has_secrets(data: &Bytes) -> bool {
+    let has_hashes =
+        |version: Bytes| proto::RuleData::decode(version).is_ok_and(|data| has_users(&data));
+    rollout_proto::versions(data).into_iter().any(has_hashes)
+}
+
+/// Whether the data of a rule has `…` in place of its hashes.
+pub fn is_hidden(data: &Bytes) -> bool {
+    let is_name_only = |user: &String| user.split_once(':').is_some_and(|(_, hash)| hash == HIDDEN);
+    proto::RuleData::decode(&data[..]).is_ok_and(|data| users(&data).any(is_name_only))
+}
+
+fn hidden(data: &Bytes) -> Bytes {
+    match proto::RuleData::decode(&data[..]) {
+        Ok(mut read) if has_users(&read) => {
+            hide_in(&mut read);
+            read.encode_to_vec().into()
+        }
+        _ => data.clone(),
+    }
+}
+
+fn users(data: &proto::RuleData) -> impl Iterator<Item = &String> {
+    let basic_auths = data.filters.iter().filter_map(|filter| filter.basic_auth.as_ref());
+    basic_auths.flat_map(|basic| &basic.users)
+}
+
+fn has_users(data: &proto::RuleData) -> bool {
+    users(data).next().is_some()
+}
+
+fn hide_in(data: &mut proto::RuleData) {
+    for basic in data.filters.iter_mut().filter_map(|filter| filter.basic_auth.as_mut()) {
+        basic.users = names_only(basic.users.iter().map(String::as_str));
+    }
+}
+
+/// Each name once: a user may have two passwords, and a list with equal lines is invalid.
+fn names_only<'u>(users: impl Iterator<Item = &'u str>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let names = users.map(|user| user.split(':').next().unwrap_or_default());
+    names.filter(|name| seen.insert(*name)).map(|name| format!("{name}:{HIDDEN}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::wire::document::{
+        accepted_rules_from_file, decode_rule_data, rule_data_from_json, rule_data_to_json,
+        rules_from_yaml_or_json,
+    };
+
+    fn protected() -> Bytes {
+        let users = ["anna:$apr1$a$b", "bob:$5$c$d", "anna:$5$e$f"];
+        let data = json!({ "respond": {}, "filters": [{ "basicAuth": { "users": users } }] });
+        rule_data_from_json("a", &data).unwrap().data
+    }
+
+    #[test]
+    fn a_rule_without_its_passwords_can_be_shown_and_cannot_be_written() {
+        let mut shown = rule_data_to_json(&protected()).unwrap();
+        hide_json(&mut shown);
+        assert_eq!(shown["filters"][0]["basicAuth"]["users"], json!(["anna:…", "bob:…"]));
+        let data = hidden(&protected());
+        assert_eq!(rule_data_to_json(&data).unwrap(), shown);
+        assert!(is_hidden(&data) && !is_hidden(&protected()));
+        assert!(decode_rule_data(&data).is_ok() && rule_data_from_json("a", &shown).is_ok());
+
+        let text = json!({ "id": "a", "data": shown }).to_string();
+        let no_files = |_: &str| Err(String::new());
+        for read in [rules_from_yaml_or_json(&text), accepted_rules_from_file(&text, &no_files)] {
+            let refused = read.unwrap_err().to_string();
+            assert!(refused.contains("not shown here"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn passwords_are_found_in_either_version_of_a_rollout() {
+        let open = rule_data_from_json("a", &json!({ "respond": {} })).unwrap().data;
+        let staged = |old: &[u8], next: &Bytes| {
+            let rollout = proto::Rollout { next: next.clone(), ..proto::Rollout::default() };
+            let mut bytes = old.to_vec();
+            prost::encoding::message::encode(13, &rollout, &mut bytes);
+            Bytes::from(bytes)
+        };
+        assert!(has_secrets(&protected()) && !has_secrets(&open));
+        assert!(has_secrets(&staged(&open, &protected())));
+        assert!(has_secrets(&staged(&[], &protected())));
+        assert!(has_secrets(&staged(&protected(), &open)));
+        assert!(!has_secrets(&staged(&open, &open)));
+    }
+}

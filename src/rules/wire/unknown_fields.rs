@@ -1,0 +1,143 @@
+//! Fields in the bytes of a rule that its schema does not have.
+//!
+//! prost ignores such fields. That is right for messages between processes, and wrong
+//! where a person writes a rule and where a node puts one in force.
+//! Not a decoder: malformed bytes end the walk, and decoding reports them.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::limits::{DOCUMENT_DEPTH, PROBLEMS};
+
+use crate::schema::descriptor::{Content, Kind, MESSAGES, MessageType, rule_data};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems};
+use crate::schema::section::place;
+
+/// A problem for each field that a request to the rule service has and its schema has not;
+/// `request` is the name of its message.
+pub fn request_unknown_fields(request: &str, bytes: &[u8]) -> Option<Problems> {
+    let mut findings = Findings::default();
+    for (at, number) in unknown_fields(request, "", bytes) {
+        let flaw = Flaw::new(format!("there is no field with the number {number} here"));
+        let flaw = flaw.code(ProblemCode::UnknownKey).hint("it may belong to a later release");
+        findings.add(&at, flaw);
+    }
+    findings.finish(Some(())).err()
+}
+
+/// Notes each field that a rule has from a later release. Without it the rule would do something
+/// else, such as let requests in that it keeps out.
+pub(crate) fn refuse_later_fields(rule_data: &[u8], findings: &mut Findings) {
+    for (at, number) in unknown_fields("RuleData", "/data", rule_data) {
+        let detail = format!("field {number} belongs to a later release");
+        findings.note(&at, ProblemCode::Unsupported, detail);
+    }
+}
+
+/// Whether an encoded message has fields that its schema does not have.
+pub(crate) fn has_later_fields(message: &str, bytes: &[u8]) -> bool {
+    !unknown_fields(message, "", bytes).is_empty()
+}
+
+/// All fields of later releases in a rule, as `unknown_fields` names them.
+pub(super) fn later_fields(bytes: &[u8]) -> Vec<(String, u64)> {
+    let mut found = Vec::new();
+    walk(bytes, rule_data(), "", DOCUMENT_DEPTH, usize::MAX, &mut found);
+    found
+}
+
+/// Pointer to the message and number of the first fields that the schema does not have.
+fn unknown_fields(message: &str, at: &str, bytes: &[u8]) -> Vec<(String, u64)> {
+    let mut found = Vec::new();
+    if let Some(message) = MESSAGES.named(message) {
+        walk(bytes, message, at, DOCUMENT_DEPTH, PROBLEMS, &mut found);
+    }
+    found
+}
+
+/// Walks one message; nothing beyond the levels that any document may have.
+fn walk(
+    bytes: &[u8],
+    message: &MessageType,
+    at: &str,
+    levels: usize,
+    limit: usize,
+    found: &mut Vec<(String, u64)>,
+) -> Option<()> {
+    let levels = levels.checked_sub(1)?;
+    let mut seen: BTreeMap<usize, usize> = BTreeMap::new();
+    for (field, content) in message.fields(bytes) {
+        let field = match field {
+            Ok(field) => field,
+            Err(_) if found.len() == limit => return None,
+            Err(number) => {
+                found.push((at.to_owned(), number));
+                continue;
+            }
+        };
+        let index = seen.entry(field.position).or_default();
+        if let (Kind::Message(inner) | Kind::Map(inner), Content::Bytes(bytes)) =
+            (&field.kind, content)
+        {
+            let mut at = place(at, &field.name);
+            if field.repeated {
+                at = format!("{at}/{index}");
+            }
+            walk(bytes, MESSAGES.at(*inner), &at, levels, limit, found)?;
+        }
+        *index += 1;
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use tradewind_proto::v1 as proto;
+
+    use super::*;
+
+    fn rule_unknown_fields(bytes: &[u8]) -> Vec<(String, u64)> {
+        unknown_fields("RuleData", "/data", bytes)
+    }
+
+    /// Field 900, a varint.
+    const LATER: [u8; 3] = [0xa0, 0x38, 0x01];
+
+    fn nested(number: u8, content: &[u8]) -> Vec<u8> {
+        let length = u8::try_from(content.len()).unwrap();
+        [&[number << 3 | 2, length], content].concat()
+    }
+
+    #[test]
+    fn every_unknown_field_is_found_where_it_stands() {
+        let target = nested(3, &LATER);
+        let labels = nested(11, &nested(2, &nested(3, b"x")));
+        let matching = nested(1, &nested(2, &nested(1, &LATER)));
+        let bytes = [&LATER[..], &target, &nested(3, b""), &target, &labels, &matching].concat();
+        let places: Vec<String> =
+            rule_unknown_fields(&bytes).into_iter().map(|(at, _)| at).collect();
+        let wanted = [
+            "/data",
+            "/data/targets/0",
+            "/data/targets/2",
+            "/data/nodes/labels/0",
+            "/data/match/any/0/path",
+        ];
+        assert_eq!(places, wanted);
+    }
+
+    #[test]
+    fn a_rule_of_this_release_has_none_and_nonsense_ends_the_walk() {
+        let rule = proto::RuleData {
+            targets: vec![proto::Target { weight: Some(7), ..Default::default() }],
+            timeouts: Some(proto::Timeouts { idle: "5m".into(), ..Default::default() }),
+            ..Default::default()
+        };
+        assert_eq!(rule_unknown_fields(&rule.encode_to_vec()), []);
+        for bytes in [&b"\xff"[..], b"\x1a\xff\xff\xff\xff\x0f", b"\x0b\x0c", &[0x0a; 300]] {
+            rule_unknown_fields(bytes);
+        }
+        let many = LATER.repeat(1000);
+        assert_eq!(rule_unknown_fields(&many).len(), PROBLEMS);
+    }
+}

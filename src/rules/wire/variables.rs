@@ -1,0 +1,185 @@
+//! Warnings about variables of other proxies, such as `$remote_addr`, in a valid rule.
+//!
+//! Such a text is used as it is written, which is hardly ever meant. Goes through the rule by its
+//! descriptors, so that a message is checked wherever it stands.
+
+use crate::schema::descriptor::{MessageType, rule_data};
+use crate::schema::message;
+use crate::schema::problems::{Problem, ProblemCode, quoted};
+use crate::schema::section::place;
+use crate::schema::tree::Tree;
+use crate::schema::variable::{self, Braces, Variable};
+
+const TEMPLATE_VALUES: &str = "a template knows {clientAddress}, {host}, {scheme}, {method}, \
+    {path}, {query}, {header.NAME} and {query.NAME}, and {name} for a named group (?<name>…) of \
+    the match";
+
+/// What a text is used for.
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    /// The value of a header in a filter, which may have a template in its place.
+    EditedHeader,
+    /// The value of a header of a fixed response.
+    FixedHeader,
+    /// A path that `pathTemplate` can take the place of.
+    Path,
+    /// The path that is requested from an auth service.
+    AuthPath,
+    /// The name of the header or the cookie that tells clients apart.
+    KeyName,
+    Template,
+    /// The template that tells the clients of a rate limit apart.
+    KeyTemplate,
+}
+
+/// The warnings about a rule, from its canonical bytes; pointers begin with `/data`.
+pub(crate) fn warnings(data: &[u8]) -> Vec<Problem> {
+    let mut warnings = Vec::new();
+    if let Ok(tree) = message::decode(rule_data(), data) {
+        check_mapping(rule_data(), &tree, "/data", &mut warnings);
+    }
+    warnings
+}
+
+fn check_mapping(message: &MessageType, tree: &Tree, at: &str, warnings: &mut Vec<Problem>) {
+    let Tree::Map(entries) = tree else { return };
+    for (key, value) in entries {
+        match (message.field(key).and_then(|field| field.message()), value) {
+            (Some(inner), Tree::List(items)) => {
+                for (index, item) in items.iter().enumerate() {
+                    check_mapping(inner, item, &format!("{}/{index}", place(at, key)), warnings);
+                }
+            }
+            (Some(inner), _) => check_mapping(inner, value, &place(at, key), warnings),
+            (None, Tree::Text(text)) => {
+                let role = role(message, key, at);
+                warnings.extend(role.and_then(|role| warning(role, text, place(at, key))));
+            }
+            (None, _) => {}
+        }
+    }
+}
+
+fn role(message: &MessageType, key: &str, at: &str) -> Option<Role> {
+    Some(match (message.name.as_str(), key) {
+        ("Header", "value") if at.starts_with("/data/filters/") => Role::EditedHeader,
+        ("Header", "value") => Role::FixedHeader,
+        ("Rewrite" | "Redirect", "path" | "prefix") => Role::Path,
+        ("ForwardAuth", "path") => Role::AuthPath,
+        ("RateLimitKey" | "HashKey", "header" | "cookie") => Role::KeyName,
+        ("RateLimitKey", "template") => Role::KeyTemplate,
+        _ if key == "template" || key.ends_with("Template") => Role::Template,
+        _ => return None,
+    })
+}
+
+fn warning(role: Role, text: &str, pointer: String) -> Option<Problem> {
+    let is_template = matches!(role, Role::Template | Role::KeyTemplate);
+    let braces = if is_template { Braces::Values } else { Braces::Text };
+    let found = variable::find_in(text, braces)?;
+    let effect = match role {
+        Role::KeyTemplate if !text.contains('{') => "is fixed text, so all clients share one limit",
+        Role::KeyTemplate => "is fixed text, the same for all clients",
+        Role::KeyName => "is taken as the name, not as a variable",
+        _ => "is sent as it is written",
+    };
+    let hint = match (role, variable::translate(text, braces)) {
+        (Role::FixedHeader, _) => "a fixed response is the same for every request".to_owned(),
+        (Role::Path, _) => {
+            "pathTemplate makes a path for each request; without any the requested one stays".into()
+        }
+        (Role::AuthPath, _) => {
+            "the auth service receives the requested URL in the X-Forwarded headers".to_owned()
+        }
+        (Role::KeyName, _) => key_of(found).unwrap_or_else(|| "write only the name".to_owned()),
+        (Role::EditedHeader, Some(template)) => {
+            format!("write template: {} instead of value", quoted(&template))
+        }
+        (_, Some(template)) => format!("write {}", quoted(&template)),
+        (Role::KeyTemplate, None) => key_of(found).unwrap_or_else(|| TEMPLATE_VALUES.to_owned()),
+        (_, None) => TEMPLATE_VALUES.to_owned(),
+    };
+    Some(Problem {
+        pointer,
+        code: ProblemCode::NoEffect,
+        detail: format!("{} {effect}", quoted(found.written)),
+        hint: Some(hint),
+        meant: None,
+    })
+}
+
+/// The hint for a variable of nginx that stands for a header or a cookie.
+fn key_of(variable: Variable<'_>) -> Option<String> {
+    let (kind, name) = match variable.written.split_once('_')? {
+        ("$http", name) => ("header", name.replace('_', "-")),
+        ("$cookie", name) => ("cookie", name.to_owned()),
+        _ => return None,
+    };
+    Some(format!("write {kind}: {} instead", quoted(&name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::document::rules_from_yaml_or_json;
+
+    fn of_filter(filter: &str) -> Vec<Problem> {
+        let data = format!("targets: [{{ url: 'http://a' }}], filters: [{{ {filter} }}]");
+        let rules = rules_from_yaml_or_json(&format!("{{ id: a, data: {{ {data} }} }}"));
+        warnings(&rules.unwrap_or_else(|problems| panic!("{filter}: {problems}"))[0].data)
+    }
+
+    #[test]
+    fn a_variable_gets_a_warning_whose_proposal_gets_none() {
+        let header = "requestHeaders: { set: [{ name: a, @ }] }";
+        let key = "rateLimit: { rate: 1/s, key: { @ } }";
+        for (filter, wrong, right) in [
+            (header, "value: 'ip=$remote_addr'", r#"template: "ip={clientAddress}""#),
+            (header, "value: '$scheme://$host'", r#"template: "{scheme}://{host}""#),
+            (header, "value: '{ ip: $remote_addr }'", r#"template: "{{ ip: {clientAddress} }}""#),
+            (header, "template: '$remote_addr {host}'", r#"template: "{clientAddress} {host}""#),
+            (header, "template: '${host}'", r#"template: "{host}""#),
+            (header, "template: '%[src]'", r#"template: "{clientAddress}""#),
+            (key, "template: $binary_remote_addr", r#"template: "{clientAddress}""#),
+            (header, "value: $http_x_org", r#"template: "{header.x-org}""#),
+            (header, "value: '{header.x-org}'", r#"template: "{header.x-org}""#),
+            (header, "value: '%[req.hdr(X-Org)]'", r#"template: "{header.x-org}""#),
+            (header, "template: 'Bearer $arg_id_token'", r#"template: "Bearer {query.id_token}""#),
+            (key, "template: $http_x_api_key", r#"template: "{header.x-api-key}""#),
+            (key, "template: $cookie_session", r#"cookie: "session""#),
+            (key, "header: $http_x_api_key", r#"header: "x-api-key""#),
+            (key, "cookie: $cookie_session", r#"cookie: "session""#),
+            ("rewrite: { @ }", "pathTemplate: /a$uri", r#"pathTemplate: "/a{path}""#),
+            ("redirect: { @ }", "pathTemplate: /$host/a", r#"pathTemplate: "/{host}/a""#),
+        ] {
+            let [warning] = &of_filter(&filter.replace('@', wrong))[..] else { panic!("{wrong}") };
+            let (_, value) = right.split_once(": ").unwrap();
+            assert!(warning.hint.as_ref().unwrap().contains(value), "{wrong}: {warning}");
+            assert_eq!(of_filter(&filter.replace('@', right)), [], "{right}");
+        }
+    }
+
+    #[test]
+    fn a_variable_without_a_counterpart_gets_the_way_to_one() {
+        for (filter, at, says) in [
+            ("rewrite: { path: /new/$1 }", "rewrite/path", "pathTemplate"),
+            ("redirect: { path: /new/$1 }", "redirect/path", "pathTemplate"),
+            ("rewrite: { pathTemplate: /new/$1 }", "rewrite/pathTemplate", "named group"),
+            ("forwardAuth: { rule: b, path: '/a?to=$uri' }", "forwardAuth/path", "X-Forwarded"),
+            ("rateLimit: { rate: 1/s, key: { template: $a } }", "rateLimit/key/template", "share"),
+        ] {
+            let [warning] = &of_filter(filter)[..] else { panic!("{filter}") };
+            assert_eq!(warning.pointer, format!("/data/filters/0/{at}"));
+            assert!(warning.to_string().contains(says), "{warning}");
+        }
+    }
+
+    #[test]
+    fn templates_without_variables_get_no_warning() {
+        for template in ["{host}", "{{a}} {path}", "100 % of {host}", "/a%20b{path}", "{host}$"] {
+            let filter =
+                format!("requestHeaders: {{ set: [{{ name: a, template: '{template}' }}] }}");
+            assert_eq!(of_filter(&filter), [], "{template}");
+        }
+    }
+}

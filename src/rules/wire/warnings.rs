@@ -1,0 +1,185 @@
+//! What in a valid rule has no effect, or another one than it seems to: reported when the rule is
+//! written, and never a reason to refuse it.
+//!
+//! Looks at what the rule gives, not at defaults that its author may not know, and only when it
+//! is asked to: nodes read rules without it.
+
+mod authentication;
+mod balance;
+
+use std::time::Duration;
+
+use prost::Message;
+use tradewind_model::rule::{Retry, Timeouts};
+use tradewind_proto::v1 as proto;
+
+use crate::schema::problems::{Problem, ProblemCode};
+use crate::schema::quantity::{parse_duration, show_duration};
+use crate::wire::variables;
+
+/// The warnings about a rule, from the canonical encoding of `proto::RuleData`; pointers begin with
+/// `/data`.
+pub fn warnings(data: &[u8]) -> Vec<Problem> {
+    let mut warnings = variables::warnings(data);
+    let Ok(data) = proto::RuleData::decode(data) else { return Vec::new() };
+    balance::check(&data, &mut warnings);
+    let timeouts = data.timeouts.unwrap_or_default();
+    let retry = data.retry.unwrap_or_default();
+    unreachable_limits(&timeouts, &mut warnings);
+    unrepeated_tries(&timeouts, &retry, &mut warnings);
+    for (index, alternative) in data.r#match.iter().flat_map(|it| &it.any).enumerate() {
+        get_without_head(index, &alternative.methods, &mut warnings);
+    }
+    authentication::check(&data.filters, &mut warnings);
+    warnings
+}
+
+/// Health checks, caches and `curl -I` send HEAD, which another rule takes then, or none.
+fn get_without_head(index: usize, methods: &[String], warnings: &mut Vec<Problem>) {
+    let has = |wanted: &str| methods.iter().any(|method| method == wanted);
+    if has("GET") && !has("HEAD") {
+        let at = format!("match/any/{index}/methods");
+        let mut warning = warning(&at, "GET does not include HEAD", Some("add HEAD"));
+        warning.code = ProblemCode::NarrowMatch;
+        warnings.push(warning);
+    }
+}
+
+/// Limits that another one always comes before.
+fn unreachable_limits(timeouts: &proto::Timeouts, warnings: &mut Vec<Problem>) {
+    let [connect, per_try, request, idle, total] =
+        [&timeouts.connect, &timeouts.per_try, &timeouts.request, &timeouts.idle, &timeouts.total]
+            .map(|text| limit(text));
+    // What a rule without `request` has in its place.
+    let usual = Timeouts::default().request.max(per_try.unwrap_or_default());
+    let by_default = Some(usual).filter(|_| timeouts.request.is_empty());
+    let (requests, total) = (("request", request), ("total", total));
+    for (name, inner, outer) in [
+        ("connect", connect, &[("request", request.or(by_default)), total][..]),
+        ("perTry", per_try, &[requests, total]),
+        ("request", request, &[total]),
+        ("idle", idle, &[total]),
+    ] {
+        let Some(inner) = inner else { continue };
+        let ends = |(name, end): &(&'static str, Option<Duration>)| Some((*name, (*end)?));
+        let first = outer.iter().filter_map(ends).min_by_key(|(_, end)| *end);
+        if let Some((outer, end)) = first.filter(|(_, end)| *end <= inner) {
+            let (inner, end) = (show_duration(inner), show_duration(end));
+            let detail = format!("{inner} is never reached: {outer} ends at {end}");
+            warnings.push(warning(&format!("timeouts/{name}"), detail, None));
+        }
+    }
+}
+
+/// A limit of one attempt where no other one follows, and the other way round.
+fn unrepeated_tries(timeouts: &proto::Timeouts, retry: &proto::Retry, warnings: &mut Vec<Problem>) {
+    let attempts = retry.attempts.unwrap_or(Retry::default().attempts);
+    let repeats_silence = retry.on.iter().any(|on| on == "504");
+    let is_told = warnings.iter().any(|told| told.pointer == "/data/timeouts/perTry");
+    match (limit(&timeouts.per_try), attempts) {
+        _ if is_told => {}
+        (Some(_), 1) => {
+            let detail = "is the same as request: retry.attempts is 1";
+            warnings.push(warning("timeouts/perTry", detail, Some("give request instead")));
+        }
+        (Some(_), _) if !repeats_silence => {
+            let detail = "ends the request: retry.on does not name 504, so nothing is repeated";
+            let hint = "add \"504\" to retry.on, or give request instead";
+            warnings.push(warning("timeouts/perTry", detail, Some(hint)));
+        }
+        (None, 2..) if repeats_silence => {
+            let detail = "504 leaves a silent target all of request, and no time for another one";
+            warnings.push(warning("retry/on", detail, Some("give timeouts.perTry")));
+        }
+        _ => {}
+    }
+}
+
+/// A limit that was given; `0s` is none.
+fn limit(text: &str) -> Option<Duration> {
+    parse_duration(text).ok().filter(|limit| !limit.is_zero())
+}
+
+fn warning(at: &str, detail: impl Into<String>, hint: Option<&str>) -> Problem {
+    Problem {
+        pointer: format!("/data/{at}"),
+        code: ProblemCode::NoEffect,
+        detail: detail.into(),
+        hint: hint.map(str::to_owned),
+        meant: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::document::{ParsedRule, rules_from_yaml_or_json};
+
+    fn rule(more: &str) -> ParsedRule {
+        let text = format!("id: a\ndata: {{ targets: [{{ url: 'http://a' }}], {more} }}\n");
+        rules_from_yaml_or_json(&text).unwrap_or_else(|why| panic!("{more}: {why}")).remove(0)
+    }
+
+    fn timeouts(given: &str) -> Timeouts {
+        rule(&format!("timeouts: {{ {given} }}")).rule.timeouts
+    }
+
+    #[test]
+    fn a_limit_that_is_never_reached_is_told_of_and_not_refused() {
+        let twice = "retry: { attempts: 2, on: ['504'] }";
+        for (given, at) in [
+            ("timeouts: { perTry: 10s, request: 10s }", vec!["timeouts/perTry"]),
+            ("timeouts: { perTry: 1m, request: 10s }", vec!["timeouts/perTry"]),
+            ("timeouts: { perTry: 5s, request: 10s }", vec![]),
+            ("timeouts: { perTry: 5m }", vec![]),
+            ("timeouts: { perTry: 5m, total: 1h }", vec![]),
+            ("timeouts: { perTry: 5m, total: 1m }", vec!["timeouts/perTry"]),
+            ("timeouts: { perTry: 5s, request: 1m, total: 1m }", vec!["timeouts/request"]),
+            ("timeouts: { perTry: 5s, connect: 1m }", vec!["timeouts/connect"]),
+            ("timeouts: { perTry: 5s, connect: 0s, request: 0s, total: 1m }", vec![]),
+            ("timeouts: { perTry: 5s, idle: 1h, total: 1m }", vec!["timeouts/idle"]),
+            ("timeouts: { request: 10s }", vec!["retry/on"]),
+        ] {
+            let found = warnings(&rule(&format!("{given}, {twice}")).data);
+            let found: Vec<&str> = found.iter().map(|it| &it.pointer["/data/".len()..]).collect();
+            assert_eq!(found, at, "{given}");
+        }
+    }
+
+    #[test]
+    fn get_alone_is_reported_since_it_does_not_include_head() {
+        let found = |methods: &str| {
+            let data = format!("match: {{ any: [{{}}, {{ methods: [{methods}] }}] }}");
+            warnings(&rule(&data).data)
+        };
+        let one = found("POST, GET").remove(0);
+        assert_eq!(
+            (one.pointer.as_str(), one.code),
+            ("/data/match/any/1/methods", ProblemCode::NarrowMatch)
+        );
+        assert!(found("GET, HEAD").is_empty() && found("POST").is_empty());
+    }
+
+    #[test]
+    fn a_limit_of_one_attempt_is_for_those_that_are_followed_by_another() {
+        let told =
+            |retry: &str| warnings(&rule(&format!("timeouts: {{ perTry: 5s }}{retry}")).data);
+        assert!(told(", retry: { attempts: 1 }")[0].detail.contains("retry.attempts is 1"));
+        assert!(told("")[0].detail.contains("does not name 504"));
+        assert!(told(", retry: { on: ['504'] }").is_empty());
+        assert!(warnings(&rule("").data).is_empty());
+    }
+
+    #[test]
+    fn what_is_not_given_cuts_off_nothing_that_is() {
+        let none = Timeouts::NO_LIMIT;
+        assert_eq!(timeouts("request: 90s").per_try, none);
+        assert_eq!(timeouts("request: 90s").grpc, Duration::from_secs(90));
+        assert_eq!(timeouts("perTry: 90s").request, Duration::from_secs(90));
+        assert_eq!(timeouts("perTry: 9s").request, Duration::from_secs(60));
+        assert_eq!(timeouts("perTry: 90s").grpc, none, "a call as a whole is its caller's");
+        let unlimited = timeouts("connect: 0s, perTry: 0s, request: 0s, idle: 0s, total: 0s");
+        let all = Timeouts { connect: none, request: none, idle: none, ..Timeouts::default() };
+        assert_eq!(unlimited, all);
+    }
+}

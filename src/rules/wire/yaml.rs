@@ -1,0 +1,76 @@
+//! Writes YAML in which invisible characters are escaped, so that what is shown has the same value.
+
+use serde_json::Value;
+use tradewind_model::invisible::is_invisible;
+
+use crate::schema::tree::Tree;
+
+/// The text of a JSON value.
+pub fn to_yaml(value: &Value) -> Result<String, serde_saphyr::ser::Error> {
+    document_to_yaml(&Tree::from(value))
+}
+
+/// The text of a document.
+pub(crate) fn document_to_yaml(document: &Tree) -> Result<String, serde_saphyr::ser::Error> {
+    let text = serde_saphyr::to_string(&marked(document))?;
+    Ok(text.replace(ESCAPED_MARK, "\\U"))
+}
+
+/// A copy of the document with a mark and its number in place of each invisible character. The
+/// library escapes the mark, and therefore puts the text in double quotes, but leaves most
+/// invisible characters as they are.
+fn marked(tree: &Tree) -> Tree {
+    match tree {
+        Tree::Text(text) => Tree::Text(marked_text(text)),
+        Tree::List(items) => Tree::List(items.iter().map(marked).collect()),
+        Tree::Map(entries) => {
+            let entry = |(key, value): &(String, Tree)| (marked_text(key), marked(value));
+            Tree::Map(entries.iter().map(entry).collect())
+        }
+        other => other.clone(),
+    }
+}
+
+fn marked_text(text: &str) -> String {
+    // It escapes these itself, or writes a text of several lines as such.
+    let is_marked = |c: char| is_invisible(c) && !c.is_ascii() || c == MARK;
+    if !text.contains(is_marked) {
+        return text.to_owned();
+    }
+    let mut marked = String::with_capacity(text.len() + 16);
+    for c in text.chars() {
+        match c {
+            c if is_marked(c) => marked.push_str(&format!("{MARK}{MARK}{:08X}", u32::from(c))),
+            c => marked.push(c),
+        }
+    }
+    marked
+}
+
+/// No character, so that no other text has it.
+const MARK: char = '\u{fffe}';
+const ESCAPED_MARK: &str = "\\uFFFE\\uFFFE";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_with_invisible_characters_have_the_same_value_again() {
+        for text in [
+            "a\u{202e}b",
+            "two\nlines \u{2066}here\n",
+            "\u{fffe}\\uFFFE",
+            "\u{e0001}",
+            "\u{85}\u{1b}[1m\u{7f}",
+            "plain",
+            "\"quoted\" \u{200f}'twice'",
+        ] {
+            let document = Tree::Map(vec![(text.to_owned(), Tree::text(text))]);
+            let yaml = document_to_yaml(&document).unwrap();
+            let is_hidden = |c: char| is_invisible(c) && c != '\n';
+            assert!(!yaml.contains(is_hidden), "{text:?}: {yaml:?}");
+            assert_eq!(serde_saphyr::from_str::<Tree>(&yaml).unwrap(), document, "{yaml}");
+        }
+    }
+}

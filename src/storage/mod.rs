@@ -1,8 +1,0 @@
-//! Files that only their owner can read, and what the stores of nodes and orchestrators share: how
-//! they are created, and the check of their format. What they hold is the matter of `node/disk/` and
-//! `orchestrator/store.rs`.
-
-pub(crate) mod creation;
-pub(crate) mod format;
-pub(crate) mod journal;
-pub(crate) mod private_file;

@@ -1,0 +1,29 @@
+//! What the tests of all crates share: the repository's files and seeds.
+//!
+//! Depends on no other crate of the workspace, so that all of them can depend on it.
+
+use std::path::{Path, PathBuf};
+
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+
+/// The absolute path of a file or folder of the repository, such as `docs/README.md`.
+pub fn repository_path(relative: impl AsRef<Path>) -> PathBuf {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
+    root.expect("this package is in tests/support").join(relative)
+}
+
+/// The seed in the variable `TEST_SEED`, or else this fixed one. Prints it, for a failing test.
+pub fn seed_or(fixed: u64) -> u64 {
+    let seed = match std::env::var("TEST_SEED") {
+        Ok(text) => text.parse().expect("TEST_SEED must be an unsigned integer"),
+        Err(_) => fixed,
+    };
+    println!("seed {seed}: replay with TEST_SEED={seed}");
+    seed
+}
+
+/// A generator with the seed in `TEST_SEED`, or else with a fixed one.
+pub fn seeded() -> ChaCha8Rng {
+    ChaCha8Rng::seed_from_u64(seed_or(1))
+}
